@@ -1,6 +1,7 @@
 """Points as tables: medians over the repetitions, and the ratios of ours to each peer."""
 
 from collections.abc import Sequence
+from itertools import product
 from statistics import fmean, median
 
 from cluster.point import Point, Setting
@@ -51,9 +52,9 @@ def show_layers(points: Sequence[Point]) -> None:
     names = sorted({layer for point in telling for node in point.layers_us for layer in node})
     for system, setting in dict.fromkeys((p.system, p.setting) for p in telling):
         same = [p for p in telling if (p.system, p.setting) == (system, setting)]
-        title = f"{system}, {setting.workload}, {setting.connections} connections, CPU us/command"
+        title = f"{system}, {setting.workload} {setting.connections}, {setting.placement}"
         nodes = ["leader", *(f"node {at + 2}" for at in range(len(same[0].layers_us) - 1))]
-        print(f"\n{title:60}{''.join(f'{node:>10}' for node in nodes)}")
+        print(f"\n{title + ', CPU us/command':60}{''.join(f'{node:>10}' for node in nodes)}")
         for layer in (*names, "all"):
             cells = ""
             for at in range(len(nodes)):
@@ -63,30 +64,32 @@ def show_layers(points: Sequence[Point]) -> None:
             print(f"    {layer:56}{cells}")
 
 
-def best(points: Sequence[Point], system: str, workload: str, connections: int) -> float | None:
-    """The median throughput at the placement that suits a system best."""
+def medians(
+    points: Sequence[Point], system: str, load: tuple[str, int], figure: str
+) -> list[float]:
+    """The median of a figure for each placement, under a load: (workload, connections)."""
     by_placement: dict[str, list[float]] = {}
     for p in points:
-        at = p.system, p.setting.workload, p.setting.connections
-        if at == (system, workload, connections):
-            by_placement.setdefault(p.setting.placement, []).append(p.throughput)
-    return max(map(median, by_placement.values()), default=None)
+        if (p.system, p.setting.workload, p.setting.connections) == (system, *load):
+            by_placement.setdefault(p.setting.placement, []).append(getattr(p, figure))
+    return list(map(median, by_placement.values()))
 
 
 def show_ratios(points: Sequence[Point], ours: Sequence[str]) -> None:
-    """Commands per second of ours over those of the others, each at its best placement."""
+    """Throughput and median latency of ours over the others', each at its best placement."""
     systems = list(dict.fromkeys(point.system for point in points))
     loads = list(dict.fromkeys((p.setting.workload, p.setting.connections) for p in points))
-    for mine in ours:
+    for mine, (figure, best) in product(ours, (("throughput", max), ("p50_ms", min))):
         others = [system for system in systems if system != mine]
         if mine not in systems or not others:
             continue
-        title = f"{mine}, times those of"
+        title = f"{mine}: {figure}, times that of"
         heads = "".join(f"{f'{workload} {connections}':>12}" for workload, connections in loads)
         print(f"\n{title:50}{heads}")
         for other in others:
             cells = ""
             for load in loads:
-                rate, theirs = best(points, mine, *load), best(points, other, *load)
-                cells += f"{rate / theirs:>12.2f}" if rate and theirs else f"{'-':>12}"
+                own = best(medians(points, mine, load, figure), default=0.0)
+                theirs = best(medians(points, other, load, figure), default=0.0)
+                cells += f"{own / theirs:>12.2f}" if own and theirs else f"{'-':>12}"
             print(f"{other:50}{cells}")

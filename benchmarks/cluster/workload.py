@@ -6,6 +6,7 @@ exactly. Values differ in every put.
 """
 
 import random
+from itertools import cycle
 
 from concur.errors import ConcurError
 from concur.serve.load.drive import Asker
@@ -32,9 +33,9 @@ class Table:
         self.puts = 0
         self.refusals = 0
 
-    def value(self, number: int) -> bytes:
+    def value(self) -> bytes:
         self.puts += 1
-        return (b"%012d-%06d-" % (self.puts, number)).ljust(self.value_bytes, b"v")
+        return (b"%d" % self.puts).ljust(self.value_bytes, b"v")
 
     def check(self, number: int, got: Answer) -> None:
         """Raise Wrong unless the answer to a read is what it must be."""
@@ -46,19 +47,18 @@ class Table:
 
 
 class Asks(Asker):
-    """Asks about the keys of one connection."""
+    """Asks about the keys of one connection, in a random order that is drawn beforehand: the
+    generator shares its cores with the servers."""
+
+    endless = True
 
     def __init__(self, table: Table, answers: Answers, index: int, count: int) -> None:
         self.table = table
-        self.mine = list(range(index, len(table.keys), count))
+        mine = range(index, len(table.keys), count)
         self.at = -1
         self.add = answers.add
-        self._random = random.Random(f"{index} {table.puts}").random
-
-    def draw(self) -> int:
-        mine = self.mine
-        self.at = mine[int(self._random() * len(mine))]
-        return self.at
+        drawn = random.Random(f"{index} {table.puts}").sample(mine, len(mine))
+        self.order = cycle(drawn) if self.endless else iter(drawn)
 
     def lost(self, why: str, now_ns: int) -> None:
         self.table.refusals += 1
@@ -70,8 +70,10 @@ class Puts(Asks):
     putting = b""
 
     def ask(self, wire: Wire, now_ns: int) -> bytes | None:
-        at = self.draw()
-        self.putting = self.table.value(at)
+        at = self.at = next(self.order, -1)
+        if at < 0:
+            return None
+        self.putting = self.table.value()
         return wire.put(self.table.keys[at], self.putting)
 
     def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
@@ -91,19 +93,15 @@ class Puts(Asks):
 class PutsOfAll(Puts):
     """Every key once: what there must be before reads, and what makes a znode."""
 
-    def draw(self) -> int:
-        self.at = self.mine.pop()
-        return self.at
-
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
-        return super().ask(wire, now_ns) if self.mine else None
+    endless = False
 
 
 class Gets(Asks):
     """Linearizable reads of random keys, without end."""
 
     def ask(self, wire: Wire, now_ns: int) -> bytes | None:
-        return wire.get(self.table.keys[self.draw()])
+        at = self.at = next(self.order, -1)
+        return None if at < 0 else wire.get(self.table.keys[at])
 
     def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
         if isinstance(answer, Refusal):
@@ -116,12 +114,7 @@ class Gets(Asks):
 class GetsOfAll(Gets):
     """Every key once: the read-back."""
 
-    def draw(self) -> int:
-        self.at = self.mine.pop()
-        return self.at
-
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
-        return super().ask(wire, now_ns) if self.mine else None
+    endless = False
 
 
 ASKS: dict[str, type[Asks]] = {"puts": Puts, "reads": Gets}

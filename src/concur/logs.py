@@ -4,7 +4,7 @@ Versions of one log share a buffer that only grows: a version is the buffer and 
 slice in Go, so that append, truncation and the comparison of two versions are O(1). Appending to
 anything but the newest version copies, which happens when a log is truncated and grows again.
 
-Equality and hash use a running chain hash (BLAKE2b over the entries' encodings), computed when
+Equality and hash use a running chain hash (SHA-256 over the entries' encodings), computed when
 first asked for; the compaction base (index, mark, chain) is part of both.
 """
 
@@ -54,7 +54,7 @@ class _Buffer(Generic[E]):
         chains = self.chains
         while len(chains) <= length:
             encoded = _encoder.encode(self.entries[len(chains) - 1])
-            chains.append(hashlib.blake2b(chains[-1] + encoded, digest_size=16).digest())
+            chains.append(hashlib.sha256(chains[-1] + encoded).digest()[:16])
         return chains[length]
 
 
@@ -141,7 +141,7 @@ class Log(Generic[E]):
         """What turns `old` into `new`: O(1) plus what was appended, if they share a buffer."""
         if old._buffer is new._buffer:
             keep = min(old._length, new._length)
-            first = new.base.index
+            first = new._buffer.base.index
             return LogDelta(None, first + keep, tuple(new._buffer.entries[keep : new._length]))
         moved = new.base != old.base
         base = new.base if moved else None
@@ -208,7 +208,7 @@ class Leadership(NamedTuple):
 
 
 def _log(buffer: _Buffer[E], length: int) -> Log[E]:
-    result: Log[E] = Log.__new__(Log)
+    result: Log[E] = object.__new__(Log)
     result._buffer = buffer
     result._length = length
     return result

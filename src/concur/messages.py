@@ -21,7 +21,7 @@ ignored is lost when it is passed on, so an old peer must not be trusted to hand
 import hashlib
 import typing
 from collections.abc import Iterable
-from functools import cache, lru_cache
+from functools import cache, cached_property, lru_cache
 from types import UnionType
 from typing import Annotated, Any, TypeVar, Union
 
@@ -90,9 +90,16 @@ def decode(data: bytes, kind: Any) -> Any:
     """Decode `data` as a value of type `kind`. Raises BadInput if it is not one."""
     try:
         return _decoder(kind).decode(data)
-    except (ValueError, TypeError, RecursionError, OverflowError) as error:  # msgspec's with them
-        name = getattr(kind, "__name__", str(kind))
-        raise BadInput(f"malformed {name} in {len(data)} bytes: {error}") from None
+    except _MALFORMED as error:
+        raise _malformed(data, kind, error) from None
+
+
+_MALFORMED = ValueError, TypeError, RecursionError, OverflowError  # msgspec's with them
+
+
+def _malformed(data: bytes, kind: Any, error: Exception) -> BadInput:
+    name = getattr(kind, "__name__", str(kind))
+    return BadInput(f"malformed {name} in {len(data)} bytes: {error}")
 
 
 class Codec:
@@ -117,10 +124,13 @@ class Codec:
                 f"message of {len(data)} bytes refused: at most {self.message_bytes_max} expected"
             )
         try:
-            message: Message = decode(data, self._union)
-        except BadInput as malformed:
-            raise self._unknown(data) or malformed from None
-        return message
+            return self._decoder.decode(data)
+        except _MALFORMED as error:
+            raise self._unknown(data) or _malformed(data, self._union, error) from None
+
+    @cached_property
+    def _decoder(self) -> "msgspec.msgpack.Decoder[Message]":
+        return _decoder(self._union)  # to look it up hashes every kind
 
     def _unknown(self, data: bytes) -> BadInput | None:
         """What to say of a message of a kind that is not known here, else None."""

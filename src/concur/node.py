@@ -382,11 +382,16 @@ class Node(Generic[P]):
         for that, and this does nothing.
         """
         root = self._root
-        nodes = [root, *(node for _, node in root._below())]
-        if not root._dropped and all(
-            node.__dict__[field] is value for node in nodes for field, value in node._persisted
-        ):
+        if not root._dropped and not root._has_rebound():
             root._ahead = len(root._out)
+
+    def _has_rebound(self) -> bool:
+        """Whether this step has rebound a durable field, here or below."""
+        fields = self.__dict__
+        for field, value in self._persisted:
+            if fields[field] is not value:
+                return True
+        return any(map(Node._has_rebound, self._children.values()))
 
     def send(self, to: str, message: Message) -> None:
         """Send to an address. A message to oneself is handled at the end of this step."""

@@ -115,7 +115,7 @@ class Map(Generic[K, V]):
     __slots__ = ("_hash", "_items", "_recent")
     _items: "immutables.Map[K, V]"
     _recent: list[Any]
-    """A link [link before, key, length]; its identity names this version of the map."""
+    """A link [link before, length, *keys]; its identity names this version of the map."""
     _hash: int
 
     def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = ()) -> None:
@@ -131,8 +131,8 @@ class Map(Generic[K, V]):
             return self
         result: Map[K, V] = _new(Map)
         result._items = items
-        length = recent[2]
-        result._recent = [recent, key, length + 1] if length < RECENT_MAX else _link(recent, key)
+        length = recent[1]
+        result._recent = [recent, length + 1, key] if length < RECENT_MAX else _link(recent, key)
         return result
 
     def remove(self, key: K) -> "Map[K, V]":
@@ -143,11 +143,13 @@ class Map(Generic[K, V]):
         return self.remove(key) if key in self._items else self
 
     def update(self, pairs: Iterable[tuple[K, V]]) -> "Map[K, V]":
-        return self.patch(MapDelta(tuple(pairs), ()))
+        """This map with each of the pairs put, in turn."""
+        bound = dict(pairs)
+        return _map(self._items.update(bound), _link(self._recent, *bound)) if bound else self
 
     def without(self, keys: Iterable[K]) -> "Map[K, V]":
         """This map without any of `keys`; absent ones are ignored."""
-        present = dict.fromkeys(key for key in keys if key in self._items)
+        present = dict.fromkeys(filter(self._items.__contains__, keys))
         return self.patch(MapDelta((), tuple(present)))
 
     @overload
@@ -185,19 +187,14 @@ class Map(Generic[K, V]):
             for key in delta.removed:
                 del edit[key]
             items = edit.finish()
-        recent = self._recent
-        for key, _ in delta.put:
-            recent = _link(recent, key)
-        for key in delta.removed:
-            recent = _link(recent, key)
-        return _map(items, recent)
+        return _map(items, _link(self._recent, *map(_first, delta.put), *delta.removed))
 
     @staticmethod
     def delta(old: "Map[K, V]", new: "Map[K, V]") -> MapDelta[K, V]:
         """What turns `old` into `new`; empty if they are equal."""
         link: Any = new._recent
-        if link[0] is old._recent:  # one change, by far the commonest case
-            key = link[1]
+        if link[0] is old._recent and len(link) == 3:  # one key, by far the commonest case
+            key = link[2]
             value = new._items.get(key, _MISSING)
             if value is _MISSING:
                 return MapDelta((), (key,))
@@ -208,7 +205,7 @@ class Map(Generic[K, V]):
         origin = old._recent
         changed = []
         while link is not None and link is not origin:
-            changed.append(link[1])
+            changed += link[2:]
             link = link[0]
         # In canonical order, because what is remembered is no part of the value: equal maps must
         # have equal deltas.
@@ -269,18 +266,18 @@ def _map(items: "immutables.Map[K, V]", recent: Any) -> Map[K, V]:
 
 
 def _root() -> list[Any]:
-    return [None, None, 0]
+    return [None, 0]
 
 
-def _link(before: list[Any], key: Any) -> list[Any]:
-    length = before[2] + 1
+def _link(before: list[Any], *keys: Any) -> list[Any]:
+    length = before[1] + len(keys)
     if length > RECENT_MAX:
         link: Any = before
         for _ in range(RECENT_KEPT):
             link = link[0] or link
         link[0] = None  # forget what is older; `delta` then compares the maps whole
         length = RECENT_KEPT + 1
-    return [before, key, length]
+    return [before, length, *keys]
 
 
 _new = object.__new__

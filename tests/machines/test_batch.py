@@ -198,5 +198,5 @@ def test_the_short_cut_for_gets_and_sets_changes_nothing(keys: list[bytes], sets
     for command in asked:
         after, result = inner.run(after, inner.encode(command))
         results.append(result)
-    assert found == ((after, tuple(results)) if set(keys) <= {b"a", b"b"} else None)
+    assert found == ((after, tuple(results)) if sets or set(keys) <= {b"a", b"b"} else None)
     assert inner.run_all(state, asked, sum(map(len, results))) is None

@@ -12,7 +12,7 @@ from concur.effects import Definite, Indefinite, Ok
 from concur.histories import History, check
 from concur.machines import Redis, batch, redis
 from concur.parts.batching import COMMAND_BYTES_MAX
-from concur.serve.pace import PASS_MAX
+from concur.serve.pace import CROWD_MIN, PASS_MAX
 from concur.serve.redis import MACHINE, Limits
 from concur.serve.redis.commands import takes_long
 from concur.serve.redis.local import ENTRIES
@@ -91,11 +91,33 @@ def test_one_batch_is_under_way_and_others_only_for_those_who_have_waited() -> N
         rig.execute()()
         rig.turn()
         rig.gathered()
+        rig.turn()
         batches += 1
     assert batches == 6
     assert sorted(client.said() for client in clients) == sorted(
         b":%d\r\n" % n for n in range(1, 56)
     )
+
+
+@pytest.mark.parametrize(
+    ("answered", "again", "waits"),
+    [(CROWD_MIN, CROWD_MIN, False), (CROWD_MIN, CROWD_MIN - 1, True), (CROWD_MIN - 1, 1, False)],
+)
+def test_a_batch_lingers_for_a_crowd_that_was_just_answered_but_not_for_ever(
+    rig: Rig, answered: int, again: int, waits: bool
+) -> None:
+    clients = [rig.client() for _ in range(answered)]
+    for client in clients:
+        client.send(request("incr", "n"))
+    rig.run()
+    for client in clients[:again]:
+        client.send(request("incr", "n"))
+        rig.turn()
+    if waits:
+        assert not rig.asked
+        rig.gathered()
+        rig.turn()
+    assert [len(MACHINE.decode(body)) for body, _ in rig.asked] == [again]
 
 
 def test_only_so_many_batches_pass_a_late_one() -> None:

@@ -18,19 +18,19 @@ def sends(what: str, *to: str) -> list[Effect]:
     return [Send(one, Told(what), "") for one in to]
 
 
-def test_those_heard_last_are_asked_first_and_the_others_get_all_together() -> None:
+def test_those_who_answer_are_asked_first_and_the_others_get_all_together() -> None:
     async def main() -> None:
         sent: list[Send] = []
         flushed = asyncio.Event()
         thrift = Thrift(PEERS, 0.0, sent.append, flushed.set)
-        for source in ("r2", "r5", "r3", "c1"):
-            thrift.hear(source)
         for what in "ab":
             left = thrift.spare([*sends(what, *PEERS, "c1"), RECORD])
-            assert left == [*sends(what, "r3", "r5", "c1"), RECORD]
+            assert left == [*sends(what, "r2", "r3", "c1"), RECORD]
+        thrift.hear("r3")
         assert sent == []
         await asyncio.wait_for(flushed.wait(), GENEROUS_S)
-        assert sent == [Send(to, Told(what), "") for to in ("r2", "r4") for what in "ab"]
+        assert sent == [Send(to, Told(what), "") for to in ("r4", "r5") for what in "ab"]
+        assert thrift.spare([*sends("c", *PEERS), RECORD]) == [*sends("c", "r3", "r4"), RECORD]
 
     asyncio.run(main())
 

@@ -101,6 +101,8 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     def read_only(self, command: tuple[Any, ...]) -> bool:
         read_only = self.inner.read_only
+        if Malformed not in map(type, command):
+            return all(map(read_only, command))
         return all(type(each) is Malformed or read_only(each) for each in command)
 
     def conflicts(self, a: tuple[Any, ...], b: tuple[Any, ...]) -> bool:

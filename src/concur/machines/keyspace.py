@@ -92,6 +92,20 @@ def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) ->
     return Keyspace(values.put(key, value), places, agenda, now_ms, horizon)
 
 
+def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
+    """As `bind` of each, for ever."""
+    if space.agenda:
+        for key in pairs:
+            if expiry_at(space, key) is not None:
+                space = unbind(space, key)
+    values, places = space.values.update(pairs.items()), space.places
+    if len(values) > len(space.values):
+        for key in pairs:
+            if key not in space.values:
+                places = _enter(places, _place(key), key)
+    return Keyspace(values, places, space.agenda, space.now_ms, space.horizon)
+
+
 def unbind(space: Keyspace, key: bytes) -> Keyspace:
     """Without `key`."""
     old = space.values.get(key)

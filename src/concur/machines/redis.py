@@ -31,6 +31,7 @@ from concur.machines.keyspace import (
     Keyspace,
     advance,
     bind,
+    bind_all,
     cleared,
     expiry_at,
     image,
@@ -141,20 +142,19 @@ class Redis(Machine[Keyspace, Any]):
     def run_all(
         self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
     ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-        """Nothing but GET, or nothing but SET, of keys that are there and do not expire."""
+        """Nothing but SET; or nothing but GET, of keys that are there and do not expire."""
         kinds = set(map(type, commands))
         if kinds not in ({Get}, {Set}) or type(self).apply is not Redis.apply:
             return None
-        found: list[Any] = state.values.get_all(map(_key, commands))
-        if set(map(type, found)) != {bytes}:
-            return None
         if Get in kinds:
+            found: list[Any] = state.values.get_all(map(_key, commands))
+            if set(map(type, found)) != {bytes}:
+                return None
             fits = sum(map(len, found)) + _HEADER_BYTES_MAX * len(found) < bytes_max
             return (state, tuple(map(encode, found))) if fits else None
         if len(commands) >= bytes_max:
             return None
-        values = state.values.update(map(_pair, commands))
-        return msgspec.structs.replace(state, values=values), (encode(None),) * len(commands)
+        return bind_all(state, dict(map(_pair, commands))), (encode(None),) * len(commands)
 
     def read_only(self, command: Any) -> bool:
         kind = type(command)
@@ -187,9 +187,11 @@ class Redis(Machine[Keyspace, Any]):
         return body
 
     def validate(self, command: Any) -> None:
-        if type(command) is MSet and len(command.pairs) % 2:
+        if type(command) is not MSet:
+            return
+        if len(command.pairs) % 2:
             raise BadInput("command redis: m-set of a key without a value")
-        if type(command) is MSet and any(len(key) > KEY_LENGTH_MAX for key in command.pairs[::2]):
+        if any(len(key) > KEY_LENGTH_MAX for key in command.pairs[::2]):
             raise BadInput(f"command redis: m-set of a key of over {KEY_LENGTH_MAX} bytes")
 
     # --- history ---------------------------------------------------------------------------------

@@ -123,21 +123,22 @@ class Batching(Node[B]):
     def flush(self) -> None:
         """Propose what waits, as far as there is room. Call it again when room appears."""
         while self.queue and self.under_way_bytes < PIPELINE_BYTES_MAX and self.has_room():
-            size = self._fitting()
-            batch, self.queue = self.queue[:size], self.queue[size:]
-            self.waiting_bytes -= sum([len(command.body) for _, command in batch])
-            self.under_way_bytes += sum([command.weight for _, command in batch])
-            self.propose(tuple([c for c, _ in batch]), tuple([command for _, command in batch]))
+            self.propose(*self._take_batch())
 
-    def _fitting(self) -> int:
-        """How many of those that wait go into one batch: at least one."""
-        size = self.params.batch_max
-        left = BATCH_BYTES_MAX
-        for at, (_, command) in enumerate(self.queue[:size]):
-            left -= command.weight
-            if left < 0:
-                return max(at, 1)
-        return size
+    def _take_batch(self) -> tuple[tuple[str, ...], tuple[Command, ...]]:
+        """As many of those that wait as go into one batch, at least one, and their clients."""
+        clients, batch, size = [], [], 0
+        for client, command in self.queue[: self.params.batch_max]:
+            larger = size + command.weight
+            if size and larger > BATCH_BYTES_MAX:
+                break
+            clients.append(client)
+            batch.append(command)
+            size = larger
+            self.waiting_bytes -= len(command.body)
+        self.queue = self.queue[len(batch) :]
+        self.under_way_bytes += size
+        return tuple(clients), tuple(batch)
 
     def send_elsewhere(self) -> None:
         """Tell the clients of all queued commands to ask another replica."""

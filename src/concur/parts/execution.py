@@ -41,13 +41,13 @@ class Execution(Snapshots[B], QuorumReads[B]):
             self.decide(self.executed, command)
             if clients:
                 self.send(clients[at], Reply(command.session, command.seq, result))
-
-        if clients:
-            self.under_way_bytes -= sum([command.weight for command in batch])
+                self.under_way_bytes -= command.weight
 
     def end_batch(self, batch: tuple[Command, ...]) -> int:
         """Take a snapshot, if it is time, when all that `batch` leads to is done. -> its bytes."""
-        size = sum([command.weight for command in batch])
+        size = 0
+        for command in batch:
+            size += command.weight
         if self.is_time(self.committed, self.executed - len(batch), size):
             mark = self.executed_mark()
             if mark is not None:
@@ -74,12 +74,12 @@ class Slices(Execution[B]):
         """More is executed than when the last message came: serve who waited for it."""
         raise NotImplementedError
 
-    def execute_to(self, last: int) -> None:
-        """Entries up to `last` are committed."""
+    def execute_to(self, last: int, later: bool = False) -> None:
+        """Entries up to `last` are committed. With `later` this step executes none of them."""
         if self.behind:
             self.behind = max(self.behind, last)
             return
-        left = SLICE_BYTES
+        left = 0 if later else SLICE_BYTES
         while self.committed < last and left > 0:
             left -= self.execute_next()
         if self.committed < last:

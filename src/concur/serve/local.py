@@ -50,12 +50,14 @@ NEARBY: dict[str, Any] = {
     "retry_s": 0.25,
     "reads": "lease",
     "snapshot_every": 20_000,
+    "snapshot_every_bytes": 16 << 20,
+    "acknowledge_first": True,
 }
 """Parameters of a local cluster where nobody says otherwise. The protocols' own defaults bear the
 round trips of a continent; here one takes less than a millisecond. And leases need a bound on how
 far the clocks of nodes drift apart: here all go by the same one. Nodes take their snapshots at the
-same time and on the same cores, so they take few; `snapshot_every_bytes` still bounds a restart."""
-THRIFTY_S = 0.008
+same time and on the same cores, so they take few: one for 100,000 small puts, as etcd does."""
+THRIFTY_S = 0.02
 """Its nodes share cores and a disk (`concur.serve.thrift`)."""
 
 

@@ -5,6 +5,11 @@ and every sync and message is shared among as many as can be. But where an answe
 trip of a continent nobody should wait for that of a stranger's batch: what has waited for GATHER_S
 leaves all the same, as long as no more than so many are under way.
 
+Those who were just answered often ask again at once. A batch that left with the first of them would
+cost as much as one of all, and keep the others waiting. So after a crowd was answered, the next
+batch waits until as many have come again, for LINGER_S at the most (group commit, as databases
+have it). That is what it costs where they do not come; a few clients never wait.
+
 Writes run in a session, which remembers the results of its last commands only. So while one of them
 is late, perhaps because it went to a leader that is no more, only so many others may pass it; the
 client node would refuse what comes after them.
@@ -21,8 +26,10 @@ Soon = Callable[[Callable[[], None]], object]
 Later = Callable[[float, Callable[[], None]], object]
 """A delay in seconds, and what to do then."""
 
-GATHER_S = 0.001
-"""The least that uvloop waits for: it rounds to milliseconds, and less would gather nothing."""
+GATHER_S = 0.005
+"""Longer than a batch takes in one rack, and little beside the round trip of a continent."""
+LINGER_S = 0.003
+CROWD_MIN = 8
 PASS_MAX = IN_FLIGHT_MAX - 2
 """Batches that may pass a late one: the node asks for something itself now and then."""
 
@@ -40,9 +47,13 @@ class Pace:
         self._number = 0
         self._going = False
         self._gathering = False
+        self.awaited = 0
+        """How many the next batch lingers for; 0 if it does not."""
 
     def wanted(self) -> None:
         """Something waits: send it at the end of this turn of the loop, or as soon as it may."""
+        if self.awaited:
+            return
         if not self._out:
             if not self._going:
                 self._going = True
@@ -52,6 +63,16 @@ class Pace:
             number = self._number
             self._later(GATHER_S, lambda: self._gathered(number))
 
+    def linger(self, awaited: int) -> None:
+        """Let no batch leave until `enough` is said, or LINGER_S have passed."""
+        self.awaited = awaited
+        number = self._number
+        self._later(LINGER_S, lambda: self.enough() if number == self._number else None)
+
+    def enough(self) -> None:
+        self.awaited = 0
+        self.wanted()
+
     @property
     def under_way(self) -> int:
         return len(self._out)
@@ -59,6 +80,7 @@ class Pace:
     def left(self) -> int:
         """A batch is under way: its number."""
         self._number += 1
+        self.awaited = 0
         self._out[self._number] = None
         return self._number
 
@@ -93,5 +115,13 @@ class Lane(Generic[W]):
 
     def join(self, who: W) -> None:
         self.waiting.append(who)
-        if len(self.waiting) == 1:  # else that has been said
+        count = len(self.waiting)
+        if count == self.pace.awaited:
+            self.pace.enough()
+        elif count == 1:  # else that has been said
             self.pace.wanted()
+
+    def expect(self, count: int) -> None:
+        """So many are about to be answered, and may come again."""
+        if count >= max(CROWD_MIN, len(self.waiting)):
+            self.pace.linger(count + len(self.waiting))

@@ -4,8 +4,8 @@
 
 A majority is all that a command waits for. The other followers get several proposals together, and
 take them with one wake-up and one sync. That pays where nodes share cores or a disk. It does not
-where some are much further away than others, for followers take turns: those who were heard last
-are asked first, so that one who is down, or stands still, is soon not waited for.
+where some are much further away than others, for the same are asked first as long as they answer
+within that moment. One who does not, being down or standing still, goes to the end of the line.
 
 No protocol knows of it, nor needs to: messages are late, in order, as on any network. If those who
 were asked first are no quorum after all (learners, flexible quorums), it costs that moment.
@@ -13,7 +13,6 @@ were asked first are no quorum after all (learners, flexible quorums), it costs 
 
 import asyncio
 from collections.abc import Callable
-from itertools import count
 
 from concur.effects import Effect, Persist, Send
 
@@ -31,28 +30,28 @@ class Thrift:
     ) -> None:
         self.waiting: dict[str, list[Send]] = {}
         self._wait_s, self._send, self._flush = wait_s, send, flush
-        self._heard = dict.fromkeys(peers, 0)
-        self._times = count(1)
+        self._line = list(peers)
+        self._silent: set[str] = set()  # asked first when the moment began, and not heard since
         self._timer: asyncio.TimerHandle | None = None
 
     def hear(self, source: str) -> None:
-        if source in self._heard:
-            self._heard[source] = next(self._times)
+        self._silent.discard(source)
 
     def spare(self, effects: list[Effect]) -> list[Effect]:
         """The effects of a step without what can wait. A proposal is what it sends to peers ahead
         of its own record (`Node.release`); nothing earlier may be waiting for the disk."""
-        asked: dict[str, int] = {}
+        receivers = set()
         for ahead, effect in enumerate(effects):  # noqa: B007 - where the record stands
             if type(effect) is Persist:
                 break
-            if type(effect) is Send and effect.to in self._heard:
-                asked[effect.to] = self._heard[effect.to]
+            if type(effect) is Send:
+                receivers.add(effect.to)
         else:
             return effects
-        if len(asked) < 2:
+        if len(receivers) < 2:
             return effects
-        spared = sorted(asked, key=asked.__getitem__)[: len(asked) // 2]
+        asked = [peer for peer in self._line if peer in receivers]
+        spared = asked[(len(asked) + 1) // 2 :]
         urgent: list[Effect] = []
         for effect in effects[:ahead]:
             if type(effect) is Send and effect.to in spared:
@@ -60,6 +59,7 @@ class Thrift:
             else:
                 urgent.append(effect)
         if self._timer is None:
+            self._silent = receivers.difference(spared)
             self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._ring)
         return urgent + effects[ahead:]
 
@@ -74,6 +74,7 @@ class Thrift:
 
     def _ring(self) -> None:
         self._timer = None
+        self._line.sort(key=self._silent.__contains__)
         for peer in list(self.waiting):
             self.catch_up(peer)
         self._flush()

@@ -151,6 +151,10 @@ class Raft(BatchedProtocol):
     window_max: int = parameter(
         default=256, at_least=1, doc="entries sent to a follower that it has not acknowledged"
     )
+    acknowledge_first: bool = parameter(
+        default=False,
+        doc="followers execute in a step of its own, so that their answer does not wait for that",
+    )
     lag_max: int = parameter(
         default=256,
         at_least=0,

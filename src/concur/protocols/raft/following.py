@@ -83,7 +83,7 @@ class Follower(Elector):
         self.send(source, Appended(self.term, True, self.matched, 0, 0, m.round, self.name))
         committed = self.commit_limit(m)
         if committed > self.committed:
-            self.execute_to(committed)
+            self.execute_to(committed, later=self.params.acknowledge_first)
 
     def take(self, m: AppendEntries) -> None:
         """Append what is new. `m.prev_index` is in both logs, so what precedes it is too (5.3)."""

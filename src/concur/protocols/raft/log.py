@@ -79,13 +79,9 @@ class Logged(Slices["Raft"]):
 
     def adopt_configurations(self, first: int, entries: tuple[Entry, ...]) -> None:
         """Entries from `first` on were appended."""
-        found = tuple(
-            (first + at, entry.configuration)
-            for at, entry in enumerate(entries)
-            if entry.configuration is not None
-        )
-        if found:
-            self.configurations = (*self.configurations, *found)
+        for index, entry in enumerate(entries, first):
+            if entry.configuration is not None:
+                self.configurations = (*self.configurations, (index, entry.configuration))
 
     def cut_suffix(self, last: int) -> None:
         """Forget entries after `last`, and the configurations that were among them."""

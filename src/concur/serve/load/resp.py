@@ -19,6 +19,7 @@ class RespWire(Wire):
     def __init__(self, password: str = "", user: str = "") -> None:
         self.user, self.password = user, password
         self._rest = b""
+        self._head, self._size = b"", -1  # of the last value: the next is mostly as long
 
     def greeting(self) -> bytes:
         if not self.password:
@@ -33,10 +34,12 @@ class RespWire(Wire):
         return b"*2\r\n$3\r\nGET\r\n$%d\r\n%b\r\n" % (len(key), key)
 
     def receive(self, data: bytes) -> Answer | More:
-        if data == OK and not self._rest:
-            return True
         if self._rest:
             data = self._rest + data
+        elif data == OK:
+            return True
+        elif len(data) == self._size and data.startswith(self._head) and data.endswith(b"\r\n"):
+            return data[len(self._head) : -2]
         end = data.find(b"\r\n")
         if end < 0:
             if len(data) > LINE_BYTES_MAX or data[:1] not in b"+-:$":
@@ -53,6 +56,7 @@ class RespWire(Wire):
                     self._rest = data
                     return MORE
                 self._end(data, end + size + 2)
+                self._head, self._size = data[:end], len(data)
                 return data[end : end + size]
             self._end(data, end)
             return None

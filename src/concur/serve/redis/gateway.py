@@ -169,6 +169,8 @@ class Gateway:
     ) -> None:
         lane.pace.back(number)
         if type(outcome) is Ok:
+            if lane is self.writes:  # reads share no sync
+                lane.expect(len(taken.segments))
             self._answer(taken, outcome.result)
         else:
             self._fail(taken, _failure(outcome, taken.writes))

@@ -17,6 +17,7 @@ Shape = tuple[Reply, Reply]
 _decode = Redis().decode_result
 _NONE = b"\xc0"
 _SHORT_BYTES = 0xC4  # MessagePack: a length of one byte follows, then so many
+_SHORT_HEADS = [b"$%d\r\n" % length for length in range(256)]
 
 
 def refusal(wrong: MachineError) -> bytes:
@@ -26,9 +27,11 @@ def refusal(wrong: MachineError) -> bytes:
 
 def _of(render: Callable[[Any], bytes]) -> Reply:
     def reply(result: bytes) -> bytes:
-        value = result[2:] if result[0] == _SHORT_BYTES else _decode(result)
-        if type(value) is bytes:  # by far the commonest, and the same in every shape
-            return b"$%d\r\n%b\r\n" % (len(value), value)
+        if result[0] == _SHORT_BYTES:  # by far the commonest
+            return _SHORT_HEADS[result[1]] + result[2:] + b"\r\n"
+        value = _decode(result)
+        if type(value) is bytes:  # the same in every shape
+            return bulk(value)
         return refusal(value) if type(value) is MachineError else render(value)
 
     return reply
