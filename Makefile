@@ -9,7 +9,7 @@ BIN := .venv/bin
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test verify lint fix bench compiled campaign clean env-plots env-dev
+.PHONY: help demo test verify lint fix bench campaign clean env-plots env-dev
 
 help:
 	@echo "make demo      compare the protocols under faults, write concur-report.html"
@@ -18,7 +18,6 @@ help:
 	@echo "make lint      the first half of verify: ruff and mypy"
 	@echo "make fix       format, and repair what ruff can"
 	@echo "make bench     measure: speed, and the simulator against theory"
-	@echo "make compiled  Concur with its simulator translated to C, in build/compiled; needs a compiler"
 	@echo "make campaign  1,000 seeds of each protocol with every kind of fault"
 	@echo "make clean     remove .venv, caches, build output and the demo's report"
 
@@ -51,17 +50,6 @@ bench: env-dev
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
 
-# Beside the sources, never among them: what is compiled must not outlive an edit. The folder holds
-# all of Concur as it is now. Use it with PYTHONPATH=build/compiled, and make it again after edits.
-compiled: env-dev
-	rm -rf build
-	CONCUR_COMPILE=1 $(BIN)/python -m pip wheel -qq --disable-pip-version-check \
-	  --no-deps --wheel-dir build/wheel .
-	$(BIN)/python -m pip install -qq --disable-pip-version-check \
-	  --no-deps --target build/compiled build/wheel/*.whl
-	PYTHONPATH=build/compiled $(BIN)/python -m pytest -q -n auto --dist loadgroup tests/simulate
-	PYTHONPATH=build/compiled $(BIN)/python benchmarks/simulator_speed.py --seeds 0
-
 # More commands in a run would cost more time and find less than more runs do, hence the clients'
 # pace. A fault lasts up to a quarter of a run, which must be several election timeouts.
 CAMPAIGN = $(BIN)/concur simulate --replicas 5 --seeds 0:1000 --jobs 2 --faults all \
@@ -77,24 +65,29 @@ campaign: env-plots
 
 clean:
 	rm -rf .venv build dist .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
+	rm -f src/concur/compiled/*.so
 	find src tests benchmarks examples -type d \( -name __pycache__ -o -name '*.egg-info' \) \
 	  -prune -exec rm -rf {} + 2>/dev/null || true
 
 # --- the virtualenv ---------------------------------------------------------------------------
 #
 # A stamp, written last, says where and from what .venv was installed. So a repeat is quick, and a
-# changed pyproject.toml or constraints.txt installs again. A .venv that is half made, was moved
+# changed pyproject.toml, constraints.txt or module that is translated to C installs again.
+# A .venv that is half made, was moved
 # (its scripts hold absolute paths) or has another Python than PYTHON asks for is made anew.
 # pip shows errors only (-qq), and is told nothing about where packages come from: your own
 # configuration decides.
 
 PYTHONS := $(if $(PYTHON),$(PYTHON),python3 python3.13 python3.12 python3.11 python)
 OLD := import sys; sys.exit(sys.version_info < (3, 11))
+TYPED := $(sort $(wildcard src/concur/compiled/*.pxd))
+TRANSLATED := $(TYPED) $(wildcard setup.py src/concur/compiled/*.pyx) \
+  $(patsubst %/pxd,src/%.py,$(subst .,/,$(notdir $(TYPED))))
 VERSION := import sys; print("%d.%d" % sys.version_info[:2])
 
 # $(call install,extra,stamps of installs that contain it)
 define install
-@want="$$(pwd -P) $$(cat pyproject.toml constraints.txt | cksum)"; \
+@want="$$(pwd -P) $$(cat pyproject.toml constraints.txt $(TRANSLATED) | cksum)"; \
 usable() { \
   { [ ! -e .venv/concur-unfinished ] && grep -qF "$$(pwd -P)" $(BIN)/pip \
     && $(BIN)/python -c '$(OLD)'; } 2>/dev/null || return 1; \
@@ -122,7 +115,7 @@ else \
   echo "Creating .venv with $$("$$python" --version)"; \
   "$$python" -m venv --clear .venv || exit 1; \
 fi; \
-echo "Installing Concur and what it needs into .venv (up to a minute, once)"; \
+echo "Installing Concur and what it needs into .venv (a minute or two, once)"; \
 rm -f .venv/concur-*.stamp && touch .venv/concur-unfinished || exit 1; \
 $(BIN)/python -m pip install -qq --disable-pip-version-check \
   -e '.[$(1)]' -c constraints.txt || exit 1; \

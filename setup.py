@@ -1,50 +1,103 @@
-"""Builds Concur: everything is in pyproject.toml but the hot modules' optional compilation.
+"""Builds Concur: everything is in pyproject.toml but the translation of its hottest modules to C.
 
-    CONCUR_COMPILE=1 pip wheel --no-deps --wheel-dir dist .
-
-makes a wheel in which mypyc has translated the modules below to C; `make compiled` does it and puts
-the result beside the sources, not among them. Without the variable, and in editable installs, no
-compiler is needed and nothing is compiled: the same files run as they are.
+`concur.compiled` says what that is for. It is optional: without a compiler, or with CONCUR_PURE=1,
+Concur is installed all the same.
 """
 
+import ast
 import os
-import sys
-import tomllib
+import re
+import runpy
+import shutil
 from pathlib import Path
-from typing import Any
 
-from setuptools import setup
+from Cython.Build import cythonize
+from Cython.Compiler.Errors import CompileError
+from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
-HOT = ("hosts", "links", "load", "metrics", "world")
-"""Modules of concur.simulate in which a run spends its time. No protocols: people step through
-those with a debugger."""
+COMPILED = runpy.run_path("src/concur/compiled/__init__.py")
+MODULES = {f"concur.compiled.{stem}": module for module, stem in COMPILED["stems"]().items()}
+
+DIRECTIVES = {
+    "language_level": 3,
+    "annotation_typing": False,  # annotations are for mypy, C types stand in the .pxd files
+    "infer_types": True,
+    "overflowcheck": True,  # an error, never another trace
+    "nonecheck": True,
+    "binding": False,
+    "auto_pickle": False,
+    "embedsignature": True,
+    "embedsignature.format": "clinic",
+}
+SUBSCRIPTS = "    __class_getitem__ = classmethod(__import__('types').GenericAlias)"
 
 
-class NeverInPlace(build_ext):
-    """A compiled module beside its source would go on running after the source was edited."""
+def without_typing(source: str, types: str) -> str:
+    """`source` without what a class that becomes a C type cannot have: `Generic` for a base,
+    overloads, slots and bare annotations. Every line keeps its number, for tracebacks."""
+    lines = source.splitlines()
+    names = re.findall(r"cdef class (\w+)", types)
+    for kind in ast.parse(source).body:
+        if not isinstance(kind, ast.ClassDef) or kind.name not in names:
+            continue
+        if "(Generic[" in lines[kind.lineno - 1]:
+            lines[kind.lineno - 1] = f"class {kind.name}:"
+            lines[lines.index("", kind.body[0].end_lineno)] = SUBSCRIPTS
+        for member in kind.body:
+            bare = isinstance(member, ast.AnnAssign) and member.value is None
+            if bare or ast.unparse(member).startswith(("@overload", "__slots__")):
+                first = getattr(member, "decorator_list", [member])[0].lineno
+                for number in range(first - 1, member.end_lineno):
+                    lines[number] = ""
+    return "\n".join(lines) + "\n"
+
+
+def copy_for_cython(module: str, folder: Path) -> Path:
+    """Put a module and its C types side by side in packages below `folder`."""
+    types = COMPILED["MODULES"][module]
+    copy = folder.joinpath(*module.split(".")).with_suffix(".py")
+    copy.parent.mkdir(parents=True, exist_ok=True)
+    copy.with_name("__init__.py").touch()
+    shutil.copy(types, copy.with_suffix(".pxd"))
+    if types.with_suffix(".pyx").exists():
+        return shutil.copy(types.with_suffix(".pyx"), copy.with_suffix(".pyx"))
+    source = COMPILED["source_of"](module).read_text("utf-8")
+    copy.write_text(without_typing(source, types.read_text("utf-8")), "utf-8")
+    return copy
+
+
+class Translate(build_ext):
+    """Python to C in a folder of the build, then as ever."""
 
     def run(self) -> None:
-        if self.inplace or self.editable_mode:
-            sys.exit("error: CONCUR_COMPILE is for wheels, not for editable installs")
+        for stale in Path("src/concur/compiled").glob("*.so") if self.inplace else ():
+            if f"concur.compiled.{stale.name.partition('.')[0]}" not in MODULES:
+                stale.unlink()
+        self.parallel = True
         super().run()
 
-
-def compiled() -> dict[str, Any]:
-    """What `setup` needs to know to compile. The first call of it only asks for `setup_requires`:
-    the checker that comes with mypyc needs the types of what Concur is built on."""
-    project = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))["project"]
-    checker = [r for r in project["optional-dependencies"]["dev"] if r.startswith("mypy")]
-    needs = {"setup_requires": [*checker, *project["dependencies"]]}
-    try:
-        from mypyc.build import mypycify
-    except ImportError:
-        return needs
-    files = [f"src/concur/simulate/{name}.py" for name in HOT]
-    return needs | {
-        "ext_modules": mypycify(files, opt_level="3", group_name="concur"),
-        "cmdclass": {"build_ext": NeverInPlace},
-    }
+    def build_extensions(self) -> None:
+        if shutil.which(self.compiler.compiler_so[0]) is None:
+            self.warn("no C compiler: the simulator will be half as fast")
+            return
+        folder = Path(self.build_temp).resolve()
+        copies = [str(copy_for_cython(module, folder)) for module in MODULES.values()]
+        try:
+            made = cythonize(copies, compiler_directives=DIRECTIVES, include_path=[str(folder)])
+        except CompileError as error:
+            self.warn(f"Cython refuses {error}: the simulator will be half as fast")
+            return
+        for extension, translated in zip(self.extensions, made, strict=True):
+            extension.sources = translated.sources
+        super().build_extensions()
 
 
-setup(**(compiled() if os.environ.get("CONCUR_COMPILE") == "1" else {}))
+wanted = os.name == "posix" and os.environ.get("CONCUR_PURE") != "1"
+setup(
+    ext_modules=[
+        Extension(name, [], optional=True, extra_compile_args=["-O2", "-g0", "-w"])
+        for name in (MODULES if wanted else ())
+    ],
+    cmdclass={"build_ext": Translate},
+)

@@ -2,19 +2,25 @@
 
 MultiPaxos with 5 replicas and 50 clients, no batching; cost model, durability, global properties
 and history recording are on; no trace file. That and the canary count seconds of CPU time, in which
-neighbours on the machine matter less. Then a campaign with one process and with two, by the clock
-on the wall.
+neighbours on the machine matter less. The core as it was compiled (`concur.compiled`) takes turns
+with pure Python. Then a campaign with one process and with two, by the clock on the wall.
 
     python benchmarks/simulator_speed.py [--seconds 0.5] [--seeds 8]
 """
 
 import argparse
+import os
+import platform
+import sys
 import time
+from multiprocessing import get_context
+from statistics import median
+from unittest.mock import patch
 
 import canary
 
 from concur import MultiPaxos, Simulation
-from concur.simulate import world
+from concur.compiled import IN_USE
 from concur.simulate.campaign import campaign
 
 
@@ -22,6 +28,7 @@ def deliveries_per_second(seconds: float) -> tuple[float, int, int]:
     simulation = Simulation(
         MultiPaxos(batch_max=1), replicas=5, clients=50, network="lan", seed=1, check_every=0
     )
+    simulation.run("ycsb-a", seconds=0.001, check=False)  # imports, and tables that are made once
     begin = time.process_time()
     run = simulation.run("ycsb-a", seconds=seconds, check=False)
     took = time.process_time() - begin
@@ -39,12 +46,27 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=float, default=0.5, help="virtual seconds of the run")
     parser.add_argument("--seeds", type=int, default=24, help="seeds of the campaigns; 0 for none")
+    parser.add_argument("--repeat", type=int, default=5)
     arguments = parser.parse_args()
-    print("compiled" if not world.__file__.endswith(".py") else "not compiled")
-    for _ in range(3):
-        canary.show(time.process_time)
-        rate, deliveries, operations = deliveries_per_second(arguments.seconds)
-        print(f"{rate:,.0f} deliveries/s ({deliveries:,} deliveries, {operations:,} operations)")
+    print(f"Python {platform.python_version()}, {sys.executable}")
+    rates: dict[str, list[float]] = {"compiled": [], "pure": []} if IN_USE else {"pure": []}
+    for _ in range(arguments.repeat):
+        for how, found in rates.items():
+            with (
+                patch.dict(os.environ, CONCUR_PURE=str(int(how == "pure"))),
+                get_context("spawn").Pool(1) as fresh,
+            ):
+                loop_s = fresh.apply(canary.loop_s, (time.process_time,))
+                rate, deliveries, operations = fresh.apply(
+                    deliveries_per_second, (arguments.seconds,)
+                )
+            found.append(rate)
+            print(
+                f"{how:9}{rate:8,.0f} deliveries/s ({deliveries:,} deliveries, {operations:,} "
+                f"operations); canary: five million additions in {loop_s:.3f} s"
+            )
+    for how, found in rates.items():
+        print(f"{how}: median {median(found):,.0f}, from {min(found):,.0f} to {max(found):,.0f}")
     if not arguments.seeds:
         return
     canary.show()

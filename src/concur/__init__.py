@@ -7,6 +7,7 @@ command line load when they are first used.
 import importlib
 from typing import TYPE_CHECKING, Any
 
+from concur import compiled
 from concur.errors import BadInput, ConcurError
 
 if TYPE_CHECKING:
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     )
     from concur.simulate.simulation import Simulation
     from concur.values import Map, Set
+
+compiled.prefer()
 
 _HOME = {
     "History": "concur.histories",

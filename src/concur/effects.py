@@ -11,7 +11,6 @@ happens into events and carry out the effects; the meaning of each is CORE.md's,
 """
 
 import typing
-from collections.abc import Iterable, Mapping
 from typing import Any, Union
 
 import msgspec
@@ -236,31 +235,6 @@ def patch(image: dict[tuple[str, str], Any], persist: Persist) -> None:
 
 def _parts(change: Change) -> tuple[str, str, Any]:
     return change.path, change.field, change.delta
-
-
-def changes_of(
-    path: str, before: Iterable[tuple[str, Any]], after: Mapping[str, Any]
-) -> list[Change]:
-    """How the durable fields of the node at `path` differ from what they were, by name."""
-    changes = []
-    for field, old in before:
-        new = after[field]
-        if new is old:
-            continue
-        kind = type(new)
-        if kind is not type(old):
-            changes.append(Change(path, field, new))
-        elif kind is Map:
-            change = Map.delta(old, new)
-            if change.put or change.removed:
-                changes.append(Change(path, field, change))
-        elif kind is Log:
-            moved = Log.delta(old, new)
-            if moved.base is not None or moved.appended or moved.keep != old.last_index:
-                changes.append(Change(path, field, moved))
-        elif old != new:
-            changes.append(Change(path, field, new))
-    return changes
 
 
 class Inputs(typing.Protocol):

@@ -19,12 +19,11 @@ CORE.md is the contract, rule by rule; the numbers in comments here are its.
 """
 
 import typing
-from collections import deque
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self, TypeVar
 
 import msgspec
+from msgspec.structs import astuple
 
 from concur.declarations import (
     Trigger,
@@ -60,10 +59,9 @@ from concur.effects import (
     TimerName,
     TurnEnd,
     Value,
-    changes_of,
     patch,
 )
-from concur.logs import Leadership
+from concur.logs import Leadership, Log
 from concur.messages import Command, Message, check_value
 from concur.parts.sessions import Sessions
 from concur.values import Map
@@ -86,7 +84,6 @@ STEP_CASCADE_MAX = 10_000
 """Messages to oneself and events from children that one step may set off; past it, fail-stop."""
 
 
-@lru_cache
 def seconds(duration_s: float) -> int:
     """A duration in seconds as integer nanoseconds, the unit of all times inside nodes."""
     return round(duration_s * SECOND)
@@ -133,6 +130,12 @@ class Config(msgspec.Struct, frozen=True):
 _EVENTS = typing.get_args(Event)
 
 
+def _declare(cls: "type[Node[Any]]", /, **kwargs: Any) -> None:
+    super(Node, cls).__init_subclass__(**kwargs)
+    collect_fields(cls)
+    collect_handlers(cls)
+
+
 class Node(Generic[P]):
     """Base of all roles. See the module's docstring for what a subclass looks like."""
 
@@ -157,10 +160,7 @@ class Node(Generic[P]):
     _from_child: ClassVar[dict[type, Callable[..., None]]] = {}
     _get_fields: "ClassVar[staticmethod[[Any], tuple[Any, ...]]]"
 
-    def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
-        collect_fields(cls)
-        collect_handlers(cls)
+    __init_subclass__: ClassVar[Any] = classmethod(_declare)  # Cython refuses a `def` of it
 
     def __init__(
         self,
@@ -180,7 +180,7 @@ class Node(Generic[P]):
         # A dictionary that shares its keys with those of other nodes, as they otherwise do, would
         # make every access to a field slower once a step looks into it.
         self.__dict__ = {}
-        self.id = id
+        self.id = self._id = id  # protocols read the one quicker, translated verbs the other
         self.params = params
         self.config = config
         self.machine = machine
@@ -190,7 +190,7 @@ class Node(Generic[P]):
         self._children: dict[str, Node[Any]] = {}
         if parent is None:
             self._out: list[Effect] = []  # of this step, by nodes below with it
-            self._pending: deque[tuple[Node[Any], Any, Any]] = deque()
+            self._pending: list[tuple[Node[Any], Any, Any]] = []
             self._dropped: list[str] = []
             self._ahead = 0  # how many effects of this step wait for nothing that it persists
             self._image: Map[tuple[str, str], Any] = Map(durable or {})
@@ -253,17 +253,10 @@ class Node(Generic[P]):
             if self._pending:
                 self._cascade()
             effects, self._out = self._out, []
-            fields = self.__dict__
-            for field, value in self._persisted:
-                if fields[field] is not value:
-                    break
-            else:
-                if not (self._children or self._dropped):
-                    self._ahead = 0
-                    return effects
-            changes = self._changes()
-            if changes:
-                effects.insert(self._ahead, Persist(tuple(changes)))
+            if self._dropped or self._has_rebound():
+                changes = self._changes()
+                if changes:
+                    effects.insert(self._ahead, Persist(tuple(changes)))
             self._ahead = 0
             return effects
         except BaseException:
@@ -308,8 +301,16 @@ class Node(Generic[P]):
         return changes
 
     def _own_changes(self) -> list[Change]:
-        before, self._persisted = self._persisted, self._durable()
-        return changes_of(self._path, before, self.__dict__)
+        fields, changes, persisted = self.__dict__, [], list(self._persisted)
+        for at, (field, old) in enumerate(persisted):
+            new = fields[field]
+            if new is not old:
+                persisted[at] = field, new
+                change = change_of(self._path, field, old, new)
+                if change is not None:
+                    changes.append(change)
+        self._persisted = tuple(persisted)
+        return changes
 
     def _cascade(self) -> None:
         """Messages to oneself (15) and what children reported (16), within the same step."""
@@ -317,7 +318,7 @@ class Node(Generic[P]):
         for _ in range(STEP_CASCADE_MAX):
             if not pending:
                 return
-            node, source, what = pending.popleft()
+            node, source, what = pending.pop(0)
             if node is not self and self._at(node._path) is not node:
                 continue  # dropped meanwhile
             if isinstance(what, Message):
@@ -335,8 +336,9 @@ class Node(Generic[P]):
 
     def _dispatch(self, source: str, event: Event) -> None:
         kind = type(event)
-        if kind is Invoke and Invoke in self._events:
-            self._events[Invoke](self, event.op, event.body)  # type: ignore[union-attr]
+        handler = self._events.get(kind)
+        if kind is Invoke and handler is not None:
+            handler(self, event.op, event.body)  # type: ignore[union-attr]
             return
         if kind is Timer:
             node = self._at(event.path)  # type: ignore[union-attr]
@@ -353,13 +355,12 @@ class Node(Generic[P]):
             if node is not None and SnapshotSaved in node._events:
                 node._events[SnapshotSaved](node, event.index)  # type: ignore[union-attr]
             return
-        handler = self._events.get(kind)
         if kind is Start:
             self.incarnation, self.began = event.incarnation, event.kind  # type: ignore[union-attr]
             if handler is not None:
                 handler(self, event)
         elif handler is not None:
-            handler(self, *msgspec.structs.astuple(event))
+            handler(self, *astuple(event))
         elif kind is Invoke:
             raise TypeError(f"{type(self).__name__} handles no Invoke, so nobody can ask it")
         if kind in (TurnEnd, LinkDown, LinkUp):
@@ -391,18 +392,22 @@ class Node(Generic[P]):
         for field, value in self._persisted:
             if fields[field] is not value:
                 return True
-        return any(map(Node._has_rebound, self._children.values()))
+        if self._children:
+            for child in self._children.values():
+                if child._has_rebound():
+                    return True
+        return False
 
     def send(self, to: str, message: Message) -> None:
         """Send to an address. A message to oneself is handled at the end of this step."""
-        if to == self.id:
+        if to == self._id:
             self._pending.append((self, to, message))
         else:
             self._root._out.append(Send(to, message, self._path))
 
     def broadcast(self, to: tuple[str, ...], message: Message) -> None:
         """Send to each of several addresses: a message, and a sender's cost, for every one."""
-        id, path, out = self.id, self._path, self._root._out
+        id, path, out = self._id, self._path, self._root._out
         for address in to:
             if address == id:
                 self._pending.append((self, id, message))
@@ -489,8 +494,8 @@ class Node(Generic[P]):
 
     def query(self, body: bytes) -> bytes:
         """The result of a read-only command on the executed prefix."""
-        _, result = self.machine.run(self.machine_state, body)
-        return typing.cast(bytes, result)
+        result: bytes = self.machine.run(self.machine_state, body)[1]
+        return result
 
     def capture(self, mark: tuple[int, str], members: tuple[str, ...]) -> Snapshot:
         """A snapshot of what has been executed so far."""
@@ -636,6 +641,22 @@ class Node(Generic[P]):
         for child in self._children.values():
             broken += child.broken_invariants()
         return broken
+
+
+def change_of(path: str, field: str, old: Any, new: Any) -> Change | None:
+    """How a durable field of the node at `path` has changed, if it has (4)."""
+    kind = type(new)
+    if kind is not type(old):
+        return Change(path, field, new)
+    if kind is Map:
+        delta: Any = Map.delta(old, new)
+        changed = delta.put or delta.removed
+    elif kind is Log:
+        delta = Log.delta(old, new)
+        changed = delta.base is not None or delta.appended or delta.keep != old.last_index
+    else:
+        delta, changed = new, old != new
+    return Change(path, field, delta) if changed else None
 
 
 __all__ = [

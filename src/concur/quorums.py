@@ -72,7 +72,7 @@ class Quorums(msgspec.Struct, frozen=True):
     def count(self, votes: Collection[str]) -> int:
         """How many members voted; outsiders and repetitions do not count."""
         assert not isinstance(votes, str), "votes are a collection of ids, not one id"
-        return sum(map(votes.__contains__, self.members))
+        return len({*self.members}.intersection(votes))
 
 
 class QuorumSystem(Quorums, frozen=True):

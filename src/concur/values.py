@@ -116,12 +116,13 @@ class Map(Generic[K, V]):
     _items: "immutables.Map[K, V]"
     _recent: list[Any]
     """A link [link before, length, *keys]; its identity names this version of the map."""
-    _hash: int
+    _hash: int | None
 
     def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = ()) -> None:
         pairs = items.items() if isinstance(items, Map) else items
         self._items = immutables.Map(pairs)
         self._recent = _root()
+        self._hash = None
 
     def put(self, key: K, value: V) -> "Map[K, V]":
         """This map with `key` bound to `value`; the map itself if it already was, identically."""
@@ -129,15 +130,15 @@ class Map(Generic[K, V]):
         items = before.set(key, value)
         if items is before:
             return self
-        result: Map[K, V] = _new(Map)
-        result._items = items
+        result: Map[K, V] = Map.__new__(Map)
+        result._items, result._hash = items, None
         length = recent[1]
-        result._recent = [recent, length + 1, key] if length < RECENT_MAX else _link(recent, key)
+        result._recent = [recent, length + 1, key] if length < RECENT_MAX else _link(recent, (key,))
         return result
 
     def remove(self, key: K) -> "Map[K, V]":
         """This map without `key`. Raises KeyError if it is absent."""
-        return _map(self._items.delete(key), _link(self._recent, key))
+        return _map(self._items.delete(key), _link(self._recent, (key,)))
 
     def discard(self, key: K) -> "Map[K, V]":
         return self.remove(key) if key in self._items else self
@@ -145,7 +146,7 @@ class Map(Generic[K, V]):
     def update(self, pairs: Iterable[tuple[K, V]]) -> "Map[K, V]":
         """This map with each of the pairs put, in turn."""
         bound = dict(pairs)
-        return _map(self._items.update(bound), _link(self._recent, *bound)) if bound else self
+        return _map(self._items.update(bound), _link(self._recent, tuple(bound))) if bound else self
 
     def without(self, keys: Iterable[K]) -> "Map[K, V]":
         """This map without any of `keys`; absent ones are ignored."""
@@ -157,7 +158,8 @@ class Map(Generic[K, V]):
     @overload
     def get(self, key: K, default: D) -> V | D: ...
     def get(self, key: K, default: Any = None) -> Any:
-        return self._items.get(key, default)
+        items = self._items
+        return items[key] if key in items else default  # noqa: SIM401 - their `get` is slower
 
     def get_all(self, keys: Iterable[K]) -> list[V | None]:
         """`get` of each."""
@@ -187,22 +189,21 @@ class Map(Generic[K, V]):
             for key in delta.removed:
                 del edit[key]
             items = edit.finish()
-        return _map(items, _link(self._recent, *map(_first, delta.put), *delta.removed))
+        return _map(items, _link(self._recent, (*map(_first, delta.put), *delta.removed)))
 
-    @staticmethod
-    def delta(old: "Map[K, V]", new: "Map[K, V]") -> MapDelta[K, V]:
-        """What turns `old` into `new`; empty if they are equal."""
+    def delta(self, new: "Map[K, V]") -> MapDelta[K, V]:
+        """What turns this map into `new`; empty if they are equal."""
         link: Any = new._recent
-        if link[0] is old._recent and len(link) == 3:  # one key, by far the commonest case
+        if link[0] is self._recent and len(link) == 3:  # one key, by far the commonest case
             key = link[2]
-            value = new._items.get(key, _MISSING)
+            value = new.get(key, _MISSING)
             if value is _MISSING:
                 return MapDelta((), (key,))
-            past = old._items.get(key, _MISSING)
+            past = self.get(key, _MISSING)
             if past is _MISSING or past != value or type(past) is not type(value):
                 return MapDelta(((key, value),), ())
             return MapDelta((), ())
-        origin = old._recent
+        origin = self._recent
         changed = []
         while link is not None and link is not origin:
             changed += link[2:]
@@ -212,10 +213,10 @@ class Map(Generic[K, V]):
         if link is not None:
             keys: list[K] = canonical(dict.fromkeys(changed))
         else:
-            keys = canonical({**dict.fromkeys(old._items), **dict.fromkeys(new._items)})
+            keys = canonical({**dict.fromkeys(self._items), **dict.fromkeys(new._items)})
         put = []
         removed = []
-        after, before = new._items.get, old._items.get
+        after, before = new._items.get, self._items.get
         for key in keys:
             value = after(key, _MISSING)
             past = before(key, _MISSING)
@@ -245,11 +246,9 @@ class Map(Generic[K, V]):
         return self._items is other._items or self._items == other._items
 
     def __hash__(self) -> int:
-        try:
-            return self._hash
-        except AttributeError:
+        if self._hash is None:
             self._hash = hash(self._items)
-            return self._hash
+        return self._hash
 
     def __repr__(self) -> str:
         return f"Map({{{', '.join(f'{k!r}: {v!r}' for k, v in self.items())}}})"
@@ -259,9 +258,8 @@ class Map(Generic[K, V]):
 
 
 def _map(items: "immutables.Map[K, V]", recent: Any) -> Map[K, V]:
-    result: Map[K, V] = _new(Map)
-    result._items = items
-    result._recent = recent
+    result: Map[K, V] = Map.__new__(Map)
+    result._items, result._recent, result._hash = items, recent, None
     return result
 
 
@@ -269,7 +267,7 @@ def _root() -> list[Any]:
     return [None, 0]
 
 
-def _link(before: list[Any], *keys: Any) -> list[Any]:
+def _link(before: list[Any], keys: tuple[Any, ...]) -> list[Any]:
     length = before[1] + len(keys)
     if length > RECENT_MAX:
         link: Any = before
@@ -278,9 +276,6 @@ def _link(before: list[Any], *keys: Any) -> list[Any]:
         link[0] = None  # forget what is older; `delta` then compares the maps whole
         length = RECENT_KEPT + 1
     return [before, length, *keys]
-
-
-_new = object.__new__
 
 
 def encode_collection(value: object) -> object:

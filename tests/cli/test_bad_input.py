@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from concur.serve import process
-from concur.simulate.world import World
+from concur.simulate.simulation import Simulation
 from tests.cli.helpers import TINY, concur, refused
 
 
@@ -13,7 +13,7 @@ from tests.cli.helpers import TINY, concur, refused
 def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """And whatever is written would be written here."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(World, "start", lambda self: pytest.fail("something ran"))
+    monkeypatch.setattr(Simulation, "_drive", lambda *_: pytest.fail("something ran"))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 import pytest
 
 from concur.protocols.multi_paxos import MultiPaxos
-from concur.simulate.world import World
+from concur.simulate.simulation import Simulation
 from tests.cli.helpers import concur, concur_json, refused
 
 ELECTION = (
@@ -306,7 +306,7 @@ def test_wrong_input_is_refused_before_anything_runs(
     options: str, complaint: str, busy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(World, "start", lambda self: pytest.fail("something ran"))
+    monkeypatch.setattr(Simulation, "_drive", lambda *_: pytest.fail("something ran"))
     link = tmp_path / "link.svg"
     link.symlink_to("elsewhere.svg")
     assert complaint in refused("replay", str(busy), *options.split())

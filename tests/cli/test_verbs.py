@@ -12,7 +12,6 @@ from concur.cli import terminal
 from concur.cli.compare import print_comparison
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.simulate.simulation import Simulation
-from concur.simulate.world import World
 from tests.cli.helpers import TINY, concur, concur_json
 from tests.score.made import many, verdict
 
@@ -166,7 +165,7 @@ def test_an_interrupted_run_prints_no_table(monkeypatch: pytest.MonkeyPatch) -> 
     def stop(*_: Any) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(World, "start", stop)
+    monkeypatch.setattr(Simulation, "_drive", stop)
     done = concur("simulate", "multi-paxos", *TINY, "--faults", "all")
     assert done.exit_code == 130
     assert done.stdout == ""

@@ -27,7 +27,9 @@ FREQUENT: dict[str, Any] = {"heartbeat_s": 0.02, "election_timeout_s": (0.06, 0.
 CASES: dict[str, tuple[Protocol, float, dict[str, float]]] = {
     "multi-paxos": (MultiPaxos(snapshot_every=100), 15, {"leader changes": 1}),
     "raft": (Raft(snapshot_every=100), 10, {"leader changes": 1}),
-    "raft, leases": (Raft(reads="lease", **FREQUENT), 10, {"leader changes": 1}),
+    "raft, nearby": (
+        Raft(reads="lease", acknowledge_first=True, **FREQUENT), 10, {"leader changes": 1},
+    ),
     "viewstamped-replication": (
         ViewstampedReplication(snapshot_every=100), 15, {"leader changes": 1, "recovered": 1},
     ),

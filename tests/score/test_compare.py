@@ -18,6 +18,7 @@ from concur.score.setting import default_seconds, load_and_machine, seeds_of, se
 from concur.score.story import fitted, hosts, shown, story, withheld
 from concur.score.words import figure, findings, listed
 from concur.simulate.networks import network
+from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
 from tests.score.made import comparison, many, row, run
 
@@ -221,13 +222,13 @@ def test_spares_are_for_protocols_whose_members_can_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     universes = {}
-    start = World.start
+    drive = Simulation._drive
 
-    def note(world: World) -> None:
+    def note(run: Simulation, world: World, *rest: Any) -> None:
         universes[world.protocol.label] = len(world.config.universe)
-        start(world)
+        drive(run, world, *rest)
 
-    monkeypatch.setattr(World, "start", note)
+    monkeypatch.setattr(Simulation, "_drive", note)
     compare([Raft(), MultiPaxos(), Unreplicated()], spares=4, faults="partition", **TINY)
     assert universes == {"raft": 7, "multi-paxos": 3, "unreplicated": 1}
     compare([Raft()], faults="membership-change", **TINY)

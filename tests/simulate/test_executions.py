@@ -60,7 +60,7 @@ def test_replicas_that_executed_the_same_hold_one_state() -> None:
 
 
 def test_an_outcome_is_shared_only_between_the_very_same_objects() -> None:
-    shared = Executions(KV.initial())
+    shared = Executions(KV.initial(), 5)
     state, sessions, result = shared.execute(Sessions(), KV, KV.initial(), opening("c", 1))
     name = decode(result or b"", str)
     command = put(name, 1, 5)
@@ -74,7 +74,7 @@ def test_an_outcome_is_shared_only_between_the_very_same_objects() -> None:
 
 
 def test_only_the_latest_executions_are_remembered() -> None:
-    shared = Executions(Map())
+    shared = Executions(Map(), 5)
     state, sessions, result = shared.execute(Sessions(), KV, Map(), opening("c", 1))
     name = decode(result or b"", str)
     for seq in range(1, 2 * REMEMBERED_MAX):
@@ -92,7 +92,7 @@ def test_a_machine_that_is_not_pure_is_noticed() -> None:
 
 
 def test_states_that_change_in_place_are_never_shared() -> None:
-    assert Executions.of(InPlace()) is None
-    assert Executions.of(Adaptor(Object, {"add": (int,)})) is None
-    assert Executions.of(None) is None
-    assert isinstance(Executions.of(KV), Executions)
+    assert Executions.of(InPlace(), 3) is None
+    assert Executions.of(Adaptor(Object, {"add": (int,)}), 3) is None
+    assert Executions.of(None, 3) is None
+    assert isinstance(Executions.of(KV, 3), Executions)

@@ -72,7 +72,9 @@ def _version(wanted: bool) -> None:
     if wanted:
         from importlib.metadata import version
 
-        print(f"concur {version('concur-consensus')}")
+        from concur.compiled import IN_USE
+
+        print(f"concur {version('concur-consensus')} ({'compiled' if IN_USE else 'pure Python'})")
         raise typer.Exit
 
 

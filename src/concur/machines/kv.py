@@ -112,18 +112,18 @@ class KeyValue(Machine[KvState, KvCommand]):
 
     def validate(self, command: KvCommand) -> None:
         kind = type(command)
-        key = command.start if isinstance(command, Scan) else command.key
+        key = command.start if kind is Scan else command.key  # type: ignore[union-attr]
         wrong = refuse_length(key, KEY_LENGTH_MAX)
         if wrong:
             raise BadInput(f"kv key: {wrong}")
         if kind is Get or kind is Delete:
             return
-        if isinstance(command, Scan):
+        if type(command) is Scan:
             if not 1 <= command.limit <= SCAN_LIMIT_MAX:
                 raise BadInput(f"kv scan limit: {command.limit}, expected 1 to {SCAN_LIMIT_MAX}")
             return
         values: tuple[Scalar, ...]
-        if isinstance(command, Cas):
+        if type(command) is Cas:
             values = (command.old, command.new)
         else:
             values = (command.value,)  # type: ignore[union-attr]
@@ -193,7 +193,7 @@ class KeyValue(Machine[KvState, KvCommand]):
         kind = type(command)
         if kind is Get or kind is Scan or kind is Delete:
             return "ok", result, None
-        if isinstance(command, Cas):
+        if type(command) is Cas:
             value = (command.old, command.new)
             return ("ok", value, None) if result is True else ("fail", value, "mismatch")
         return "ok", command.value, None  # type: ignore[union-attr]

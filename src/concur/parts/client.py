@@ -209,8 +209,8 @@ class Client(Node[C]):
         self._wait(operation, wait)
 
     def _wait(self, operation: Operation, wait_ns: int) -> None:
-        left = max(operation.until_ns - self.uptime, 0)
-        self.set_timer(("retry", operation.op), min(wait_ns, left))
+        left = operation.until_ns - self.uptime
+        self.set_timer(("retry", operation.op), wait_ns if wait_ns <= left else max(left, 0))
 
     @on(Timer("retry"))
     def retry(self, op: int) -> None:
@@ -300,7 +300,8 @@ class Client(Node[C]):
         return None
 
     def _remove(self, operation: Operation) -> None:
-        self.operations = tuple([o for o in self.operations if o.op != operation.op])
+        at = self.operations.index(operation)
+        self.operations = self.operations[:at] + self.operations[at + 1 :]
 
     def _finish(self, operation: Operation, outcome: Outcome) -> None:
         self.cancel_timer(("retry", operation.op))

@@ -36,12 +36,14 @@ class Execution(Snapshots[B], QuorumReads[B]):
         """Execute what follows `committed`, and count it there. Answer `clients`, one for each
         command, if it was this replica that they asked, since it leads."""
         self.committed += 1
-        for at, command in enumerate(batch):
+        answered = 0
+        for command in batch:
             result = self.execute(command)
             self.decide(self.executed, command)
             if clients:
-                self.send(clients[at], Reply(command.session, command.seq, result))
+                self.send(clients[answered], Reply(command.session, command.seq, result))
                 self.under_way_bytes -= command.weight
+                answered += 1
 
     def end_batch(self, batch: tuple[Command, ...]) -> int:
         """Take a snapshot, if it is time, when all that `batch` leads to is done. -> its bytes."""

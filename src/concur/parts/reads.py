@@ -90,11 +90,12 @@ class QuorumReads(Batching[B]):
         if round <= self.confirmed:
             return
         # The newest round that a quorum has acknowledged, or a later one.
-        replicas, rounds = zip(*sorted(acked.items(), key=_round, reverse=True), strict=True)
-        for count, reached in enumerate(rounds, 1):
+        replicas: tuple[str, ...] = (self.id,)
+        for replica, reached in sorted(acked.items(), key=_round, reverse=True):
             if reached <= self.confirmed:
                 return
-            if self.is_read_quorum((self.id, *replicas[:count])):
+            replicas += (replica,)
+            if self.is_read_quorum(replicas):
                 self.confirmed = reached
                 self.serve_reads()
                 return
@@ -114,7 +115,9 @@ class QuorumReads(Batching[B]):
                 self.serve_reads()
 
     def turn_end_due(self) -> bool:
-        return bool(self.queue or self.reads)
+        if self.queue:
+            return True
+        return self.reads[-1].round > self.round if self.reads else False
 
     def end_turn(self) -> None:
         super().end_turn()

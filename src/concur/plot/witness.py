@@ -185,8 +185,7 @@ class Witness(Recorder):
         self._world = world
         self._write = Renderer(world.machine)
         self._nodes = self._wanted(world)
-        _listen(world, "transmit", self._transmitted)
-        _listen(world, "observe", self._observed)
+        world.on_transmit, world.on_observe = self._transmitted, self._observed
         _listen(world, "crash", self._crashed)
         _listen(world, "break_stream", self._stream_broke)
         _listen(world, "_begin", self._fault_began)

@@ -23,16 +23,27 @@ CHECK_EVERY = 32
 """Commands whose number is divisible by this are executed by every replica, and compared."""
 
 
+class Execution:
+    """What went in, alive so that its id stays its own; what came out; by how many it is wanted."""
+
+    def __init__(
+        self, command: Command, state: Any, sessions: Sessions, outcome: Outcome, wanted: int
+    ) -> None:
+        self.command, self.state, self.sessions = command, state, sessions
+        self.outcome, self.wanted = outcome, wanted
+
+
 class Executions:
     """The latest executions of one world, by the identity of all that goes in."""
 
-    def __init__(self, first: Any) -> None:
-        """`first` is the machine's initial state, which all replicas then share."""
+    def __init__(self, first: Any, replicas: int) -> None:
+        """`first` is the machine's initial state, which so many replicas then share."""
         self._first = first
-        self._known: dict[tuple[int, int, int], tuple[Any, Outcome]] = {}
+        self._others = replicas - 1
+        self._known: dict[int, Execution] = {}
 
     @classmethod
-    def of(cls, machine: Any) -> "Self | None":
+    def of(cls, machine: Any, replicas: int) -> "Self | None":
         """For the replicas of `machine`; None if its states may change in place."""
         if machine is None or not machine.pure:
             return None
@@ -41,7 +52,7 @@ class Executions:
             hash(first)
         except TypeError:
             return None
-        return cls(first)
+        return cls(first, replicas)
 
     def begin(self, state: Any) -> Any:
         """The initial state of a node: the one object for all."""
@@ -49,10 +60,13 @@ class Executions:
 
     def execute(self, sessions: Sessions, machine: Any, state: Any, command: Command) -> Outcome:
         """As `Sessions.execute`."""
-        key = id(command), id(state), id(sessions)
+        key = id(sessions)
         known = self._known.get(key)
-        if known is not None:
-            outcome = known[1]
+        if known is not None and known.command is command and known.state is state:
+            outcome = known.outcome
+            known.wanted -= 1
+            if not known.wanted:
+                del self._known[key]
             if command.seq % CHECK_EVERY == 0:
                 refuse_difference(
                     machine, state, outcome, sessions.execute(machine, state, command)
@@ -61,7 +75,7 @@ class Executions:
         outcome = sessions.execute(machine, state, command)
         if len(self._known) == REMEMBERED_MAX:
             del self._known[next(iter(self._known))]
-        self._known[key] = (command, state, sessions), outcome  # alive, so their ids stay theirs
+        self._known[key] = Execution(command, state, sessions, outcome, self._others)
         return outcome
 
 

@@ -1,7 +1,5 @@
 """Hosts: CPU, disk, clock and crash fate, shared by the nodes that stand on them."""
 
-from collections import deque
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from concur.base import Role
@@ -59,7 +57,7 @@ class Place:
         self.host = host
         self.id = id
         self.role = role
-        self.cpu = cpu
+        self.receive_ns, self.send_ns, self.byte_ps = cpu.receive_ns, cpu.send_ns, cpu.byte_ps
         self.stream = role.links == "stream"
         self.own_time = role.cost in ("client", "memory")
         self.memory = role.cost == "memory"
@@ -114,7 +112,8 @@ class Place:
         All durable fields at once, which costs nothing, if the node has no children and its step is
         one record; else a dict by (path, field), with None for a node that was dropped.
         """
-        node: Any = self.node
+        node = self.node
+        assert node is not None
         if not (node._children or self.unsafe or persist.changes[-1].path):
             return node._persisted
         return {
@@ -147,6 +146,10 @@ class Place:
             for field, value in self.newest:
                 self.image["", field] = value
             self.newest = None
+
+    def envelope(self, event: Event, timer: list[int] | None = None) -> Envelope:
+        """An event other than a message, on its way here."""
+        return self, event, timer, "", ""
 
     def rings(self, event: Timer, timer: Any) -> bool:
         """Whether a timer whose time has come is still set; it then no longer is."""
@@ -205,7 +208,8 @@ class Host:
         self.drift_from = 0
         self.drifted_ns = 0
         self.drifted_at_start = 0
-        self.inbox: deque[Envelope] = deque()
+        self.inbox: list[Envelope] = []
+        self.inbox_max = world.costs.inbox_max
         self.waking = False
         self.free_at = 0
         self.cpu_ns = 0
@@ -247,7 +251,7 @@ class Host:
             world.count["wiped"] += 1
         for place in self.places:
             start = place.create(kind)
-            place.arrive(envelope(place, start))
+            place.arrive(place.envelope(start))
         if kind != "new":
             world.streams_of(self.name)
         return True
@@ -333,7 +337,7 @@ class Host:
             return
         now = self.world.now
         if self.inbox or now < self.free_at:
-            if len(self.inbox) >= self.world.costs.inbox_max:
+            if len(self.inbox) >= self.inbox_max:
                 self.world.count["dropped: inbox full"] += 1
                 return
             self.inbox.append(envelope)
@@ -342,7 +346,7 @@ class Host:
                 self.world.at(self.free_at, self._wake, self.epoch)
             return
         self.clock = now
-        self._steps((envelope,))
+        self._step(envelope)
         self._end_turn()
 
     def arrive_alone(self, envelope: Envelope) -> None:
@@ -352,10 +356,10 @@ class Host:
             return
         place = envelope[0]
         self.clock = now = self.world.now
-        self._steps((envelope,))
+        self._step(envelope)
         if place.turn_end:
-            self._steps(((place, TURN_END, None, "", ""),))
-        if place.role.cost == "client":
+            self._step((place, TURN_END, None, "", ""))
+        if not place.memory:
             self.cpu_ns += self.clock - now
         if self.dirty and not self.syncing:
             self._sync()
@@ -372,13 +376,12 @@ class Host:
             return
         self.clock = world.now
         most = world.costs.turn_events_max
-        if len(inbox) <= most:
-            turn, self.inbox = inbox, deque()
-        else:
-            turn = deque([inbox.popleft() for _ in range(most)])
-        self._steps(turn)
-        if world.violations:
-            return
+        self.inbox = inbox[most:]
+        del inbox[most:]
+        for envelope in inbox:
+            self._step(envelope)
+            if world.violations:
+                return
         self._end_turn()
         if self.inbox and not self.waking:
             self.waking = True
@@ -388,54 +391,46 @@ class Host:
         for place in self.places:
             node = place.node
             if node is not None and (node._children or (place.turn_end and node.turn_end_due())):
-                self._steps(((place, TURN_END, None, "", ""),))
+                self._step((place, TURN_END, None, "", ""))
         self.cpu_ns += self.clock - self.world.now
         if self.clock > self.free_at:
             self.free_at = self.clock
         if self.dirty and not self.syncing:
             self._sync()
 
-    def _steps(self, envelopes: Iterable[Envelope]) -> None:
-        """One step of a node for each envelope, and its effects; stops at a violation.
-
-        Every message of a run passes through this loop, so a delivery has a branch of its own.
-        """
+    def _step(self, envelope: Envelope) -> None:
+        """One step of a node, and its effects. Every message of a run passes through here."""
         world = self.world
-        for envelope in envelopes:
-            place, what, size, source, path = envelope
-            node = place.node
-            if node is None:
-                continue
-            world.steps += 1
-            try:
-                if source:
-                    cpu = place.cpu
-                    self.clock += (cpu.receive_ns + size * cpu.byte_ps // 1000) * self.slow
-                elif type(what) is Timer and not place.rings(what, size):
-                    world.steps -= 1  # cancelled or replaced while it queued
-                    continue
-                else:
-                    world.other_steps += 1
-                effects = node.deliver(source, what, path)
-            except Exception as error:  # a step that raises is a fail-stop of the node (1)
-                if world.raise_errors:
-                    raise
-                reason = f"{type(error).__name__}: {error}"
-                world.violate("no_step_raises", f"{reason} in {event_of(envelope)}", place.id)
-                return
-            if world.recorder is not None:
-                world.recorder.step(world, place, event_of(envelope), effects)
-            if effects:
-                self._carry_out(place, effects)
-            if world.check_every and world.steps % world.check_every == 0:
-                for name in node.broken_invariants():
-                    world.violate(name, f"broken by {event_of(envelope)}", place.id)
-            if world.violations:
-                return
+        place, what, detail, source, path = envelope
+        node = place.node
+        if node is None:
+            return
+        if source:
+            size = detail
+            self.clock += (place.receive_ns + size * place.byte_ps // 1000) * self.slow
+        elif type(what) is Timer and not place.rings(what, detail):
+            return  # cancelled or replaced while it queued
+        else:
+            world.other_steps += 1
+        world.steps += 1
+        try:
+            effects = Node.deliver(node, source, what, path)
+        except Exception as error:  # a step that raises is a fail-stop of the node (1)
+            if world.raise_errors:
+                raise
+            reason = f"{type(error).__name__}: {error}"
+            world.violate("no_step_raises", f"{reason} in {event_of(envelope)}", place.id)
+            return
+        if world.recorder is not None:
+            world.recorder.step(world, place, event_of(envelope), effects)
+        if effects:
+            self._carry_out(place, effects)
+        if world.check_every and world.steps % world.check_every == 0:
+            for name in node.broken_invariants():
+                world.violate(name, f"broken by {event_of(envelope)}", place.id)
 
     def _carry_out(self, place: Place, effects: list[Effect]) -> None:
         world = self.world
-        cpu = place.cpu
         hold, waits = self.dirty > 0, True  # whether what is said is held; what follows a record is
         if place.special:
             if place.memory or "send_before_durable" in place.unsafe:
@@ -449,7 +444,7 @@ class Host:
                 if effect.message is not message:  # type: ignore[union-attr]
                     message = effect.message  # type: ignore[union-attr]
                     size = len(encode(message))
-                    cost_ns = (cpu.send_ns + size * cpu.byte_ps // 1000) * self.slow
+                    cost_ns = (place.send_ns + size * place.byte_ps // 1000) * self.slow
                 self.clock = clock = self.clock + cost_ns
                 if hold:
                     self.buffer.append((place, effect, size, None, clock))
@@ -499,12 +494,16 @@ class Host:
 
     # --- disk ---------------------------------------------------------------------------------
 
+    def _writing_ns(self, size: int) -> int:
+        disk = self.world.costs.disk
+        sync_ns, byte_ps = disk.sync_ns, disk.byte_ps
+        return (sync_ns + size * byte_ps // 1000) * self.disk_slow
+
     def _sync(self) -> None:
         """Write what has gathered, in one sync, and hold what depends on it until then."""
-        disk = self.world.costs.disk
         self.in_sync, self.buffer = self.buffer, []
         size, self.dirty_bytes = self.dirty_bytes, 0
-        took = (disk.sync_ns + size * disk.byte_ps // 1000) * self.disk_slow
+        took = self._writing_ns(size)
         self.syncing = True
         self.world.count["syncs"] += 1
         begins = max(self.in_sync[-1][4], self.world.now)
@@ -522,13 +521,12 @@ class Host:
         done, self.in_sync = self.in_sync, []
         self.syncing = False
         now = self.world.now
-        transmit = self.world.transmit
         for place, effect, size, values, _ in done:
             if values is not None:
                 place.write(effect, values)  # type: ignore[arg-type]
                 self.dirty -= 1
             elif type(effect) is Send:
-                transmit(place, effect.to, effect, size, now)
+                self.world.transmit(place, effect.to, effect, size, now)
             else:
                 self._release(place, effect, size, now)
                 if epoch != self.epoch or self.world.violations:
@@ -544,15 +542,14 @@ class Host:
             self._sync()
 
     def _save(self, place: Place, effect: SaveSnapshot) -> None:
-        world, disk = self.world, self.world.costs.disk
+        world = self.world
         world.count["snapshots"] += 1
         size = 0
         if place.node is not None and place.node.machine is not None:
             machine = place.node.machine
             size = len(machine.snapshot(machine.release(effect.snapshot.machine)))
-        took = (disk.sync_ns + size * disk.byte_ps // 1000) * self.disk_slow
         # In order, or an older snapshot would take the place of a newer one.
-        place.saved_at = max(world.now, place.saved_at) + took
+        place.saved_at = max(world.now, place.saved_at) + self._writing_ns(size)
         world.at(place.saved_at, self._saved, (place, effect, self.epoch))
 
     def _saved(self, argument: tuple[Place, SaveSnapshot, int]) -> None:
@@ -560,7 +557,7 @@ class Host:
         node = place.node
         if epoch == self.epoch and node is not None and node._at(effect.path) is not None:
             place.saved[effect.path] = effect.snapshot
-            place.arrive(envelope(place, SnapshotSaved(effect.snapshot.index, effect.path)))
+            place.arrive(place.envelope(SnapshotSaved(effect.snapshot.index, effect.path)))
 
     # --- timers -------------------------------------------------------------------------------
 
@@ -573,7 +570,7 @@ class Host:
         wait = effect.after_ns
         if self.drift_ppm:
             wait -= wait * self.drift_ppm // 1_000_000
-        deadline = self.clock + (wait if wait > 0 else 0)
+        deadline = self.clock + (0 if wait < 0 else wait if wait < NEVER else NEVER)
         key = (effect.path, effect.name)
         timer = place.timers.get(key)
         if timer is not None:
@@ -593,21 +590,10 @@ class Host:
             self.world.set_timer(timer[0], self._ring, argument)
             return
         timer[1] = NEVER
-        place.arrive(envelope(place, Timer(key[1], key[0]), timer))
-
-
-def envelope(place: Place, event: Event, timer: list[int] | None = None) -> Envelope:
-    """An event other than a message, on its way."""
-    return place, event, timer, "", ""
+        place.arrive(place.envelope(Timer(key[1], key[0]), timer))
 
 
 def event_of(envelope: Envelope) -> Event:
     """The event that an envelope holds."""
     _, what, _, source, path = envelope
     return Deliver(source, what, path) if source else what
-
-
-def stale(argument: tuple[Place, tuple[str, TimerName], list[int]]) -> bool:
-    """Whether a timer on its way to `_ring` was cancelled or replaced."""
-    place, key, timer = argument
-    return place.timers.get(key) is not timer

@@ -10,10 +10,8 @@ at its cost, ends the turn, and syncs its disk once for all of them. What a step
 waits, first in first out, until every record up to its own is durable (5).
 """
 
-from bisect import bisect, insort
 from collections import Counter
 from collections.abc import Callable, Iterable
-from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from msgspec import structs
@@ -32,6 +30,7 @@ from concur.effects import (
     Ok,
     Outcome,
     Send,
+    TimerName,
 )
 from concur.errors import BadInput
 from concur.faults.base import Fault
@@ -40,10 +39,10 @@ from concur.messages import encode
 from concur.node import SECOND, Config, seconds
 from concur.parts.membership import OPERATOR, Order
 from concur.properties import STANDARD, Broken, Property, Violation
-from concur.simulate.agenda import Agenda, Item
+from concur.simulate.agenda import Agenda
 from concur.simulate.costs import Costs
 from concur.simulate.executions import Executions
-from concur.simulate.hosts import Host, Place, envelope, stale
+from concur.simulate.hosts import Host, Place
 from concur.simulate.links import Link
 from concur.simulate.networks import Network
 
@@ -51,16 +50,13 @@ if TYPE_CHECKING:
     from concur.simulate.trace import Recorder
 
 
-PERIOD_NS_LOG2 = 16
-"""The agenda is sorted by periods of 66 us: some 30 items where a LAN is busy."""
-
 Route = tuple[Place, str, Link | None]
 """Where an address leads: the place, the path below its root, and the link, None on one host."""
 
 AFTER_ALL = 1 << 62
 """The order of what comes after everything else at its time."""
 
-STALE_MIN = 10_000
+STALE_MIN = 256
 """So many timers that will not fire may be kept before anybody looks."""
 
 SOON_NS_LOG2 = 23
@@ -92,7 +88,7 @@ class World:
         self.protocol = protocol.validate(replicas)
         self.network = network
         self.machine = machine
-        self.executions = Executions.of(machine)
+        self.executions = Executions.of(machine, replicas + spares)
         self.seed = seed
         self.costs = costs
         self.now = 0
@@ -104,6 +100,8 @@ class World:
         self.violations: list[Violation] = []
         self.completions = on_complete
         self.on_client: Callable[[str, bool], None] | None = None
+        self.on_transmit: Callable[[Place, str, Send | Multicast, int, int], None] | None = None
+        self.on_observe: Callable[[Place, Decide | Observe | Complete, int], None] | None = None
         self.recorder = recorder
         self.check_every = check_every
         self.raise_errors = False
@@ -113,10 +111,8 @@ class World:
         }
         self._folds = [p.initial() for p in properties]
         self._agenda = Agenda()
-        self._period = -1  # the one under way, and what happens in it, in order
-        self._now: list[Item] = []
-        self._tickets = count(1)
-        self._later: dict[int, list[Item]] = {}
+        self._ticket = 0
+        self._later: dict[int, list[tuple[int, int, Any, Any]]] = {}
         self._stale = 0
         self._stale_max = STALE_MIN
         self._halted = False
@@ -169,33 +165,20 @@ class World:
 
     def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
         """Schedule `action(argument)` for a moment, not before now."""
-        self._enter((time, next(self._tickets), action, argument))
-
-    def _enter(self, item: Item) -> None:
-        period = item[0] >> PERIOD_NS_LOG2
-        if period > self._period:
-            self._agenda[period].append(item)
-        else:
-            insort(self._now, item)
+        self._ticket += 1
+        self._agenda.add(time, self._ticket, action, argument)
 
     def run(self, until_ns: int) -> None:
         """Let time pass until `until_ns`, or until `halt()`."""
         self._halted = False
         self._until = until_ns
-        self._enter((until_ns, AFTER_ALL, self._reach, until_ns))
+        agenda = self._agenda
+        agenda.add(until_ns, AFTER_ALL, self._reach, until_ns)
         with resting():
             while not self._halted:
-                if not self._now:
-                    self._period, self._now = self._agenda.next_period()
-                ticket = 0
-                try:  # what is scheduled for this period meanwhile comes behind what happens now
-                    for item in self._now:
-                        self.now, ticket, action, argument = item
-                        action(argument)
-                        if self._halted:
-                            break
-                finally:
-                    del self._now[: bisect(self._now, (self.now, ticket + 1))]
+                action = agenda.take()
+                self.now = agenda.time
+                action(agenda.argument)
 
     def _reach(self, until_ns: int) -> None:
         if until_ns == self._until:  # else the end of an earlier run that halted before it
@@ -207,18 +190,19 @@ class World:
         happens at the same time is settled here all the same, by its ticket."""
         period = time >> SOON_NS_LOG2
         later = self._later.get(period)
-        if later is not None:
-            later.append((time, next(self._tickets), ring, timer))
-        elif period <= self.now >> SOON_NS_LOG2:
-            self.at(time, ring, timer)
-        else:
+        if later is None:
+            if period <= self.now >> SOON_NS_LOG2:
+                self.at(time, ring, timer)
+                return
             self.at(period << SOON_NS_LOG2, self._begin_period, period)
-            self._later[period] = [(time, next(self._tickets), ring, timer)]
+            later = self._later[period] = []
+        self._ticket += 1
+        later.append((time, self._ticket, ring, timer))
 
     def _begin_period(self, period: int) -> None:
-        for item in self._later.pop(period):
-            if not stale(item[3]):
-                self._enter(item)
+        for time, ticket, ring, timer in self._later.pop(period):
+            if not stale(timer):
+                self._agenda.add(time, ticket, ring, timer)
 
     def forget_timer(self) -> None:
         """A timer was cancelled or replaced; drop such when they abound."""
@@ -227,7 +211,7 @@ class World:
             for later in self._later.values():
                 later[:] = [item for item in later if not stale(item[3])]
             self._stale = 0
-            self._stale_max = max(STALE_MIN, sum(map(len, self._later.values())))
+            self._stale_max = STALE_MIN + len(self._later) + sum(map(len, self._later.values()))
 
     def halt(self) -> None:
         self._halted = True
@@ -240,7 +224,7 @@ class World:
     def invoke(self, client: str, op: int, body: bytes) -> None:
         """A client application asks for a command, now."""
         place = self.places[client]
-        place.arrive(envelope(place, Invoke(op, body)))
+        place.arrive(place.envelope(Invoke(op, body)))
 
     # --- the network --------------------------------------------------------------------------
 
@@ -257,6 +241,13 @@ class World:
 
     def transmit(self, place: Place, to: str, effect: Send | Multicast, size: int, at: int) -> None:
         """Put a message on the link to its receiver at time `at`."""
+        self._transmit(place, to, effect, size, at)
+        if self.on_transmit is not None:
+            self.on_transmit(place, to, effect, size, at)
+
+    def _transmit(
+        self, place: Place, to: str, effect: Send | Multicast, size: int, at: int
+    ) -> None:
         try:
             target, below, link = place.routes[to]
         except KeyError:
@@ -277,12 +268,9 @@ class World:
             if byte_ps:  # as Link.queue does
                 free_at = link.free_at
                 at = link.free_at = (free_at if free_at > at else at) + size * byte_ps // 1000
-            at += link.table[next(link.draws) & 1023]
-            period = at >> PERIOD_NS_LOG2
-            if period > self._period:
-                self._agenda[period].append((at, next(self._tickets), target.arrive, letter))
-            else:
-                self.at(at, target.arrive, letter)
+            draw = next(link.draws)
+            delay = link.table[draw & 1023]
+            self.at(at + delay, target.arrive, letter)
         else:
             for arrival in link.arrivals(self, at, size):
                 self.at(arrival, link.deliver, (letter, link.epoch))
@@ -364,7 +352,7 @@ class World:
             for peer in self.hosts[there].places:
                 if place.stream:
                     event: Event = LinkUp(peer.id) if up else LinkDown(peer.id)
-                    self.at(self.now, place.arrive, envelope(place, event))
+                    self.at(self.now, place.arrive, place.envelope(event))
 
     def streams_of(self, host: str) -> None:
         """Break, or bring back, the streams of a host, which has crashed or is up again. Of those
@@ -523,6 +511,8 @@ class World:
 
     def observe(self, place: Place, effect: Decide | Observe | Complete, at: int) -> None:
         """Feed an effect that has become visible to properties and to the history."""
+        if self.on_observe is not None:
+            self.on_observe(place, effect, at)
         if type(effect) is Complete:
             if place.role.name == OPERATOR.name:
                 order = self._orders[effect.op - 1]
@@ -562,3 +552,9 @@ class World:
     def cpu_ns(self) -> int:
         """CPU time used by all nodes but the clients."""
         return sum(h.cpu_ns for h in self.hosts.values() if h.kind != "client")
+
+
+def stale(argument: tuple[Place, tuple[str, TimerName], list[int]]) -> bool:
+    """Whether a timer on its way to its host was cancelled or replaced."""
+    place, key, timer = argument
+    return place.timers.get(key) is not timer

@@ -13,7 +13,7 @@ from concur.effects import Effect, Event, Multicast, Persist, Send
 from concur.logs import Log
 from concur.machines import Machine
 from concur.messages import Codec, Message, check_value, encode
-from concur.node import Node
+from concur.node import Config, Node
 from concur.testing.cluster import Cluster, Seat
 from concur.values import Map, Set
 
@@ -97,7 +97,7 @@ class Laboratory:
                         f"{wrong} ({where})",
                         "turn it into one of these before a field holds it",
                     )
-            stray = set(vars(one)) - _of_the_core() - set(one.fields_) - _cached(type(one))
+            stray = set(vars(one)) - _CORE - set(one.fields_) - _cached(type(one))
             if stray:
                 self.found(
                     "fields_hold_only_values",
@@ -301,13 +301,8 @@ def _cached(kind: type) -> set[str]:
     }
 
 
-def _of_the_core() -> set[str]:
-    return _CORE
-
-
 class _Bare(Node[Any]):
     pass
 
 
-_CORE = {"id", "params", "config", "machine"}
-_CORE |= {name for name in _Bare.__init__.__code__.co_names if name.startswith("_")}
+_CORE = set(vars(_Bare("r1", None, Config((), ()))))

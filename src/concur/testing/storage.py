@@ -22,11 +22,11 @@ from typing import Any, NoReturn
 import msgspec
 
 from concur.chance import Stream
-from concur.effects import Persist, SaveSnapshot, Snapshot, changes_of
+from concur.effects import Persist, SaveSnapshot, Snapshot
 from concur.errors import BadInput, ConcurError
 from concur.logs import Log
 from concur.machines.kv import KeyValue, Put
-from concur.node import Node, durable
+from concur.node import Node, change_of, durable
 from concur.parts.sessions import Sessions
 from concur.serve.disk import SECTOR_BYTES
 from concur.serve.store import Damaged, Identity, Locked, Mismatch, Missing, Store, SyncFailed
@@ -492,9 +492,8 @@ def same(a: Any, b: Any) -> bool:
 
 def _record(before: Fields, after: Fields) -> Persist:
     """What a step that changed the fields so leaves in the journal."""
-    names = Keeper.durable_
-    old, new = zip(names, before, strict=True), dict(zip(names, after, strict=True))
-    return Persist(tuple(changes_of("", old, new)))
+    fields = zip(Keeper.durable_, before, after, strict=True)
+    return Persist(tuple(filter(None, [change_of("", *field) for field in fields])))
 
 
 def _initial() -> Fields:

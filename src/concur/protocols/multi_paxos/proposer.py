@@ -97,7 +97,7 @@ class Proposer(Learner):
         if self.recovering:
             return
         low_s, high_s = self.params.election_timeout_s
-        patience = min(1 + self.failures, BACK_OFF_MAX)
+        patience = 1 + self.failures if self.failures < BACK_OFF_MAX else BACK_OFF_MAX
         self.set_timer("election", self.jitter(low_s * patience, high_s * patience))
 
     @on(Timer("election"), paper="PMS 2.2 1(a)")
@@ -297,7 +297,8 @@ class Proposer(Learner):
         last = self.reached
         while (proposal := self.proposals.get(last + 1)) and proposal.chosen:
             last += 1
-        self.known = max(self.known, last)
+        if last > self.known:
+            self.known = last
         self.execute_to(last)
 
     def who_asked(self, slot: int) -> tuple[str, ...]:

@@ -1,0 +1,1 @@
+# No C types: draws are multiplied by numbers of any size.

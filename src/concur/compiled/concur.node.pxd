@@ -1,0 +1,31 @@
+cimport cython
+
+from concur.values cimport Map
+
+@cython.auto_pickle(True)
+cdef class Node:
+    # No __dict__ here: the interpreter is quickest with the one that it gives to subclasses.
+    cdef readonly Node _root, _parent
+    cdef readonly dict _children
+    cdef readonly str _id, _path
+    cdef dict _handlers
+    cdef list _out, _dropped, _pending
+    cdef tuple _persisted
+    cdef readonly object _inputs, _execute
+    cdef Py_ssize_t _ahead
+    cdef bint _failed
+
+    @cython.locals(node=Node)
+    cpdef list deliver(self, source, what, path=*)
+    @cython.locals(fields=dict)
+    cdef tuple _durable(self)
+    @cython.locals(node=Node)
+    cdef list _changes(self)
+    @cython.locals(fields=dict, at=Py_ssize_t)
+    cdef list _own_changes(self)
+    @cython.locals(child=Node, fields=dict)
+    cdef bint _has_rebound(self) except -1
+    cdef _report(self, effect)
+
+cpdef change_of(path, field, old, new)
+cpdef seconds(duration_s)

@@ -1,0 +1,1 @@
+# No C types: anybody may derive a property of their own.

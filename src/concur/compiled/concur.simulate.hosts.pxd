@@ -1,0 +1,53 @@
+cimport cython
+
+from concur.node cimport Node
+from concur.simulate.world cimport World
+
+@cython.final
+cdef class Place:
+    cdef dict __dict__
+    cdef public Host host
+    cdef public Node node
+    cdef public object id, role, arrive, unsafe, newest
+    cdef public dict routes, timers
+    cdef public list deltas
+    cdef public long long receive_ns, send_ns, byte_ps
+    cdef public bint special, memory, turn_end
+
+    @cython.locals(drifted=cython.longlong)
+    cpdef uptime(self)
+    cdef values(self, persist)
+    cpdef write(self, persist, values)
+    cpdef tuple envelope(self, event, timer=*)
+
+@cython.final
+cdef class Host:
+    cdef dict __dict__
+    cdef public World world
+    cdef public list places, inbox, buffer, in_sync
+    cdef public long long clock, free_at, cpu_ns, started_at, slow, disk_slow
+    cdef public long long epoch, inbox_max, dirty, dirty_bytes
+    cdef public object drift_ppm  # times a time it may need more than 64 bits
+    cdef public long long drifted_ns, drifted_at_start
+    cdef public bint up, waking, syncing, tear
+
+    cpdef arrive(self, tuple envelope)
+    @cython.locals(place=Place)
+    cpdef arrive_alone(self, tuple envelope)
+    @cython.locals(most=Py_ssize_t)
+    cpdef _wake(self, long long epoch)
+    @cython.locals(place=Place)
+    cdef _end_turn(self)
+    @cython.locals(place=Place, size=cython.longlong)
+    cdef _step(self, tuple envelope)
+    cdef _carry_out(self, Place place, list effects)
+    cdef _persist(self, Place place, persist)
+    cdef _release(self, Place place, effect, long long size, long long at)
+    @cython.locals(sync_ns=cython.longlong, byte_ps=cython.longlong)
+    cdef long long _writing_ns(self, long long size)
+    @cython.locals(begins=cython.longlong)
+    cdef _sync(self)
+    @cython.locals(place=Place, made=cython.longlong)
+    cpdef _synced(self, long long epoch)
+    @cython.locals(timer=list, deadline=object)
+    cdef _set_timer(self, Place place, effect)

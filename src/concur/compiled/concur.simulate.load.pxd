@@ -1,0 +1,26 @@
+cimport cython
+
+from concur.simulate.world cimport World
+
+@cython.final
+cdef class _Client:
+    cdef public object id, script, asked_ns, ops, life
+    cdef public dict outstanding
+    cdef public list idle
+
+@cython.final
+cdef class Load:
+    cdef dict __dict__
+    cdef public World world
+    cdef public object machine, history, samples, until_ns, bound_ns
+    cdef public long long scheduled
+    cdef long long _contended
+    cdef public bint open_loop
+    cdef dict _ended, _busy, _clients
+
+    cdef _next(self, _Client client, now, result)
+    @cython.locals(client=_Client)
+    cpdef _ask(self, tuple argument)
+    @cython.locals(client=_Client)
+    cpdef completed(self, id, op, outcome, time)
+    cdef _close(self, _Client client, tuple known, outcome, result, time)
