@@ -81,13 +81,13 @@ clean:
 PYTHONS := $(if $(PYTHON),$(PYTHON),python3 python3.13 python3.12 python3.11 python)
 OLD := import sys; sys.exit(sys.version_info < (3, 11))
 TYPED := $(sort $(wildcard src/concur/compiled/*.pxd))
-TRANSLATED := $(TYPED) $(wildcard setup.py src/concur/compiled/*.pyx) \
+TRANSLATED := $(TYPED) $(wildcard src/concur/compiled/*.pyx) \
   $(patsubst %/pxd,src/%.py,$(subst .,/,$(notdir $(TYPED))))
 VERSION := import sys; print("%d.%d" % sys.version_info[:2])
 
 # $(call install,extra,stamps of installs that contain it)
 define install
-@want="$$(pwd -P) $$(cat pyproject.toml constraints.txt $(TRANSLATED) | cksum)"; \
+@want="$$(pwd -P) $$(cat pyproject.toml constraints.txt $(TRANSLATED) | cksum)$$CONCUR_PURE"; \
 usable() { \
   { [ ! -e .venv/concur-unfinished ] && grep -qF "$$(pwd -P)" $(BIN)/pip \
     && $(BIN)/python -c '$(OLD)'; } 2>/dev/null || return 1; \

@@ -26,7 +26,6 @@ DIRECTIVES = {
     "overflowcheck": True,  # an error, never another trace
     "nonecheck": True,
     "binding": False,
-    "auto_pickle": False,
     "embedsignature": True,
     "embedsignature.format": "clinic",
 }
@@ -71,9 +70,12 @@ class Translate(build_ext):
     """Python to C in a folder of the build, then as ever."""
 
     def run(self) -> None:
-        for stale in Path("src/concur/compiled").glob("*.so") if self.inplace else ():
-            if f"concur.compiled.{stale.name.partition('.')[0]}" not in MODULES:
-                stale.unlink()
+        if self.inplace:
+            if COMPILED["IN_USE"]:
+                return  # up to date; after a change to this file, `make clean`
+            for other in COMPILED["HERE"].glob("*.so"):
+                if f"concur.compiled.{other.name.partition('.')[0]}" not in MODULES:
+                    other.unlink()
         self.parallel = True
         super().run()
 

@@ -6,9 +6,10 @@ from pathlib import Path
 
 from cluster.etcd_wire import EtcdWire
 from cluster.processes import Absent, Process
-from cluster.system import HOST, System, four_letters, free_ports, http_get
+from cluster.system import HOST, System, four_letters, http_get
 from cluster.zookeeper_wire import ZooKeeperWire
 from concur.serve.load.resp import RespWire
+from concur.serve.local import free_ports
 
 
 class Etcd(System):

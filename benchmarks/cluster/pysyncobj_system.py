@@ -11,7 +11,8 @@ from typing import Any
 
 from cluster.gap import GAP_S_MAX, INTERVAL_S
 from cluster.processes import Absent, Broken, Process
-from cluster.system import HOST, System, free_ports
+from cluster.system import HOST, System
+from concur.serve.local import free_ports
 
 
 class PySyncObj(System):

@@ -162,15 +162,6 @@ class System(ABC):
         return [node.pid for node in self.nodes]
 
 
-def free_ports(count: int) -> list[int]:
-    """Ports that nobody uses now."""
-    sockets = [socket.create_server((HOST, 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in sockets]
-    for each in sockets:
-        each.close()
-    return ports
-
-
 def http_get(port: int, path: str, body: str | None = None) -> bytes | None:
     """What an HTTP server on this machine says; None if it says nothing, or not that it is well."""
     connection = http.client.HTTPConnection(HOST, port, timeout=1.0)

@@ -101,7 +101,8 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
     assert pids(directory) == []
     shutil.rmtree(directory / "r3")  # a disk is lost: the others know all that it held
     with up("raft", "--dir", str(directory)) as cluster:
-        assert cluster.ask("GET", "greeting") == b"$5\r\nhello\r\n"
+        for port in ports:  # it is where it was
+            assert answer_of_one_that_begins(cluster, port) == b"$5\r\nhello\r\n"
         assert cluster.stop(signal.SIGTERM)[0] == 128 + signal.SIGTERM
     assert "replicas 5, but it was made with 3" in refused(
         "up", "raft", "--dir", str(directory), "--replicas", "5"
@@ -244,3 +245,14 @@ def test_a_secret_that_is_missing_is_said_before_anything_is_opened(tmp_path: Pa
     assert done.returncode == 2, done
     assert "none: No such file or directory, expected a readable file" in done.stderr
     assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize("door", ["peers", "redis", "admin"])
+def test_a_node_with_an_unguarded_door_makes_no_storage(door: str, tmp_path: Path) -> None:
+    told = tmp_path / "node.toml"
+    told.write_text(
+        'cluster = "c"\nnode = "r1"\nprotocol = "raft"\nmachine = "redis"\ndirectory = "storage"\n'
+        f'[nodes]\nr1 = "127.0.0.1:7001"\n[listen]\n{door} = "0.0.0.0:7002"\n'
+    )
+    assert "other machines can reach it" in refused("serve", "--config", str(told), "--init")
+    assert list(tmp_path.iterdir()) == [told]

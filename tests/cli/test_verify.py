@@ -339,7 +339,7 @@ def in_terminal(*arguments: str, until: str = "") -> tuple[int, str, str]:
                 shown += os.read(ours, 4096).decode("utf-8", "replace")
             except OSError:  # the other end is closed
                 break
-            if until and until in shown:
+            if until and re.search(until, shown):
                 process.send_signal(signal.SIGINT)
                 until = ""
         out, _ = process.communicate(timeout=60)
@@ -353,7 +353,7 @@ def in_terminal(*arguments: str, until: str = "") -> tuple[int, str, str]:
 @pytest.mark.parametrize("strategy", ["walks", "breadth-first", "depth-first", "deepening"])
 def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
     status, out, shown = in_terminal(
-        "--strategy", strategy, "--budget-s", "60", "--json", until=f"{strategy}: "
+        "--strategy", strategy, "--budget-s", "60", "--json", until=f"{strategy}: [1-9]"
     )
     assert status == 130, shown
     assert "Traceback" not in shown

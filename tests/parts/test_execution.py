@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from concur.machines.kv import Get
+from concur.machines.kv import Get, Put
 from concur.parts import execution
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
@@ -50,3 +50,21 @@ def test_replicas_that_restart_execute_a_long_log_little_by_little(
     table.run(1)
     assert min(executed.values()) > ENTRIES
     assert 3 < most < 10, "no step took more than a slice"
+
+
+@pytest.mark.parametrize("first", [False, True])
+def test_a_follower_that_acknowledges_first_executes_in_a_step_of_its_own(first: bool) -> None:
+    table = Table(Raft(acknowledge_first=first), 3)
+    table.run(0)
+    table.write("a")
+    table.run(1)
+    follower = table.nodes["r2"]
+    before = follower.executed
+    for value in "bc":  # the second entry says that the first is committed
+        asked = table.ask(Put("x", value))
+        table.settle()
+        assert table.result(asked) is None
+    if first:
+        assert follower.executed == before
+        table.ring("r2", "execute")
+    assert follower.executed == before + 1

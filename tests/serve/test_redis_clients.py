@@ -289,6 +289,9 @@ asked = st.one_of(
 def test_what_it_says_is_what_redis_says(
     real: RealRedis, requests: list[tuple[Any, ...]], protocol: int
 ) -> None:
+    # Redis counts a key that was set to expire in the past until somebody looks at it.
+    looked = {("dbsize",): [("exists", "a", "b", "c"), ("dbsize",)]}
+    requests = [each for one in requests for each in looked.get(one, [one])]
     real.ask_all([("reset",), ("flushall",), ("hello", protocol)])
     expected = real.ask_all([*requests, ("discard",)])
     rig = Rig(clock_ms=wall_ms)

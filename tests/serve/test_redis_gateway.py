@@ -12,7 +12,7 @@ from concur.effects import Definite, Indefinite, Ok
 from concur.histories import History, check
 from concur.machines import Redis, batch, redis
 from concur.parts.batching import COMMAND_BYTES_MAX
-from concur.serve.pace import CROWD_MIN, PASS_MAX
+from concur.serve.pace import CROWD_MIN, PASS_MAX, REACHED_MIN
 from concur.serve.redis import MACHINE, Limits
 from concur.serve.redis.commands import takes_long
 from concur.serve.redis.local import ENTRIES
@@ -91,7 +91,6 @@ def test_one_batch_is_under_way_and_others_only_for_those_who_have_waited() -> N
         rig.execute()()
         rig.turn()
         rig.gathered()
-        rig.turn()
         batches += 1
     assert batches == 6
     assert sorted(client.said() for client in clients) == sorted(
@@ -107,9 +106,10 @@ def test_a_batch_lingers_for_a_crowd_that_was_just_answered_but_not_for_ever(
     rig: Rig, answered: int, again: int, waits: bool
 ) -> None:
     clients = [rig.client() for _ in range(answered)]
-    for client in clients:
-        client.send(request("incr", "n"))
-    rig.run()
+    for _ in range(REACHED_MIN):
+        for client in clients:
+            client.send(request("incr", "n"))
+        rig.run()
     for client in clients[:again]:
         client.send(request("incr", "n"))
         rig.turn()
@@ -118,6 +118,15 @@ def test_a_batch_lingers_for_a_crowd_that_was_just_answered_but_not_for_ever(
         rig.gathered()
         rig.turn()
     assert [len(MACHINE.decode(body)) for body, _ in rig.asked] == [again]
+
+
+def test_no_batch_lingers_for_clients_who_come_as_they_please(rig: Rig) -> None:
+    clients = [rig.client() for _ in range(30)]
+    for count in (20, 12, 25, 20, 9, 20, 28, 14, 1):
+        for client in clients[:count]:
+            client.send(request("incr", "n"))
+        rig.run()
+        assert all(client.said() for client in clients[:count])
 
 
 def test_only_so_many_batches_pass_a_late_one() -> None:

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from concur.effects import Effect, Ok, Persist, Send
 from concur.machines import machine
 from concur.machines.kv import Put
@@ -18,7 +20,12 @@ def sends(what: str, *to: str) -> list[Effect]:
     return [Send(one, Told(what), "") for one in to]
 
 
-def test_those_who_answer_are_asked_first_and_the_others_get_all_together() -> None:
+@pytest.mark.parametrize("slow", [False, True], ids=["silent", "slow"])
+def test_those_who_answer_in_time_are_asked_first_and_the_others_get_all_together(
+    slow: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: 0.0)
+
     async def main() -> None:
         sent: list[Send] = []
         flushed = asyncio.Event()
@@ -27,6 +34,9 @@ def test_those_who_answer_are_asked_first_and_the_others_get_all_together() -> N
             left = thrift.spare([*sends(what, *PEERS, "c1"), RECORD])
             assert left == [*sends(what, "r2", "r3", "c1"), RECORD]
         thrift.hear("r3")
+        monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: 1.0)
+        if slow:
+            thrift.hear("r2")
         assert sent == []
         await asyncio.wait_for(flushed.wait(), GENEROUS_S)
         assert sent == [Send(to, Told(what), "") for to in ("r4", "r5") for what in "ab"]

@@ -231,7 +231,7 @@ def test_one_sided_tls_is_not_enough_beyond_loopback(authority: Authority) -> No
         context = server_context(*authority.certify("r1"))
         context.verify_mode = ssl.CERT_NONE
         site = Site("r1", server_tls=context)
-        with pytest.raises(BadInput, match="it has not mutual TLS"):
+        with pytest.raises(BadInput, match="it lacks mutual TLS"):
             await site.listen("0.0.0.0:0")
         await site.close()
 
@@ -289,9 +289,7 @@ def test_loopback_needs_nothing(host: str) -> None:
 def test_what_others_can_reach_needs_a_guard(host: str) -> None:
     refuse_exposed(f"{host}:7000", True)
     refuse_exposed(f"{host}:7000", False, insecure=True)
-    with pytest.raises(
-        BadInput, match=r"clients at .* it has not TLS and AUTH; .* insecure = true"
-    ):
+    with pytest.raises(BadInput, match=r"clients at .* it lacks TLS and AUTH; .* insecure = true"):
         refuse_exposed(f"{host}:7000", False, server="clients", needs="TLS and AUTH")
 
 

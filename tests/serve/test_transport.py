@@ -780,7 +780,7 @@ def test_an_address_that_is_taken_is_bad_input() -> None:
 def test_nobody_listens_beyond_loopback_by_accident(address: str) -> None:
     async def story() -> None:
         site = Site("r1")
-        with pytest.raises(BadInput, match="it has not mutual TLS"):
+        with pytest.raises(BadInput, match="it lacks mutual TLS"):
             await site.listen(address)
         await site.close()
 

@@ -1,6 +1,8 @@
 """What was translated to C does what its source does, and is used only while that is its source."""
 
+import copy
 import os
+import pickle
 import runpy
 import shutil
 import subprocess
@@ -13,8 +15,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from concur import all_protocols, compiled
+from concur import BadInput, MultiPaxos, Simulation, all_protocols, compiled
 from concur.simulate.agenda import Agenda
+from concur.simulate.costs import Costs, Cpu, Disk
 from tests.cli.helpers import concur
 
 needs_translations = pytest.mark.skipif(not compiled.IN_USE, reason="nothing is compiled here")
@@ -77,3 +80,19 @@ def test_an_agenda_hands_out_by_time_and_then_by_order(kind: Any, delays: list[i
             assert (agenda.take(), agenda.time, agenda.argument) == (action, time, argument)
     with pytest.raises(IndexError):
         agenda.take()
+
+
+def test_histories_samples_and_nodes_are_pickled_and_copied() -> None:
+    run = Simulation(MultiPaxos(), clients=2).run(seconds=0.01)
+    node = run.world_.places["r1"].node.clone()
+    for twin in (copy.deepcopy, lambda one: pickle.loads(pickle.dumps(one))):
+        assert twin(run.history_).operations() == run.history_.operations() != []
+        assert twin(run.samples_).metrics() == run.metrics_
+        assert twin(node).snapshot() == node.snapshot()
+
+
+@pytest.mark.parametrize("odd", [0.5, float("inf"), 10**19, -1])
+def test_costs_that_fit_no_c_integer_are_refused(odd: Any) -> None:
+    for kind, name in ((Cpu, "byte_ps"), (Disk, "sync_ns"), (Costs, "inbox_max")):
+        with pytest.raises(BadInput, match=f"{name}: .* expected a whole number"):
+            kind(**{name: odd})

@@ -35,7 +35,7 @@ def bench(
     targets: Annotated[
         list[str],
         typer.Argument(
-            metavar="TARGET...",
+            metavar="TARGET",
             help="Nodes of a cluster, redis://[[USER]:PASSWORD@]HOST:PORT, or rediss:// for TLS; "
             "connections go to them in turn. The password may be in REDISCLI_AUTH.",
             show_default=False,

@@ -18,7 +18,7 @@ from zlib import crc32
 
 HERE = Path(__file__).parent
 
-MODULES = {types.stem: types for types in sorted(HERE.glob("*.pxd"))}
+MODULES = {types.stem: types for types in sorted(HERE.glob("concur.*.pxd"))}
 """The file with the C types of each, by the module's full name."""
 
 
@@ -28,7 +28,7 @@ def source_of(module: str) -> Path:
 
 def stems() -> dict[str, str]:
     """What each translation is called. They know each other's layout, so all go stale together."""
-    files = [*MODULES.values(), *sorted(HERE.glob("*.pyx")), *map(source_of, MODULES)]
+    files = [*MODULES.values(), *sorted(HERE.glob("concur.*.pyx")), *map(source_of, MODULES)]
     checksum = crc32(b"".join(file.read_bytes() for file in files))
     return {module: f"{module.replace('.', '-')}-{checksum:08x}" for module in MODULES}
 

@@ -1,6 +1,3 @@
-cimport cython
-
-@cython.auto_pickle(True)
 cdef class History:
     cdef public list _processes, _fs, _keys, _values, _types, _results
     cdef public dict _errors, _open

@@ -2,12 +2,11 @@ cimport cython
 
 from concur.values cimport Map
 
-@cython.auto_pickle(True)
 cdef class Node:
     # No __dict__ here: the interpreter is quickest with the one that it gives to subclasses.
     cdef readonly Node _root, _parent
     cdef readonly dict _children
-    cdef readonly str _id, _path
+    cdef readonly object _id, _path
     cdef dict _handlers
     cdef list _out, _dropped, _pending
     cdef tuple _persisted

@@ -49,5 +49,5 @@ cdef class Host:
     cdef _sync(self)
     @cython.locals(place=Place, made=cython.longlong)
     cpdef _synced(self, long long epoch)
-    @cython.locals(timer=list, deadline=object)
+    @cython.locals(timer=list, wait=object)
     cdef _set_timer(self, Place place, effect)

@@ -1,7 +1,6 @@
 cimport cython
 
 @cython.final
-@cython.auto_pickle(True)
 cdef class Samples:
     cdef dict __dict__
     cdef public object from_ns, to_ns, latencies, ends

@@ -42,6 +42,8 @@ STOP_S_MAX = 10.0
 CANNOT_BEGIN = 2
 """Exit status of a node that was told something wrong, or does not find what it needs."""
 LAST_BYTES = 4096
+PORTS = range(20_000, 32_768)
+"""Below those that systems hand out to connections, one of which may come while a node is down."""
 PLAN, LOCK = "cluster.toml", "lock"
 NEARBY: dict[str, Any] = {
     "heartbeat_s": 0.05,
@@ -126,7 +128,7 @@ def make(
     scratch = directory / f".{PLAN}.part"
     scratch.write_text(toml({"cluster": cluster, "protocol": configs[0].protocol,
                              "machine": machine, "replicas": members,
-                             "spares": spares}), "utf-8")  # fmt: skip
+                             "spares": spares, "ports": clients}), "utf-8")  # fmt: skip
     os.replace(scratch, plan)
     return configs
 
@@ -180,10 +182,10 @@ def found(
         )
     plan = tomllib.loads((directory / PLAN).read_text("utf-8"))
     names = [f"r{i + 1}" for i in range(plan["replicas"] + plan["spares"])]
-    for name in names:
+    for name, door in zip(names, plan.get("ports") or free_ports(len(names)), strict=True):
         if not (directory / name / "node.toml").exists():
-            doors = [f"127.0.0.1:{port}" for port in free_ports(2)]
-            rewrite(directory / name, {"redis": doors[0], "admin": doors[1]})
+            redis = f"127.0.0.1:{door}" if plan["machine"] == "redis" else ""
+            rewrite(directory / name, {"redis": redis, "admin": f"127.0.0.1:{free_ports(1)[0]}"})
     configs = [read(directory / name / "node.toml") for name in names]
     first = configs[0]
     for what, there, wanted in (
@@ -233,11 +235,13 @@ def name_of(protocol: Protocol) -> str:
 
 def free_ports(count: int) -> list[int]:
     """Ports that nobody uses now. Somebody may before we do: then a node says so and ends."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+    ports: list[int] = []
+    for port in secrets.SystemRandom().sample(PORTS, len(PORTS)):
+        if len(ports) == count:
+            return ports
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            ports.append(port)
+    raise BadInput(f"127.0.0.1: {len(ports)} free ports from {PORTS.start} on, expected {count}")
 
 
 def toml(values: dict[str, Any]) -> str:

@@ -5,10 +5,11 @@ and every sync and message is shared among as many as can be. But where an answe
 trip of a continent nobody should wait for that of a stranger's batch: what has waited for GATHER_S
 leaves all the same, as long as no more than so many are under way.
 
-Those who were just answered often ask again at once. A batch that left with the first of them would
-cost as much as one of all, and keep the others waiting. So after a crowd was answered, the next
-batch waits until as many have come again, for LINGER_S at the most (group commit, as databases
-have it). That is what it costs where they do not come; a few clients never wait.
+Clients in a closed loop ask again as soon as they are answered. A batch that left with the first of
+them would cost as much as one of all, and keep the others waiting. Such a crowd shows in that the
+number of those who ask keeps reaching the same ceiling. Then the next batch waits for all of them,
+for LINGER_S at the most (group commit, as databases have it). Nobody waits for a few clients, and
+hardly ever for those who come as they please.
 
 Writes run in a session, which remembers the results of its last commands only. So while one of them
 is late, perhaps because it went to a leader that is no more, only so many others may pass it; the
@@ -30,6 +31,8 @@ GATHER_S = 0.005
 """Longer than a batch takes in one rack, and little beside the round trip of a continent."""
 LINGER_S = 0.003
 CROWD_MIN = 8
+REACHED_MIN, RECALLED = 3, 8
+"""How often, of the last so many batches, a number was reached that counts as a ceiling."""
 PASS_MAX = IN_FLIGHT_MAX - 2
 """Batches that may pass a late one: the node asks for something itself now and then."""
 
@@ -107,11 +110,12 @@ class Pace:
 class Lane(Generic[W]):
     """Those who wait for the next batch of one kind, and when it leaves."""
 
-    __slots__ = ("pace", "waiting")
+    __slots__ = ("_asking", "pace", "waiting")
 
     def __init__(self, go: Callable[[], None], soon: Soon, later: Later, most: int) -> None:
         self.waiting: deque[W] = deque()
         self.pace = Pace(go, soon, later, most)
+        self._asking: deque[int] = deque(maxlen=RECALLED)
 
     def join(self, who: W) -> None:
         self.waiting.append(who)
@@ -123,5 +127,8 @@ class Lane(Generic[W]):
 
     def expect(self, count: int) -> None:
         """So many are about to be answered, and may come again."""
-        if count >= max(CROWD_MIN, len(self.waiting)):
-            self.pace.linger(count + len(self.waiting))
+        self._asking.append(count + len(self.waiting))
+        if count >= CROWD_MIN and count >= len(self.waiting):
+            ceiling = max(self._asking)
+            if self._asking.count(ceiling) >= REACHED_MIN:
+                self.pace.linger(ceiling)

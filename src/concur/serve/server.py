@@ -103,6 +103,21 @@ class Server:
         self.others = tuple(map(Server, config.others()))
         self.groups = {server.config.group: server for server in (self, *self.others)}
 
+    def _refuse_unguarded(self) -> None:
+        """Raise BadInput, before anything is written, for a secret that is missing or a door that
+        strangers could use."""
+        for config in (server.config for server in self.groups.values()):
+            security, tls = config.security, bool(config.tls_files())
+            password, token = map(config.secret, (security.password_file, security.token_file))
+            for server, address, secret, needs in (
+                ("peers", self.config.peers_address, True, "mutual TLS"),
+                ("listen.redis", config.listen.redis, password, "TLS and a password_file"),
+                ("admin", config.listen.admin, token, "TLS and a token_file"),
+            ):
+                if address:
+                    guarded, insecure = tls and bool(secret), security.insecure
+                    refuse_exposed(address, guarded, server=server, needs=needs, insecure=insecure)
+
     # --- storage ----------------------------------------------------------------------------------
 
     @property
@@ -117,6 +132,7 @@ class Server:
         if group is not None and group not in self.groups:
             known = ", ".join(filter(None, self.groups)) or "[groups] in the configuration"
             raise BadInput(f"group {group!r}: expected {known}")
+        self._refuse_unguarded()
         for server in self.groups.values() if group is None else (self.groups[group],):
             Store.make(*server._storage)
 
@@ -149,8 +165,7 @@ class Server:
     async def _start(self) -> None:
         config, servers = self.config, self.groups.values()
         files = config.tls_files()
-        config.secret(config.security.password_file)  # what is missing is said before all else
-        config.secret(config.security.token_file)
+        self._refuse_unguarded()
         for server in servers:
             server.store = server.open_store()
             self._opened.callback(server.store.close)
@@ -230,10 +245,6 @@ class Server:
                 f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
             )
         password = config.secret(config.security.password_file)
-        refuse_exposed(
-            config.listen.redis, bool(tls and password), server="listen.redis",
-            needs="a certificate and a password_file", insecure=config.security.insecure,
-        )  # fmt: skip
         client, loop = self.client, asyncio.get_running_loop()
         limits = GatewayLimits()
         if clients_max < limits.connections_max:

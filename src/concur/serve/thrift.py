@@ -5,7 +5,7 @@
 A majority is all that a command waits for. The other followers get several proposals together, and
 take them with one wake-up and one sync. That pays where nodes share cores or a disk. It does not
 where some are much further away than others, for the same are asked first as long as they answer
-within that moment. One who does not, being down or standing still, goes to the end of the line.
+within a fifth of that moment. One who does not, being slow or down, goes to the end of the line.
 
 No protocol knows of it, nor needs to: messages are late, in order, as on any network. If those who
 were asked first are no quorum after all (learners, flexible quorums), it costs that moment.
@@ -13,6 +13,7 @@ were asked first are no quorum after all (learners, flexible quorums), it costs 
 
 import asyncio
 from collections.abc import Callable
+from time import monotonic
 
 from concur.effects import Effect, Persist, Send
 
@@ -31,11 +32,18 @@ class Thrift:
         self.waiting: dict[str, list[Send]] = {}
         self._wait_s, self._send, self._flush = wait_s, send, flush
         self._line = list(peers)
-        self._silent: set[str] = set()  # asked first when the moment began, and not heard since
+        self._due_s: dict[str, float] = {}  # of those who were asked first, and not heard since
         self._timer: asyncio.TimerHandle | None = None
 
     def hear(self, source: str) -> None:
-        self._silent.discard(source)
+        if source in self._due_s:
+            self._pass_over_if_late(source)
+            del self._due_s[source]
+
+    def _pass_over_if_late(self, peer: str) -> None:
+        if monotonic() > self._due_s[peer]:
+            self._line.remove(peer)
+            self._line.append(peer)
 
     def spare(self, effects: list[Effect]) -> list[Effect]:
         """The effects of a step without what can wait. A proposal is what it sends to peers ahead
@@ -51,7 +59,10 @@ class Thrift:
         if len(receivers) < 2:
             return effects
         asked = [peer for peer in self._line if peer in receivers]
-        spared = asked[(len(asked) + 1) // 2 :]
+        first = (len(asked) + 1) // 2
+        spared = asked[first:]
+        for peer in asked[:first]:
+            self._due_s.setdefault(peer, monotonic() + self._wait_s / 5)
         urgent: list[Effect] = []
         for effect in effects[:ahead]:
             if type(effect) is Send and effect.to in spared:
@@ -59,7 +70,6 @@ class Thrift:
             else:
                 urgent.append(effect)
         if self._timer is None:
-            self._silent = receivers.difference(spared)
             self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._ring)
         return urgent + effects[ahead:]
 
@@ -74,7 +84,8 @@ class Thrift:
 
     def _ring(self) -> None:
         self._timer = None
-        self._line.sort(key=self._silent.__contains__)
+        for peer in self._due_s:
+            self._pass_over_if_late(peer)
         for peer in list(self.waiting):
             self.catch_up(peer)
         self._flush()

@@ -68,7 +68,7 @@ def refuse_exposed(
     host, _ = split_address(address, server)
     if not (guarded or insecure or is_loopback(host)):
         raise BadInput(
-            f"{server} at {address}: other machines can reach it, and it has not {needs}; "
+            f"{server} at {address}: other machines can reach it, and it lacks {needs}; "
             "expected that, or a loopback address such as 127.0.0.1, or insecure = true in "
             "[security], or --insecure, where something else guards it"
         )

@@ -8,7 +8,14 @@ for its own (`benchmarks/` prints ours).
 
 import msgspec
 
-from concur.errors import BadInput
+from concur.errors import BadInput, whole
+
+COST_MAX = 10**12
+
+
+def _refuse_odd(costs: msgspec.Struct, *names: str, least: int = 0) -> None:
+    for name in names:
+        whole(name, getattr(costs, name), least, COST_MAX)
 
 
 class Cpu(msgspec.Struct, frozen=True):
@@ -18,12 +25,18 @@ class Cpu(msgspec.Struct, frozen=True):
     send_ns: int = 2_000
     byte_ps: int = 500
 
+    def __post_init__(self) -> None:
+        _refuse_odd(self, "receive_ns", "send_ns", "byte_ps")
+
 
 class Disk(msgspec.Struct, frozen=True):
     """A sync takes `sync_ns` and the bytes since the last one `byte_ps` each."""
 
     sync_ns: int = 100_000
     byte_ps: int = 2_000
+
+    def __post_init__(self) -> None:
+        _refuse_odd(self, "sync_ns", "byte_ps")
 
 
 class Costs(msgspec.Struct, frozen=True):
@@ -40,6 +53,9 @@ class Costs(msgspec.Struct, frozen=True):
     disk: Disk = Disk()
     inbox_max: int = 100_000
     turn_events_max: int = 1_000
+
+    def __post_init__(self) -> None:
+        _refuse_odd(self, "inbox_max", "turn_events_max", least=1)
 
     def of(self, kind: str) -> Cpu:
         if kind not in ("server", "client", "switch", "memory"):

@@ -567,7 +567,7 @@ class Host:
         Moving a deadline back, which is what heartbeats do to election timers all the time, only
         notes the new one; the scheduler looks again when it gets to the old one.
         """
-        wait = effect.after_ns
+        wait = int(effect.after_ns)
         if self.drift_ppm:
             wait -= wait * self.drift_ppm // 1_000_000
         deadline = self.clock + (0 if wait < 0 else wait if wait < NEVER else NEVER)

@@ -260,6 +260,7 @@ class Simulation:
         spares: int,
     ) -> World:
         whole("spares", spares, 0, REPLICAS_MAX)
+        whole("check_every", self.check_every, 0, 10**12)
         return World(
             self.protocol,
             replicas=self.replicas,
