@@ -208,7 +208,7 @@ class Leadership(NamedTuple):
 
 
 def _log(buffer: _Buffer[E], length: int) -> Log[E]:
-    result: Log[E] = object.__new__(Log)
+    result: Log[E] = Log.__new__(Log)
     result._buffer = buffer
     result._length = length
     return result

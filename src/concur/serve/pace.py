@@ -31,7 +31,7 @@ GATHER_S = 0.005
 """Longer than a batch takes in one rack, and little beside the round trip of a continent."""
 LINGER_S = 0.003
 CROWD_MIN = 8
-REACHED_MIN, RECALLED = 3, 8
+REACHED_MIN, RECALLED = 3, 32
 """How often, of the last so many batches, a number was reached that counts as a ceiling."""
 PASS_MAX = IN_FLIGHT_MAX - 2
 """Batches that may pass a late one: the node asks for something itself now and then."""

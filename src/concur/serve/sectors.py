@@ -53,11 +53,10 @@ def seal(parts: Sequence[Any], seed: int) -> bytes:
     content = b"".join((_length.pack(size), *parts, _PADDING[:padding]))
     if len(content) == CONTENT_BYTES:
         return (crc32(content, seed) or 1).to_bytes(4, "big") + content
-    view = memoryview(content)
     sectors: list[Any] = []
     add = sectors.append
     for at in range(0, len(content), CONTENT_BYTES):
-        piece = view[at : at + CONTENT_BYTES]
+        piece = content[at : at + CONTENT_BYTES]
         add((crc32(piece, seed & _MASK) or 1).to_bytes(4, "big"))
         add(piece)
         seed += 1

@@ -1,0 +1,4 @@
+cimport cython
+
+@cython.locals(content=bytes)
+cpdef seal(parts, seed)
