@@ -112,8 +112,8 @@ def test_clients_get_a_share_of_the_files_that_a_process_may_open(
         async with nodes(tmp_path, machine="redis") as cluster:
             server = cluster.servers["r1"]
             assert server.redis is not None
-            assert server.redis.gateway.limits.connections_max == 128
-            assert server.transport.limits.connections_max == 64
+            assert server.redis.gateway.limits.connections_max == 160
+            assert server.transport.limits.connections_max == 32
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 

@@ -26,10 +26,10 @@ def files_max() -> int:
 
 
 def gateway_share(gateways: int) -> int:
-    """Connections to each of the gateways, which share half of all files."""
-    return files_max() // 2 // gateways
+    """Connections to each of the gateways, which share five eighths of all files."""
+    return files_max() * 5 // 8 // gateways
 
 
 def peers_share() -> int:
     """Connections to the peers' port, where Python clients knock, too."""
-    return files_max() // 4
+    return files_max() // 8
