@@ -81,7 +81,7 @@ clean:
 PYTHONS := $(if $(PYTHON),$(PYTHON),python3 python3.13 python3.12 python3.11 python)
 OLD := import sys; sys.exit(sys.version_info < (3, 11))
 TYPED := $(sort $(wildcard src/concur/compiled/*.pxd))
-TRANSLATED := $(TYPED) $(wildcard src/concur/compiled/*.pyx) \
+TRANSLATED := $(TYPED) $(wildcard src/concur/compiled/*.pyx src/concur/compiled/*.h) \
   $(patsubst %/pxd,src/%.py,$(subst .,/,$(notdir $(TYPED))))
 VERSION := import sys; print("%d.%d" % sys.version_info[:2])
 

@@ -29,6 +29,12 @@ DIRECTIVES = {
     "embedsignature": True,
     "embedsignature.format": "clinic",
 }
+SHORT_CUTS = {
+    '#include "Python.h"': Path("src/concur/compiled/attributes.h").read_text("utf-8"),
+    "tp->tp_getattro(obj, attr_name)": "get_attribute(obj, attr_name)",
+    "tp->tp_setattro(obj, attr_name, value)": "set_attribute(obj, attr_name, value)",
+}
+"""In the C that Cython writes. Should it write something else, that is only slower."""
 SUBSCRIPTS = "    __class_getitem__ = classmethod(__import__('types').GenericAlias)"
 
 
@@ -40,8 +46,8 @@ def without_typing(source: str, types: str) -> str:
     for kind in ast.parse(source).body:
         if not isinstance(kind, ast.ClassDef) or kind.name not in names:
             continue
-        if "(Generic[" in lines[kind.lineno - 1]:
-            lines[kind.lineno - 1] = f"class {kind.name}:"
+        lines[kind.lineno - 1], generic = re.subn(r"(, )?Generic\[.*\]", "", lines[kind.lineno - 1])
+        if generic:
             lines[lines.index("", kind.body[0].end_lineno)] = SUBSCRIPTS
         for member in kind.body:
             bare = isinstance(member, ast.AnnAssign) and member.value is None
@@ -64,6 +70,18 @@ def copy_for_cython(module: str, folder: Path) -> Path:
     source = COMPILED["source_of"](module).read_text("utf-8")
     copy.write_text(without_typing(source, types.read_text("utf-8")), "utf-8")
     return copy
+
+
+def with_short_cuts(translated: str) -> str:
+    """The name of a copy of a C file, with SHORT_CUTS."""
+    text = Path(translated).read_text("utf-8")
+    if '#include "Python.h"' not in text:
+        return translated
+    for long, short in SHORT_CUTS.items():
+        text = text.replace(long, short)
+    copy = Path(translated).with_suffix(".short.c")
+    copy.write_text(text, "utf-8")
+    return str(copy)
 
 
 class Translate(build_ext):
@@ -91,14 +109,14 @@ class Translate(build_ext):
             self.warn(f"Cython refuses {error}: the simulator will be half as fast")
             return
         for extension, translated in zip(self.extensions, made, strict=True):
-            extension.sources = translated.sources
+            extension.sources = list(map(with_short_cuts, translated.sources))
         super().build_extensions()
 
 
 wanted = os.name == "posix" and os.environ.get("CONCUR_PURE") != "1"
 setup(
     ext_modules=[
-        Extension(name, [], optional=True, extra_compile_args=["-O2", "-g0", "-w"])
+        Extension(name, [], optional=True, extra_compile_args=["-O2", "-g0", "-fno-plt", "-w"])
         for name in (MODULES if wanted else ())
     ],
     cmdclass={"build_ext": Translate},

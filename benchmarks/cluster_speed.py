@@ -70,7 +70,7 @@ def main() -> int:
         print("stopped")
         status = 130
     show(points)
-    show_ratios(points, OURS)
+    show_ratios(points, tuple(OURS))
     show_layers(points)
     if given.json:
         given.json.write_bytes(msgspec.json.format(msgspec.json.encode(points)))

@@ -21,9 +21,10 @@ class Ours(System):
     wire = RespWire
     configs: list[NodeConfig]
 
-    def __init__(self, folder: Path, name: str) -> None:
+    def __init__(self, folder: Path, name: str, **parameters: str) -> None:
         super().__init__(folder)
-        self.name = name
+        self.name = "-".join([name, *parameters.values()])
+        self.protocol, self.named = protocol(name)(**parameters), tuple(parameters)
         self.replicas = 1 if name == "unreplicated" else 3
         alone = ": not replicated" if self.replicas == 1 else ""
         self.about = f"concur serve, protocol {name}, with the settings of concur up{alone}"
@@ -32,8 +33,9 @@ class Ours(System):
         pass
 
     def prepare(self) -> None:
-        made = protocol(self.name)()
-        self.configs = local.make(self.folder, made, self.replicas, "redis", 0)
+        self.configs = local.make(
+            self.folder, self.protocol, self.replicas, "redis", 0, named=self.named
+        )
         self.about += f" ({self.configs[0].parameters})"
         where = [split_address(config.listen.redis, "redis") for config in self.configs]
         self.doors = [(host, port) for host, port in where]

@@ -18,11 +18,14 @@ from concur.serve.load.drive import Unreachable
 PEERS: dict[str, Callable[[Path], System]] = {
     kind.name: kind for kind in (Etcd, ZooKeeper, PySyncObj, Redis)
 }
-OURS: tuple[str, ...] = tuple(
-    kind.name for kind in all_protocols() if not kind.tags.needs and kind.name != "paxos"
-)
+OURS: dict[str, Callable[[Path], System]] = {
+    kind.name: partial(Ours, name=kind.name)
+    for kind in all_protocols()
+    if not kind.tags.needs and kind.name != "paxos"
+}
+OURS["raft-quorum"] = partial(Ours, name="raft", reads="quorum")  # without leases
 SYSTEMS: dict[str, Callable[[Path], System]] = {
-    **{name: partial(Ours, name=name) for name in OURS},
+    **OURS,
     **PEERS,
     PySyncObjByDefault.name: PySyncObjByDefault,
 }

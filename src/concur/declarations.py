@@ -5,6 +5,7 @@
 
 import inspect
 import typing
+from collections import ChainMap
 from collections.abc import Callable
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
@@ -25,6 +26,7 @@ from concur.effects import (
 )
 from concur.logs import Log
 from concur.messages import Message, check_annotation, check_message, check_value
+from concur.slots import SLOTS
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -78,7 +80,8 @@ def invariant(method: F) -> F:
 
 
 def collect_fields(cls: "type[Node[Any]]") -> None:
-    """Find the fields that `cls` and the classes before it declare, mixins with them."""
+    """Find the fields that `cls` and the classes before it declare, mixins with them. In the
+    class their slots (`concur.slots`) take the place of their defaults."""
     fields: dict[str, bool] = {}
     for base in reversed(cls.__mro__):
         if "_declared" not in base.__dict__:
@@ -87,8 +90,14 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
                 base._declared = declared  # type: ignore[attr-defined]
         fields |= base.__dict__.get("_declared", {})
     lasting = [name for name, is_durable in fields.items() if is_durable]
-    for name in fields:
-        check_value(getattr(cls, name), f"{cls.__name__}.{name}")
+    cls.body_ = dict(vars(cls))
+    given = ChainMap(*(vars(base).get("body_", vars(base)) for base in cls.__mro__))
+    cls.defaults_ = {name: given[name] for name in fields}
+    for name, default in cls.defaults_.items():
+        check_value(default, f"{cls.__name__}.{name}")
+    slots = iter(SLOTS)  # what finds none is an attribute like any other
+    for name in ("id", "params", "config", "machine", *fields):
+        setattr(cls, name, next(slots, None))
     cls.fields_, cls.durable_ = tuple(fields), tuple(lasting)
     cls._get_fields = staticmethod(attrgetter(*fields))
 

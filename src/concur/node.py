@@ -64,6 +64,7 @@ from concur.effects import (
 from concur.logs import Leadership, Log
 from concur.messages import Command, Message, check_value
 from concur.parts.sessions import Sessions
+from concur.slots import Slotted
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -136,7 +137,7 @@ def _declare(cls: "type[Node[Any]]", /, **kwargs: Any) -> None:
     collect_handlers(cls)
 
 
-class Node(Generic[P]):
+class Node(Slotted, Generic[P]):
     """Base of all roles. See the module's docstring for what a subclass looks like."""
 
     # What every node may use; machine, sessions and the count are volatile (8): a restart rebuilds
@@ -149,6 +150,8 @@ class Node(Generic[P]):
 
     fields_: ClassVar[tuple[str, ...]] = ()
     durable_: ClassVar[tuple[str, ...]] = ()
+    defaults_: ClassVar[dict[str, Any]] = {}
+    body_: ClassVar[dict[str, Any]]  # of the class, as it was written
     _declared: ClassVar[dict[str, bool]] = dict.fromkeys(
         ("machine_state", "sessions", "executed", "incarnation", "began"), False
     )
@@ -177,10 +180,7 @@ class Node(Generic[P]):
         `durable` maps (path, field) to what a journal holds, for a restart, and (path, "") to the
         snapshot that a node below saved; each takes its share when it is created.
         """
-        # A dictionary that shares its keys with those of other nodes, as they otherwise do, would
-        # make every access to a field slower once a step looks into it.
-        self.__dict__ = {}
-        self.id = self._id = id  # protocols read the one quicker, translated verbs the other
+        self.id = id
         self.params = params
         self.config = config
         self.machine = machine
@@ -208,8 +208,8 @@ class Node(Generic[P]):
         self._parts: Parts | None = None
         if parent is not None:
             self._execute, self._parts = parent._execute, parent._parts
-        for field in self.fields_:
-            setattr(self, field, getattr(type(self), field))
+        for field, default in self.defaults_.items():
+            setattr(self, field, default)
         if machine is not None:
             self.machine_state = machine.initial()
         image = self._root._image
@@ -287,8 +287,7 @@ class Node(Generic[P]):
             child.bind(inputs, execute, parts)
 
     def _durable(self) -> tuple[tuple[str, Any], ...]:
-        fields = self.__dict__
-        return tuple([(field, fields[field]) for field in self.durable_])
+        return tuple([(field, getattr(self, field)) for field in self.durable_])
 
     def _changes(self) -> list[Change]:
         """What has become of the durable fields, here and below, in the step that ends now."""
@@ -301,9 +300,9 @@ class Node(Generic[P]):
         return changes
 
     def _own_changes(self) -> list[Change]:
-        fields, changes, persisted = self.__dict__, [], list(self._persisted)
+        changes, persisted = [], list(self._persisted)
         for at, (field, old) in enumerate(persisted):
-            new = fields[field]
+            new = getattr(self, field)
             if new is not old:
                 persisted[at] = field, new
                 change = change_of(self._path, field, old, new)
@@ -388,9 +387,8 @@ class Node(Generic[P]):
 
     def _has_rebound(self) -> bool:
         """Whether this step has rebound a durable field, here or below."""
-        fields = self.__dict__
         for field, value in self._persisted:
-            if fields[field] is not value:
+            if getattr(self, field) is not value:
                 return True
         if self._children:
             for child in self._children.values():
@@ -400,14 +398,14 @@ class Node(Generic[P]):
 
     def send(self, to: str, message: Message) -> None:
         """Send to an address. A message to oneself is handled at the end of this step."""
-        if to == self._id:
+        if to == self.id:
             self._pending.append((self, to, message))
         else:
             self._root._out.append(Send(to, message, self._path))
 
     def broadcast(self, to: tuple[str, ...], message: Message) -> None:
         """Send to each of several addresses: a message, and a sender's cost, for every one."""
-        id, path, out = self._id, self._path, self._root._out
+        id, path, out = self.id, self._path, self._root._out
         for address in to:
             if address == id:
                 self._pending.append((self, id, message))
@@ -587,7 +585,8 @@ class Node(Generic[P]):
     def restore(self, snapshot: tuple[Any, ...]) -> None:
         """Go to a state taken by `snapshot` of a node with the same id and parameters."""
         values, children, image = snapshot
-        self.__dict__.update(zip(self.fields_, values, strict=True))
+        for field, value in zip(self.fields_, values, strict=True):
+            setattr(self, field, value)
         self._persisted = self._durable()
         if self._parent is None:
             self._out.clear()
@@ -603,13 +602,20 @@ class Node(Generic[P]):
             child.restore(below)
             self._children[name] = child
         if self._parent is None:
-            self._image = image
+            self._image = Map() if image is None else image  # a child has none
 
     def clone(self) -> Self:
         """An independent node in the same state."""
         twin = type(self)(self.id, self.params, self.config, self.machine)
         twin.restore(self.snapshot())
         return twin
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy, or what comes of a pickle, is a `clone`."""
+        return type(self), (self.id, self.params, self.config, self.machine), self.snapshot()
+
+    def __setstate__(self, snapshot: tuple[Any, ...]) -> None:
+        self.restore(snapshot)
 
     def persisted(self) -> dict[tuple[str, str], Any]:
         """All durable fields by (path, field): what a journal of this node must add up to."""

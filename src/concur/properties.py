@@ -16,6 +16,8 @@ from concur.values import Map
 
 WINDOW_MAX = 100_000
 """Slots that `Agreement` remembers below the highest: the memory of a long run stays bounded."""
+PAGE = 16
+"""It keeps so many neighbours together, for they are decided at about the same time."""
 
 
 class Broken(ConcurError):
@@ -51,25 +53,27 @@ class Agreement(Property):
     name = "agreement"
     watches = (Decide,)
 
-    def initial(self) -> tuple[Map[int, Command], int]:
+    def initial(self) -> tuple[Map[int, tuple[Command | None, ...]], int]:
         return Map(), 0
 
     def after(self, state: Any, node: str, effect: Decide | Observe) -> Any:
         assert type(effect) is Decide
         chosen, top = state
         slot, command = effect.slot, effect.command
-        known = chosen.get(slot)
+        number, at = slot // PAGE, slot % PAGE
+        page = chosen.get(number) or (None,) * PAGE
+        known = page[at]
         if known is not None:
             if known is not command and known != command:
                 raise Broken(f"slot {slot}: {node} decided {command}, but {known} was decided")
             return state
         if slot > top:
-            if slot > WINDOW_MAX:
-                chosen = chosen.without(range(max(1, top - WINDOW_MAX), slot - WINDOW_MAX))
+            for old in range(max(0, top - WINDOW_MAX) // PAGE, (slot - WINDOW_MAX) // PAGE):
+                chosen = chosen.discard(old)
             top = slot
         elif slot < top - WINDOW_MAX:
             return state
-        return chosen.put(slot, command), top
+        return chosen.put(number, (*page[:at], command, *page[at + 1 :])), top
 
 
 class LeaderUniqueness(Property):

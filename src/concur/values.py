@@ -104,6 +104,16 @@ class MapDelta(msgspec.Struct, Generic[K, V], frozen=True, array_like=True):
     removed: tuple[K, ...]
 
 
+class _Version:
+    """Names a version of a map, by its identity: `keys` were changed since the one `before`, and
+    `length` keys since the first that is remembered."""
+
+    __slots__ = ("before", "keys", "length")
+    before: "_Version | None"
+    keys: tuple[Any, ...]
+    length: int
+
+
 class Map(Generic[K, V]):
     """An immutable map with shared structure: `put` and `get` cost about half a microsecond.
 
@@ -114,27 +124,19 @@ class Map(Generic[K, V]):
 
     __slots__ = ("_hash", "_items", "_recent")
     _items: "immutables.Map[K, V]"
-    _recent: list[Any]
-    """A link [link before, length, *keys]; its identity names this version of the map."""
+    _recent: _Version
     _hash: int | None
 
     def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = ()) -> None:
         pairs = items.items() if isinstance(items, Map) else items
         self._items = immutables.Map(pairs)
-        self._recent = _root()
+        self._recent = _link(None, ())
         self._hash = None
 
     def put(self, key: K, value: V) -> "Map[K, V]":
         """This map with `key` bound to `value`; the map itself if it already was, identically."""
-        before, recent = self._items, self._recent
-        items = before.set(key, value)
-        if items is before:
-            return self
-        result: Map[K, V] = Map.__new__(Map)
-        result._items, result._hash = items, None
-        length = recent[1]
-        result._recent = [recent, length + 1, key] if length < RECENT_MAX else _link(recent, (key,))
-        return result
+        items = self._items.set(key, value)
+        return self if items is self._items else _map(items, _link(self._recent, (key,)))
 
     def remove(self, key: K) -> "Map[K, V]":
         """This map without `key`. Raises KeyError if it is absent."""
@@ -143,7 +145,7 @@ class Map(Generic[K, V]):
     def discard(self, key: K) -> "Map[K, V]":
         return self.remove(key) if key in self._items else self
 
-    def update(self, pairs: Iterable[tuple[K, V]]) -> "Map[K, V]":
+    def update(self, pairs: Mapping[K, V] | Iterable[tuple[K, V]]) -> "Map[K, V]":
         """This map with each of the pairs put, in turn."""
         bound = dict(pairs)
         return _map(self._items.update(bound), _link(self._recent, tuple(bound))) if bound else self
@@ -194,8 +196,8 @@ class Map(Generic[K, V]):
     def delta(self, new: "Map[K, V]") -> MapDelta[K, V]:
         """What turns this map into `new`; empty if they are equal."""
         link: Any = new._recent
-        if link[0] is self._recent and len(link) == 3:  # one key, by far the commonest case
-            key = link[2]
+        if link.before is self._recent and len(link.keys) == 1:  # by far the commonest case
+            key = link.keys[0]
             value = new.get(key, _MISSING)
             if value is _MISSING:
                 return MapDelta((), (key,))
@@ -206,8 +208,8 @@ class Map(Generic[K, V]):
         origin = self._recent
         changed = []
         while link is not None and link is not origin:
-            changed += link[2:]
-            link = link[0]
+            changed += link.keys
+            link = link.before
         # In canonical order, because what is remembered is no part of the value: equal maps must
         # have equal deltas.
         if link is not None:
@@ -257,25 +259,23 @@ class Map(Generic[K, V]):
         return Map, (tuple(self.items()),)
 
 
-def _map(items: "immutables.Map[K, V]", recent: Any) -> Map[K, V]:
+def _map(items: "immutables.Map[K, V]", recent: _Version) -> Map[K, V]:
     result: Map[K, V] = Map.__new__(Map)
     result._items, result._recent, result._hash = items, recent, None
     return result
 
 
-def _root() -> list[Any]:
-    return [None, 0]
-
-
-def _link(before: list[Any], keys: tuple[Any, ...]) -> list[Any]:
-    length = before[1] + len(keys)
-    if length > RECENT_MAX:
-        link: Any = before
-        for _ in range(RECENT_KEPT):
-            link = link[0] or link
-        link[0] = None  # forget what is older; `delta` then compares the maps whole
-        length = RECENT_KEPT + 1
-    return [before, length, *keys]
+def _link(before: _Version | None, keys: tuple[Any, ...]) -> _Version:
+    link = _Version.__new__(_Version)
+    link.before, link.keys = before, keys
+    link.length = 0 if before is None else before.length + len(keys)
+    if link.length > RECENT_MAX:
+        oldest = link
+        for _ in range(RECENT_KEPT + 1):
+            oldest = oldest.before or oldest
+        oldest.before = None  # forget what is older; `delta` then compares the maps whole
+        link.length = RECENT_KEPT + 1
+    return link
 
 
 def encode_collection(value: object) -> object:

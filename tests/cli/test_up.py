@@ -128,6 +128,17 @@ def test_a_protocol_without_a_disk_says_what_is_lost_and_that_it_is(tmp_path: Pa
     assert time.monotonic() - begun < GENEROUS_S / 4, "at once, and not after waiting for it"
 
 
+def test_damage_is_told_on_the_terminal(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    with up("raft", "--dir", str(directory)) as cluster:
+        [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
+        for journal in (directory / "r2").rglob("journal-*.log"):
+            journal.unlink()
+        os.kill(pid, signal.SIGKILL)
+        assert cluster.hear("journal").endswith("the journal is missing\n")
+        assert "r2 begins as wiped" in cluster.hear("wiped")
+
+
 def test_a_node_that_cannot_begin_again_is_tried_again(tmp_path: Path) -> None:
     """While the others serve: what hinders it may be gone in a while."""
     directory = tmp_path / "data"

@@ -173,7 +173,7 @@ def test_what_is_persisted_adds_up_to_the_durable_fields(messages: list[Message]
         assert image == known
         for field in node.durable_:
             if ("", field) not in image:
-                assert getattr(node, field) == getattr(Recorder, field)
+                assert getattr(node, field) == Recorder.defaults_[field]
             check_value(getattr(node, field), field)
     again = make(durable=image)
     assert again.persisted() == node.persisted()

@@ -86,7 +86,7 @@ def test_a_long_chain_of_changes_is_forgotten_but_deltas_stay_right() -> None:
     links = 0
     link: Any = versions[-1]._recent
     while link is not None:
-        link, links = link[0], links + 1
+        link, links = link.before, links + 1
     assert links <= RECENT_MAX + 2
 
 

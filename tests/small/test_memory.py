@@ -71,4 +71,4 @@ def test_what_a_crash_leaves_depends_on_the_kind_of_memory() -> None:
         ask(node, "r1", WriteCell(2, "x", b"a"))
         assert {field for _, field in node.persisted()} == set(kept)
         again = memory(kind, **{field: value for (_, field), value in node.persisted().items()})
-        assert again.cells == (node.cells if kept else kind.cells)
+        assert again.cells == (node.cells if kept else kind.defaults_["cells"])

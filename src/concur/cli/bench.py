@@ -242,7 +242,8 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0), show_edge=False)
     for name in names:
         table.add_column(METRICS[name].label, justify="right", no_wrap=True)
-    table.add_row(*(figure(found.figures.get(name)) for name in names))
+    values = map(found.figures.get, names)
+    table.add_row(*(f"{value:,}" if type(value) is int else figure(value) for value in values))
     console.print(table)
     console.print()
     if verdict is None:
@@ -253,7 +254,7 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
         for line in verdict.details():
             console.print(plain(line), soft_wrap=True)
     if found.lost:
-        console.print(f"{found.lost} connections broke and were made again")
+        console.print(f"connections that broke and were made again: {found.lost:,}")
     cores = found.figures.get("generator_cores")
     if cores is not None and cores >= BUSY:
         console.print(

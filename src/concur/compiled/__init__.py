@@ -5,8 +5,8 @@ files here give to their hottest names (setup.py). What comes of it is used as P
 only if it was made of the very files that are there. So after an edit, without a compiler, or with
 CONCUR_PURE=1 (for a debugger, say), the same files run as they are, to the same trace.
 
-Only the agenda has a `.pyx` in its place: what is quick in C is slow in Python. Protocols are never
-translated.
+Only the agenda and the slots have a `.pyx` in their place, for what cannot be said in Python.
+Protocols are never translated.
 """
 
 import os
@@ -29,6 +29,7 @@ def source_of(module: str) -> Path:
 def stems() -> dict[str, str]:
     """What each translation is called. They know each other's layout, so all go stale together."""
     files = [*MODULES.values(), *sorted(HERE.glob("concur.*.pyx")), *map(source_of, MODULES)]
+    files.append(HERE / "attributes.h")
     checksum = crc32(b"".join(file.read_bytes() for file in files))
     return {module: f"{module.replace('.', '-')}-{checksum:08x}" for module in MODULES}
 

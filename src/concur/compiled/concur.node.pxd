@@ -1,12 +1,15 @@
 cimport cython
+from cpython.long cimport PyLong_FromDouble
+from libc.math cimport rint
 
+from concur.slots cimport Slotted
 from concur.values cimport Map
 
-cdef class Node:
+cdef class Node(Slotted):
     # No __dict__ here: the interpreter is quickest with the one that it gives to subclasses.
     cdef readonly Node _root, _parent
     cdef readonly dict _children
-    cdef readonly object _id, _path
+    cdef readonly object _path
     cdef dict _handlers
     cdef list _out, _dropped, _pending
     cdef tuple _persisted
@@ -16,15 +19,19 @@ cdef class Node:
 
     @cython.locals(node=Node)
     cpdef list deliver(self, source, what, path=*)
-    @cython.locals(fields=dict)
     cdef tuple _durable(self)
     @cython.locals(node=Node)
     cdef list _changes(self)
-    @cython.locals(fields=dict, at=Py_ssize_t)
+    @cython.locals(at=Py_ssize_t)
     cdef list _own_changes(self)
-    @cython.locals(child=Node, fields=dict)
+    @cython.locals(child=Node)
     cdef bint _has_rebound(self) except -1
     cdef _report(self, effect)
 
 cpdef change_of(path, field, old, new)
 cpdef seconds(duration_s)
+
+cdef inline round(number):  # the built-in one takes longer to parse its arguments than to round
+    if type(number) is float:
+        return PyLong_FromDouble(rint(number))
+    return number.__round__()

@@ -18,6 +18,7 @@ cdef class World:
     cdef list _folds
     cdef dict _later, _watching
     cdef bint _halted
+    cdef public bint crashes
 
     cpdef at(self, long long time, action, argument=*)
     cdef set_timer(self, long long time, ring, timer)
@@ -27,6 +28,7 @@ cdef class World:
     @cython.locals(target=Place, link=Link, draw=cython.longlong, delay=cython.longlong)
     cdef _transmit(self, Place place, to, effect, long long size, long long at)
     cpdef transmit(self, Place place, to, effect, long long size, long long at)
+    @cython.locals(i=Py_ssize_t)
     cpdef observe(self, Place place, effect, long long at)
 
 @cython.locals(place=Place)

@@ -61,10 +61,11 @@ INT_MAX = (1 << 63) - 1
 ERROR_LENGTH_MAX = 200
 """Characters of an exception's message that a result keeps: enough to understand it."""
 
-MEMO_BODIES_MAX = 4096
+MEMO_BODIES_MAX = 256
 MEMO_BYTES_MAX = 4096
-"""Decoded commands that are remembered, each of at most so many bytes: 16 MiB in all. Every
-replica of a simulated cluster decodes the same bodies within a short time."""
+"""Decoded commands that are remembered, each of at most so many bytes: 1 MiB in all. Clients
+and replicas of a simulation decode the same bodies within a short time. To remember more costs more
+in the processor's cache than it saves."""
 
 _ERROR_CODE = 1  # MessagePack extension type that sets errors apart from results
 
@@ -126,6 +127,12 @@ class Machine(Generic[S, C]):
 
     def validate(self, command: C) -> None:
         """Raise BadInput if a field is out of bounds; `encode` and `decode` both ask."""
+
+    def validate_all(self, commands: tuple[C, ...]) -> None:
+        """`validate` of each, for batches."""
+        if type(self).validate is not Machine.validate:
+            for command in commands:
+                self.validate(command)
 
     def read_only(self, command: C) -> bool:
         """Whether `command` leaves every state as it is. The default claims nothing."""

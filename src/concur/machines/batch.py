@@ -35,7 +35,7 @@ RESULT_BYTES_MAX = 16 << 20
 KEPT_BYTES_MAX = 1 << 20
 """The same, if one of the commands is not read-only."""
 
-RECALLED_MAX = 8
+RECALLED_MAX = 2
 """Decoded batches that are remembered: what a client has looked at, its replica executes next."""
 
 
@@ -145,9 +145,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
             return None
         try:
             commands: tuple[Any, ...] = self._whole.decode(body)
-            if type(inner).validate is not Machine.validate:
-                for each in commands:
-                    inner.validate(each)
+            inner.validate_all(commands)
         except (BadInput, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return None
         return commands

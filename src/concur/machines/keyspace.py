@@ -98,7 +98,7 @@ def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
         for key in pairs:
             if expiry_at(space, key) is not None:
                 space = unbind(space, key)
-    values, places = space.values.update(pairs.items()), space.places
+    values, places = space.values.update(pairs), space.places
     if len(values) > len(space.values):
         for key in pairs:
             if key not in space.values:

@@ -113,9 +113,8 @@ class KeyValue(Machine[KvState, KvCommand]):
     def validate(self, command: KvCommand) -> None:
         kind = type(command)
         key = command.start if kind is Scan else command.key  # type: ignore[union-attr]
-        wrong = refuse_length(key, KEY_LENGTH_MAX)
-        if wrong:
-            raise BadInput(f"kv key: {wrong}")
+        if len(key) > KEY_LENGTH_MAX:
+            raise BadInput(f"kv key: {refuse_length(key, KEY_LENGTH_MAX)}")
         if kind is Get or kind is Delete:
             return
         if type(command) is Scan:

@@ -117,7 +117,7 @@ NOT_AN_INTEGER = "value is not an integer or out of range"
 
 _READS = frozenset(READS)
 _HEADER_BYTES_MAX = 5  # of encoded bytes
-_key, _pair = attrgetter("key"), attrgetter("key", "value")
+_key = attrgetter("key")
 
 
 class Redis(Machine[Keyspace, Any]):
@@ -154,7 +154,8 @@ class Redis(Machine[Keyspace, Any]):
             return (state, tuple(map(encode, found))) if fits else None
         if len(commands) >= bytes_max:
             return None
-        return bind_all(state, dict(map(_pair, commands))), (encode(None),) * len(commands)
+        pairs = {command.key: command.value for command in commands}
+        return bind_all(state, pairs), (encode(None),) * len(commands)
 
     def read_only(self, command: Any) -> bool:
         kind = type(command)
@@ -187,12 +188,16 @@ class Redis(Machine[Keyspace, Any]):
         return body
 
     def validate(self, command: Any) -> None:
-        if type(command) is not MSet:
+        if type(command) is not MSet:  # `validate_all` relies on that
             return
         if len(command.pairs) % 2:
             raise BadInput("command redis: m-set of a key without a value")
         if any(len(key) > KEY_LENGTH_MAX for key in command.pairs[::2]):
             raise BadInput(f"command redis: m-set of a key of over {KEY_LENGTH_MAX} bytes")
+
+    def validate_all(self, commands: tuple[Any, ...]) -> None:
+        if MSet in set(map(type, commands)) or type(self).validate is not Redis.validate:
+            super().validate_all(commands)
 
     # --- history ---------------------------------------------------------------------------------
 

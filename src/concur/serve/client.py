@@ -361,20 +361,16 @@ class AsyncClient:
                 batch.append(asked)
                 left -= len(asked.body)
         if batch:
-            number = lane.pace.left()
             bodies = [asked.body for asked in batch]
             ticks = any(asked.timed for asked in batch)
             if ticks:
                 bodies.insert(0, tick(self._now_ms()))
-            done = partial(self._done, lane, number, batch, int(ticks))
+            done = lane.pace.left(partial(self._done, lane, batch, int(ticks)))
             self._host.invoke(self._id, Batch.join(bodies), done)
         if lane.waiting:
             lane.pace.wanted()
 
-    def _done(
-        self, lane: "Lane[Asked]", number: int, batch: list[Asked], ticks: int, outcome: Outcome
-    ) -> None:
-        lane.pace.back(number)
+    def _done(self, lane: "Lane[Asked]", batch: list[Asked], ticks: int, outcome: Outcome) -> None:
         if type(outcome) is Ok:
             results = Batch.split(outcome.result)[ticks:]
             for asked, result in zip(batch, results, strict=False):

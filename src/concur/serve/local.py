@@ -42,6 +42,7 @@ STOP_S_MAX = 10.0
 CANNOT_BEGIN = 2
 """Exit status of a node that was told something wrong, or does not find what it needs."""
 LAST_BYTES = 4096
+LOOK_S = 0.25
 PORTS = range(20_000, 32_768)
 """Below those that systems hand out to connections, one of which may come while a node is down."""
 PLAN, LOCK = "cluster.toml", "lock"
@@ -274,6 +275,7 @@ class Cluster:
         for config in self.configs:
             refuse_taken(config)
         for config in self.configs:
+            self._watching.append(asyncio.create_task(self._repeat_errors(config)))
             await self._spawn(config)
             self._watching.append(asyncio.create_task(self._watch(config)))
 
@@ -289,6 +291,22 @@ class Cluster:
                 stdout=output, stderr=output,
                 start_new_session=True,  # Ctrl-C is for us, who then stop them
             )  # fmt: skip
+
+    async def _repeat_errors(self, config: NodeConfig) -> None:
+        """Say what a node logs as an error from now on: nobody looks there while all seems well."""
+        path = Path(config.base) / "log"
+        seen = path.stat().st_size if path.exists() else 0
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                with path.open("rb") as file:
+                    seen = file.seek(seen if seen <= path.stat().st_size else 0)
+                    news = file.read()
+            except OSError:
+                seen, news = 0, b""
+            seen += news.rfind(b"\n") + 1
+            for words in re.findall(r" ERROR (.*)\n", news.decode("utf-8", "replace")):
+                self._say(words)
 
     async def _watch(self, config: NodeConfig) -> None:
         """Start a node again when it ends; not if the cluster was never able to begin."""

@@ -20,9 +20,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from concur.effects import Outcome
 from concur.parts.sessions import IN_FLIGHT_MAX
 
 W = TypeVar("W")
+Done = Callable[[Outcome], None]
 Soon = Callable[[Callable[[], None]], object]
 Later = Callable[[float, Callable[[], None]], object]
 """A delay in seconds, and what to do then."""
@@ -80,16 +82,18 @@ class Pace:
     def under_way(self) -> int:
         return len(self._out)
 
-    def left(self) -> int:
-        """A batch is under way: its number."""
-        self._number += 1
+    def left(self, done: Done) -> Done:
+        """A batch is under way. -> whom to tell its outcome, which `done` then hears; if that has
+        more, it says `wanted`."""
+        number = self._number = self._number + 1
         self.awaited = 0
-        self._out[self._number] = None
-        return self._number
+        self._out[number] = None
 
-    def back(self, number: int) -> None:
-        """That one was answered. Whoever has more says `wanted`."""
-        del self._out[number]
+        def back(outcome: Outcome) -> None:
+            del self._out[number]
+            done(outcome)
+
+        return back
 
     def _has_room(self) -> bool:
         return len(self._out) < self._most and self._number - next(iter(self._out)) < PASS_MAX

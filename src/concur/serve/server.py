@@ -25,10 +25,11 @@ from concur.serve.client import LOCAL_CODEC, LOCALLY, LocalRead, LocalResult, No
 from concur.serve.config import NodeConfig, universe
 from concur.serve.files import files_max, gateway_share, peers_share
 from concur.serve.host import Host
+from concur.serve.identity import ADVICE
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits as GatewayLimits
 from concur.serve.redis.server import LOOK_S, RedisServer
-from concur.serve.store import SET_ASIDE, Damaged, Identity, Store
+from concur.serve.store import SET_ASIDE, Damaged, Identity, Missing, Store
 from concur.serve.tls import client_context, door_context, refuse_exposed, server_context
 from concur.serve.transport import Limits, Transport
 
@@ -143,12 +144,11 @@ class Server:
         except Damaged as error:
             if not self.protocol.tags.recovers_wiped:
                 raise
-            log.error("%s", error)
-            log.error(
-                "%s begins as wiped, and recovers from the others (if the cluster is new: stop it, "
-                "remove %s, and start it with --init)",
-                self.config.node, self.config.path(self.config.directory),
-            )  # fmt: skip
+            log.error("%s", str(error).removesuffix(f"; {ADVICE}"))  # which is being followed
+            log.error("%s begins as wiped, and recovers from the others", self.config.node)
+            if isinstance(error, Missing):
+                folder = self.config.path(self.config.directory)
+                log.warning("if the cluster is new: stop, remove %s, and start with --init", folder)
             return Store.open(*self._storage, wiped=True)
 
     # --- life -------------------------------------------------------------------------------------

@@ -125,7 +125,8 @@ class Place:
 
     def write(self, persist: Persist, values: Any) -> None:
         """A record is durable."""
-        self.deltas.append(persist)
+        if self.host.world.crashes:
+            self.deltas.append(persist)
         if type(values) is tuple:
             self.newest = values
             if len(self.deltas) <= DELTAS_MAX:
@@ -286,7 +287,9 @@ class Host:
         self.syncing = self.waking = False
         for place in self.places:
             place.timers = {}
-            self._check_journal(place)
+            place.settle()
+            if world.crashes:
+                self._check_journal(place)
             place.node = None
             if wiped:
                 place.image, place.base, place.saved, place.deltas = {}, {}, {}, []
@@ -313,7 +316,6 @@ class Host:
 
     def _check_journal(self, place: Place) -> None:
         """The deltas that were persisted must add up to the durable fields (4)."""
-        place.settle()
         image = dict(place.base)
         for persist in place.deltas:
             patch(image, persist)
@@ -321,7 +323,7 @@ class Host:
         wrong = [
             key
             for key, value in place.image.items()
-            if (image[key] if key in image else getattr(kind, key[1], None)) != value
+            if (image[key] if key in image else kind.defaults_.get(key[1])) != value
         ]
         if wrong:
             self.world.violate(

@@ -148,6 +148,7 @@ class Simulation:
         load.bound_ns = round(self.liveness_s * SECOND)
         # Where single values are decided, most commands lose, definitely.
         load.refusals_count = not self.protocol.tags.log
+        world.crashes = bool(self.schedule_.faults or self.schedule_.core)
         world.start()
         world.apply(self.schedule_)
         load.start()

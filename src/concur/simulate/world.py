@@ -105,6 +105,7 @@ class World:
         self.recorder = recorder
         self.check_every = check_every
         self.raise_errors = False
+        self.crashes = True  # whether any is to be expected, at which journals are replayed
         self._watching: dict[type, list[tuple[int, Property]]] = {
             kind: [(i, p) for i, p in enumerate(properties) if kind in p.watches]
             for kind in (Decide, Observe)

@@ -186,8 +186,9 @@ class Laboratory:
         for key, value in node.persisted().items():
             saved = image.get(key, _MISSING)
             if saved is _MISSING:
-                below = node._at(key[0]) if key[0] else node
-                saved = getattr(type(below), key[1])
+                below = node._at(key[0])
+                assert below is not None
+                saved = below.defaults_[key[1]]
             if saved is not value and (saved != value or type(saved) is not type(value)):
                 self.found(
                     "records_add_up_to_the_durable_fields",

@@ -497,7 +497,7 @@ def _record(before: Fields, after: Fields) -> Persist:
 
 
 def _initial() -> Fields:
-    return tuple(getattr(Keeper, field) for field in Keeper.durable_)
+    return tuple(Keeper.defaults_[field] for field in Keeper.durable_)
 
 
 def _lived(open: Open, seed: int) -> int:

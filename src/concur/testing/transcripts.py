@@ -265,8 +265,7 @@ class Transcript:
                                f"{', '.join(node.fields_)}")  # fmt: skip
             value = getattr(node, field)
             if fields or (
-                value != getattr(type(node), field)
-                and field not in ("sessions", "incarnation", "began")
+                value != node.defaults_[field] and field not in ("sessions", "incarnation", "began")
             ):
                 kept = " (durable)" if field in node.durable_ else ""
                 self._lines.append(f"{field}{kept} = {self._renderer.value(value)}")

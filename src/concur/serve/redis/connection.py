@@ -52,8 +52,8 @@ class Transaction:
         self.writes = self.timed = self.broken = False
 
 
-class RespConnection(asyncio.Protocol):
-    """Ten thousand of these may be idle, so they hold little."""
+class RespConnection:
+    """Has the methods of an `asyncio.Protocol`. Ten thousand may be idle, so they hold little."""
 
     __slots__ = (
         "_gateway", "_parser", "_transport", "authenticated", "behind", "bodies", "busy", "bytes",

@@ -155,19 +155,15 @@ class Gateway:
 
     def _launch(self, lane: Lane[RespConnection], taken: Taken) -> None:
         if taken.bodies:
-            number = lane.pace.left()
             self.counters["batches"] += 1
             self.counters["commands"] += len(taken.bodies)
-            self._invoke(Batch.join(taken.bodies), partial(self._done, lane, number, taken))
+            self._invoke(Batch.join(taken.bodies), lane.pace.left(partial(self._done, lane, taken)))
         if lane.waiting:
             lane.pace.wanted()
 
     # --- outcomes --------------------------------------------------------------------------------
 
-    def _done(
-        self, lane: Lane[RespConnection], number: int, taken: Taken, outcome: Outcome
-    ) -> None:
-        lane.pace.back(number)
+    def _done(self, lane: Lane[RespConnection], taken: Taken, outcome: Outcome) -> None:
         if type(outcome) is Ok:
             if lane is self.writes:  # reads share no sync
                 lane.expect(len(taken.segments))

@@ -16,6 +16,15 @@ BACKLOG = 4096
 """Connections that the system holds until they are accepted."""
 
 
+class _Sampled(RespConnection, asyncio.Protocol):
+    """Translated code has no frames, by which `concur.serve.layers` goes: this lends it one."""
+
+    __slots__ = ()
+
+    def data_received(self, data: bytes) -> None:
+        RespConnection.data_received(self, data)
+
+
 class RedisServer:
     """Serves `gateway` at one address."""
 
@@ -28,7 +37,7 @@ class RedisServer:
         """Begin to serve; -> the port, which the system chooses if it was 0."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
-            lambda: RespConnection(self.gateway), host, port, ssl=tls, backlog=BACKLOG,
+            lambda: _Sampled(self.gateway), host, port, ssl=tls, backlog=BACKLOG,
             ssl_handshake_timeout=self.gateway.limits.stranger_s if tls else None,
         )  # fmt: skip
         self._tick()

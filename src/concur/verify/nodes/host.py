@@ -362,7 +362,7 @@ class Host(Behaviour):
             changed = [
                 f"{field}={value!r}"
                 for field, value in fields
-                if value != getattr(role.node, field) and field != "machine_state"
+                if value != role.node.defaults_[field] and field != "machine_state"
             ]
             armed = ", ".join(_words(key) for key, _ in seat.timers)
             lines.append(f"{id}: {', '.join(changed)}; timers {armed or 'none'}")
