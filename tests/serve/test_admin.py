@@ -25,6 +25,7 @@ from concur.serve import readiness
 from concur.serve.admin import Admin
 from concur.serve.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from tests.serve.memory import GENEROUS_S
+from tests.serve.servers import nodes
 from tests.serve.standing import Standing, ask, bearer, parsed, send
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
@@ -66,6 +67,19 @@ def test_a_node_is_ready_when_it_has_caught_up(tmp_path: Path, protocol: Any) ->
         assert session in standing.cluster.hosts[0].places["r1"].node.sessions.table
 
     door(main, tmp_path, protocol)
+
+
+def test_who_asks_a_follower_first_hears_that_it_is_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(readiness, "ANSWER_S_MAX", 30.0)
+
+    async def main() -> None:
+        async with nodes(tmp_path, Raft()) as cluster:
+            for server in cluster.servers.values():
+                assert await readiness.Readiness(server).why_not() == ""
+
+    asyncio.run(main())
 
 
 def test_to_ask_whether_a_node_is_ready_decides_nothing(tmp_path: Path) -> None:

@@ -59,7 +59,6 @@ def test_a_group_of_which_any_sector_was_never_written_was_never_synced(
     left = b"".join(NOTHING if at in lost else sector for at, sector in enumerate(sectors))
     space = data.draw(st.sampled_from([b"", NOTHING, NOTHING * 3]))
     assert unseal(memoryview(left + space), 0, SEED) is None
-    assert unseal(memoryview(left.rstrip(b"\0")), 0, SEED) is None
 
 
 @given(payloads, st.data())
@@ -264,6 +263,26 @@ def test_a_segment_from_the_future_is_a_mismatch(monkeypatch: pytest.MonkeyPatch
         journal(disk).recover()
 
 
+def test_cut_or_flipped_at_any_boundary_a_journal_has_all_or_is_refused() -> None:
+    """After every sync of a life in which segments grow, end, and wait for their bases."""
+    disk = MemoryDisk()
+    one = journal(disk, 12 << 10)
+    one.begin()
+    for index in range(30):
+        one.append("r1", entry(index, 400 * (index % 4)))
+        one.sync()
+        for name, data in disk.files().items():
+            for at in range(0, len(data), SECTOR_BYTES):
+                flipped = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+                for left in data[:at], data[: at + 100], flipped:
+                    harmed = disk.copy()
+                    harmed.put(name, left)
+                    again = journal(harmed)
+                    with contextlib.suppress(Damaged):
+                        again.recover()
+                        assert again.images == one.images, (index, name, at, len(left))
+
+
 def test_a_missing_segment_in_the_middle_is_damage() -> None:
     disk = MemoryDisk()
     one = journal(disk, 1024)
@@ -293,9 +312,8 @@ def test_an_error_while_a_segment_begins_is_final(error: int) -> None:
             for index in range(8):
                 one.append("r1", entry(index))
                 one.sync()
-        if disk.log[disk.fail_at - 1] != "reserve":  # which is only a matter of speed
-            with pytest.raises(SyncFailed, match="the process must stop"):
-                one.sync()
+        with pytest.raises(SyncFailed, match="the process must stop"):
+            one.sync()
 
 
 def test_records_of_a_dropped_child_forget_its_snapshots() -> None:

@@ -73,6 +73,7 @@ class SyncFailed(ConcurError):
 class Disk:
     """The directory of one store. Names are relative to it; a file is the number from `create`."""
 
+    reserve_bytes = RESERVE_BYTES
     concurrent = True
     """Whether a process or thread beside this one may use it at the same time."""
 
@@ -157,10 +158,12 @@ class Disk:
         """A new, empty file, open for writing."""
         return self._opened(self.directory / name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
 
-    def reserve(self, file: int, at: int, size: int) -> None:
-        """Fill a file, which ends at `at`, with zeros up to `size`, if that is possible."""
-        with contextlib.suppress(OSError):  # if the disk is full, what needs the space will say so
-            os.pwrite(file, bytes(size - at), at)
+    def reserve(self, file: int, at: int) -> int:
+        """Let a file go on with zeros behind `at`, durably. -> its size."""
+        size = (at // self.reserve_bytes + 1) * self.reserve_bytes
+        self.write(file, bytes(size - at), at)
+        self.sync(file)
+        return size
 
     def write(self, file: int, data: Any, at: int) -> None:
         rest = memoryview(data)

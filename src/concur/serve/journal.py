@@ -37,7 +37,7 @@ import msgspec
 from concur.effects import Persist, patch
 from concur.errors import BadInput
 from concur.messages import encode
-from concur.serve.disk import RESERVE_BYTES, Damaged, Disk, Mismatch, SyncFailed
+from concur.serve.disk import SECTOR_BYTES, Damaged, Disk, Mismatch, SyncFailed
 from concur.serve.fields import Fields, Image, encode_image, encode_record
 from concur.serve.identity import ADVICE, Identity
 from concur.serve.sectors import Broken, seal, seed_of, unseal
@@ -148,7 +148,7 @@ class Journal:
             segment = self._read(numbers[head.follows])
         newest = chain[0].head
         assert newest is not None
-        if chain[0].says(_FULL) and self._number == chain[0].number:
+        if chain[0].says(_FULL) and self.old.get(_name_of(chain[0].number + 1), 0) < SECTOR_BYTES:
             raise Damaged(f"{self.disk}: the segment after {chain[0].name} is missing; {ADVICE}")
         self._groups = newest.groups + chain[0].groups
         self._first = newest.groups
@@ -297,10 +297,9 @@ class Journal:
         disk, at = self.disk, self._at
         group = seal(self._items, seed_of(self._key, self._number, self._groups - self._first, at))
         end = at + len(group)
+        if end >= self._reserved:
+            self._reserved = disk.reserve(self._file, end)
         disk.write(self._file, group, at)
-        if end > self._reserved:
-            self._reserved = (end // RESERVE_BYTES + 1) * RESERVE_BYTES
-            disk.reserve(self._file, end, self._reserved)
         disk.sync(self._file)
         self._at = end
         self._groups += 1
@@ -314,6 +313,7 @@ class Journal:
     def _prepare(self) -> None:
         """Make the file of the next segment."""
         self._next_file = self.disk.create(_name_of(self._number + 1))
+        self.disk.reserve(self._next_file, 0)
         self.disk.sync_names()
 
     def _freeze(self) -> None:
@@ -331,7 +331,7 @@ class Journal:
         self._number += 1
         self._file, self._next_file = self._next_file, -1
         self._name = _name_of(self._number)
-        self._at = self._reserved = 0
+        self._at, self._reserved = 0, self.disk.reserve_bytes
         self._first = self._groups
         self._full = False
         head = encode(Head(FORMAT, self._number, self._follows, self._groups))

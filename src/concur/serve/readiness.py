@@ -17,6 +17,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from concur.effects import Ok, Outcome
+from concur.serve.pace import Done
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -25,6 +26,7 @@ NO_COMMAND = b"\xc1"
 """The one byte that MessagePack never uses."""
 ANSWER_S_MAX = 1.0
 """How long a question waits for a first answer; later ones find it."""
+LOOK_S = 0.01
 ASK_AGAIN_S = 5.0
 """After an answer that did not arrive at the replica: its session may have expired meanwhile."""
 
@@ -71,15 +73,22 @@ class Readiness:
             return f"what it asked was not done: {outcome.error}"  # type: ignore[union-attr]
         session = getattr(host.places[self.server.client].node, "session", "")
         place = host.places.get(self.server.config.node)
-        if session and place is not None and session not in place.node.sessions.table:
-            return "it has not executed yet all that there was when it began"
+        while session and place is not None and session not in place.node.sessions.table:
+            if time.monotonic() > self._asked_s + ANSWER_S_MAX:
+                return "it has not executed yet all that there was when it began"
+            await asyncio.sleep(LOOK_S)  # a follower hears of it with the next heartbeat
         self.caught_up = True
         return ""
 
     def _ask(self) -> "asyncio.Future[Outcome]":
         self._asked_s = time.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self.server.host.invoke(self.server.client, NO_COMMAND, done.set_result)
+        tell: Done = done.set_result
+        if self.server.redis is not None:  # they share a session, in which few may pass a late one
+            pace = self.server.redis.gateway.writes.pace
+            tell = pace.left(tell)
+            done.add_done_callback(lambda _: pace.wanted())
+        self.server.host.invoke(self.server.client, NO_COMMAND, tell)
         return done
 
 

@@ -8,9 +8,13 @@ is all zeros, because no checksum is 0 (0 is stored as 1).
 
 **What the last group proves.** A crash in the middle of a write leaves any subset of its sectors;
 a group that was synced is there whole. So if every sector of the group is intact or was never
-written (zeros, or behind the end of the file), and at least one was never written, its sync never
-returned, nothing of it was ever acknowledged, and it may be dropped. Anything else that is not a
-whole group is damage: something that was synced has changed.
+written (zeros), and at least one was never written, its sync never returned, nothing of it was ever
+acknowledged, and it may be dropped. Anything else that is not a whole group is damage: something
+that was synced has changed.
+
+**The end of the file proves nothing**: whatever was cut off may have been acknowledged. So a file
+is made longer, durably, before a group is written there, by a sector more than that needs. No crash
+leaves one that ends inside a group or right behind it.
 """
 
 import struct
@@ -34,8 +38,8 @@ _PADDING = bytes(CONTENT_BYTES)
 class Broken(Exception):
     """A group is neither whole nor provably unsynced. `at` is the byte of the first bad sector."""
 
-    def __init__(self, at: int) -> None:
-        super().__init__(f"the sector at byte {at} is damaged")
+    def __init__(self, at: int, how: str = "damaged") -> None:
+        super().__init__(f"the sector at byte {at} is {how}")
         self.at = at
 
 
@@ -70,7 +74,9 @@ def unseal(data: memoryview, at: int, seed: int) -> tuple[bytes, int] | None:
     Broken for everything else.
     """
     first = data[at : at + SECTOR_BYTES]
-    if len(first) < SECTOR_BYTES or first == _NOTHING:
+    if len(first) < SECTOR_BYTES and (at or any(first)):
+        raise Broken(at, "cut off")
+    if not any(first):
         _refuse_strangers(data, at, seed)
         return None
     if not _intact(first, seed):
@@ -79,10 +85,12 @@ def unseal(data: memoryview, at: int, seed: int) -> tuple[bytes, int] | None:
     count = -(-(size + 4) // CONTENT_BYTES)
     end = at + count * SECTOR_BYTES
     pieces = []
-    unwritten = end > len(data)
-    for start in range(at, min(end, len(data)), SECTOR_BYTES):
+    unwritten = False
+    for start in range(at, end, SECTOR_BYTES):
         sector = data[start : start + SECTOR_BYTES]
-        if len(sector) < SECTOR_BYTES or sector == _NOTHING:
+        if len(sector) < SECTOR_BYTES:
+            raise Broken(start, "cut off")
+        if sector == _NOTHING:
             unwritten = True
         elif _intact(sector, seed):
             pieces.append(sector[4:])

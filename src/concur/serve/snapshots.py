@@ -95,7 +95,7 @@ def read_snapshot(disk: Disk, name: str, machine: Machine[Any, Any]) -> Snapshot
     raw = disk.read(name)
     data = raw[_HEAD.size :]
     if raw[: _HEAD.size] != _HEAD.pack(_MAGIC, digest(name.encode()), digest(data), len(data)):
-        raise Damaged(f"{disk}: {name} is damaged, or another one by right; {ADVICE}")
+        raise Damaged(f"{disk}: {name} is damaged, or holds another snapshot; {ADVICE}")
     try:
         return decode_snapshot(data, machine)
     except Exception as error:  # a machine is the user's: it may raise anything

@@ -19,7 +19,7 @@ storage that is damaged, unless provably in what was never synced, raises Damage
 caller who decides to open it as wiped. A snapshot that a log was cut by is part of that: the
 journal notes which snapshots must be there.
 
-Damage that nothing can prove is a disk that loses, without a trace, the last sectors that it said
+Damage that nothing can prove is a disk that gives zeros for the last sectors that it said
 were durable: they look like ones that were never written.
 """
 

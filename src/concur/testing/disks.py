@@ -22,9 +22,6 @@ from typing import Any
 from concur.chance import Stream
 from concur.serve.disk import LOCK, SECTOR_BYTES, Disk, Locked, Missing
 
-RESERVE_BYTES = 8 * 1024
-"""The most that is reserved at once, so that small files stay small."""
-
 
 class PowerLoss(BaseException):
     """The power fails. Not an Exception, so that no handler of errors gets to act on it."""
@@ -67,6 +64,7 @@ class MemoryDisk(Disk):
     """
 
     concurrent = False
+    reserve_bytes = 8 * 1024  # small files stay small
 
     def __init__(
         self,
@@ -159,11 +157,6 @@ class MemoryDisk(Disk):
         self._last += 1
         self._open[self._last] = inode
         return self._last
-
-    def reserve(self, file: int, at: int, size: int) -> None:
-        zeros = bytes(min(size - at, RESERVE_BYTES))
-        with contextlib.suppress(OSError):
-            self._interrupt("reserve", lambda: self._open[file].pending.append((at, zeros)))
 
     def write(self, file: int, data: Any, at: int) -> None:
         inode, whole = self._open[file], bytes(data)

@@ -217,9 +217,9 @@ def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
 
 def damage_is_never_silent(open: Open, times: int) -> None:
     """Bits flipped, sectors lost, files cut short or gone, at any place: the images are right, or
-    it is refused. Only what looks never written may be taken for that."""
+    it is refused. Only a sector of zeros may be taken for never written."""
     draws = Stream(0, "damage")
-    for number in range(4 * times):
+    for number in range(len(HARMS) * times):
         if number % 60 == 0:
             life = Life(open, Stream(number, "acts"), MemoryDisk())
             life.begin(initialise=True)
@@ -270,7 +270,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
                 failed = True
                 break
         if not failed:
-            continue  # what failed was not needed, such as room reserved in advance
+            continue  # what failed was not needed, such as the removal of an old file
         record = _record(_initial(), life.states[-1])
         for call in (store.sync, lambda: store.append("r1", record), store.sync):  # noqa: B023
             try:
@@ -558,7 +558,7 @@ def _cut(disk: MemoryDisk, draws: Stream) -> tuple[str, bool]:
     if draws.chance(0.5):
         at -= at % SECTOR_BYTES
     disk.put(name, data[:at])
-    return f"{name} cut to {at} of {len(data)} bytes", True
+    return f"{name} cut to {at} of {len(data)} bytes", False
 
 
 def _lose_file(disk: MemoryDisk, draws: Stream) -> tuple[str, bool]:
@@ -573,7 +573,7 @@ HARMS = (_flip, _lose_sector, _cut, _lose_file)
 def _some_file(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes]:
     """A file, and its content up to a little behind the last byte that is not zero."""
     name, data = draws.choice([(name, data) for name, data in disk.files().items() if data])
-    used = len(data.rstrip(b"\0")) + SECTOR_BYTES
+    used = len(data.rstrip(b"\0")) + 2 * SECTOR_BYTES  # with less it would be refused as cut short
     return name, data[:used]
 
 
