@@ -13,7 +13,7 @@ from typing import Any
 from cluster.processes import Process, wait_for
 from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
 from concur.serve.load.drive import Address, Load
-from concur.serve.load.figures import Answers, percentile_ms
+from concur.serve.load.figures import Answers
 from concur.serve.load.wire import Wire
 
 START_S_MAX = 60.0
@@ -125,7 +125,6 @@ class System(ABC):
             await load.close()
         figures = answers.figures(begin, end) | {"generator_cpu_s": used}
         figures["refusals"] = table.refusals - refusals
-        figures["latency_ms_p10"] = percentile_ms(sorted(answers.took_ns), 0.1)
         figures["span_s"] = (end - begin) / 1e9
         if workload == "puts":
             await self.once(GetsOfAll, table, addresses)

@@ -30,6 +30,7 @@ class Answers:
             "commands": len(ordered),
             "throughput": len(ordered) / span_s if span_s > 0 else 0.0,
             "latency_ms_mean": sum(ordered) / len(ordered) / 1e6 if ordered else None,
+            "latency_ms_p10": percentile_ms(ordered, 0.1),
             "latency_ms_p50": percentile_ms(ordered, 0.5),
             "latency_ms_p99": percentile_ms(ordered, 0.99),
             "latency_ms_p999": percentile_ms(ordered, 0.999),
