@@ -87,6 +87,7 @@ class Readiness:
         if self.server.redis is not None:  # they share a session, in which few may pass a late one
             pace = self.server.redis.gateway.writes.pace
             tell = pace.left(tell)
+            pace.wanted()  # none of those who wait leave with it
             done.add_done_callback(lambda _: pace.wanted())
         self.server.host.invoke(self.server.client, NO_COMMAND, tell)
         return done
