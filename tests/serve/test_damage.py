@@ -14,6 +14,7 @@ from concur.machines.kv import Get, Put
 from concur.protocols import all_protocols
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient
+from concur.serve.sectors import BLANK
 from concur.serve.store import Damaged
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import Nodes, nodes
@@ -29,13 +30,18 @@ def runs(main: Callable[[], Coroutine[Any, Any, None]]) -> None:
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def damage(cluster: Nodes, name: str, draws: Stream) -> None:
-    """Flip one bit in the middle of what the node has written."""
+def damage(cluster: Nodes, name: str, draws: Stream, how: str = "flipped") -> None:
+    """In the middle of what the node has written: flip a bit, or cut off or zero all the rest."""
     config = cluster.config(name)
     journal = sorted(config.path(config.directory).glob("journal-*.log"))[-1]
     data = bytearray(journal.read_bytes())
-    written = len(data.rstrip(b"\0"))
-    data[draws.below(written // 2) + written // 4] ^= 1 << draws.below(8)
+    written = data.index(BLANK)
+    at = draws.below(written // 2) + written // 4
+    if how == "flipped":
+        data[at] ^= 1 << draws.below(8)
+    else:
+        at -= at % len(BLANK)
+        data[at:] = bytes(len(data) - at if how == "zeroed" else 0)
     journal.write_bytes(data)
 
 
@@ -52,7 +58,7 @@ def test_one_damaged_disk_after_the_other_loses_nothing(
             for number, name in enumerate(("r1", "r2", "r3", "r1")):
                 await asyncio.gather(*[c.propose(Put(f"{number}.{i}", i)) for i in range(50)])
                 await cluster.crash(name)
-                damage(cluster, name, draws)
+                damage(cluster, name, draws, ("flipped", "cut", "zeroed")[number % 3])
                 server = await cluster.start(name)
                 assert server.host.places[name].node.began == "wiped"
                 await c.propose(Put("newest", number))

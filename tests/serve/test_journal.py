@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import itertools
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -10,22 +11,24 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from concur.chance import Stream
 from concur.effects import Change, Persist, patch
 from concur.errors import BadInput
 from concur.logs import Base, Log, LogDelta
 from concur.node import Node, durable
 from concur.protocols import all_protocols
+from concur.serve import identity as identities
 from concur.serve import journal as journals
 from concur.serve.disk import SECTOR_BYTES, Damaged, Mismatch, SyncFailed
 from concur.serve.fields import CHUNK_BYTES, Fields, encode_image, encode_record
 from concur.serve.journal import Journal
-from concur.serve.sectors import CONTENT_BYTES, Broken, seal, seed_of, unseal
-from concur.testing.disks import MemoryDisk
-from concur.testing.storage import IDENTITY, KINDS, Entry, Keeper, same
+from concur.serve.sectors import BLANK, CONTENT_BYTES, Broken, seal, seed_of, unseal
+from concur.serve.store import Store
+from concur.testing.disks import MemoryDisk, PowerLoss
+from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, Keeper, same
 from concur.values import Map, Set
 
 SEED = seed_of(1, 2, 3, 4)
-NOTHING = bytes(SECTOR_BYTES)
 
 payloads = st.binary(max_size=5 * CONTENT_BYTES)
 
@@ -56,8 +59,8 @@ def test_a_group_of_which_any_sector_was_never_written_was_never_synced(
 ) -> None:
     sectors = sectors_of(seal([payload], SEED))
     lost = data.draw(st.sets(st.integers(0, len(sectors) - 1), min_size=1))
-    left = b"".join(NOTHING if at in lost else sector for at, sector in enumerate(sectors))
-    space = data.draw(st.sampled_from([b"", NOTHING, NOTHING * 3]))
+    left = b"".join(BLANK if at in lost else sector for at, sector in enumerate(sectors))
+    space = data.draw(st.sampled_from([b"", BLANK, BLANK + bytes(SECTOR_BYTES) + BLANK[:100]]))
     assert unseal(memoryview(left + space), 0, SEED) is None
 
 
@@ -69,19 +72,19 @@ def test_any_other_damage_is_damage(payload: bytes, data: st.DataObject) -> None
     group[bit // 8] ^= 1 << bit % 8
     for lost in data.draw(st.sets(st.integers(0, sectors - 1), max_size=sectors - 1)):
         if lost != bit // 8 // SECTOR_BYTES:  # a crash does not explain what is not lost
-            group[lost * SECTOR_BYTES : (lost + 1) * SECTOR_BYTES] = NOTHING
+            group[lost * SECTOR_BYTES : (lost + 1) * SECTOR_BYTES] = BLANK
     with pytest.raises(Broken):
         unseal(memoryview(bytes(group)), 0, SEED)
 
 
 def test_a_damaged_group_before_a_later_one_had_been_synced() -> None:
     first, second = seal([b"x" * 2000], SEED), seal([b"y"], SEED + 1)
-    lost = first[: 2 * SECTOR_BYTES] + NOTHING + first[3 * SECTOR_BYTES :]
+    lost = first[: 2 * SECTOR_BYTES] + BLANK + first[3 * SECTOR_BYTES :]
     assert unseal(memoryview(lost), 0, SEED) is None
     with pytest.raises(Broken):
         unseal(memoryview(lost + second), 0, SEED)
     with pytest.raises(Broken):  # its length is lost too: what follows is no sector of it
-        unseal(memoryview(NOTHING * 4 + second), 0, SEED)
+        unseal(memoryview(BLANK * 4 + second), 0, SEED)
 
 
 @pytest.mark.parametrize("other", [(9, 2, 3, 4), (1, 9, 3, 4), (1, 2, 9, 4), (1, 2, 3, 512)])
@@ -92,9 +95,10 @@ def test_a_group_of_another_journal_segment_number_or_place_is_damage(
         unseal(memoryview(seal([b"x"], seed_of(*other))), 0, SEED)
 
 
-def test_a_sector_of_zeros_is_never_written() -> None:
-    seeds = itertools.islice(itertools.count(SEED), 2000)
-    assert not any(sector == NOTHING for s in seeds for sector in sectors_of(seal([NOTHING], s)))
+def test_a_sector_that_is_written_is_never_blank(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("concur.serve.sectors.crc32", lambda data, seed: 0)
+    payload = BLANK[4:] * 3
+    assert unseal(memoryview(seal([payload], SEED)), 0, SEED) == (payload, 4 * SECTOR_BYTES)
 
 
 # --- records --------------------------------------------------------------------------------------
@@ -257,13 +261,13 @@ def test_compact_makes_room_soon() -> None:
 def test_a_segment_from_the_future_is_a_mismatch(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = MemoryDisk()
     with monkeypatch.context() as later:
-        later.setattr(journals, "FORMAT", 2)
+        later.setattr(journals, "FORMAT", 3)
         journal(disk).begin()
-    with pytest.raises(Mismatch, match="format 2, expected 1"):
+    with pytest.raises(Mismatch, match="format 3, expected 2"):
         journal(disk).recover()
 
 
-def test_cut_or_flipped_at_any_boundary_a_journal_has_all_or_is_refused() -> None:
+def test_cut_zeroed_or_flipped_at_any_boundary_a_journal_has_all_or_is_refused() -> None:
     """After every sync of a life in which segments grow, end, and wait for their bases."""
     disk = MemoryDisk()
     one = journal(disk, 12 << 10)
@@ -274,7 +278,9 @@ def test_cut_or_flipped_at_any_boundary_a_journal_has_all_or_is_refused() -> Non
         for name, data in disk.files().items():
             for at in range(0, len(data), SECTOR_BYTES):
                 flipped = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
-                for left in data[:at], data[: at + 100], flipped:
+                zeroed = data[:at].ljust(len(data), b"\0")
+                hole = zeroed[: at + SECTOR_BYTES] + data[at + SECTOR_BYTES :]
+                for left in data[:at], data[: at + 100], flipped, zeroed, hole:
                     harmed = disk.copy()
                     harmed.put(name, left)
                     again = journal(harmed)
@@ -314,6 +320,58 @@ def test_an_error_while_a_segment_begins_is_final(error: int) -> None:
                 one.sync()
         with pytest.raises(SyncFailed, match="the process must stop"):
             one.sync()
+
+
+def test_a_beginning_that_fails_loses_nothing_and_takes_no_room() -> None:
+    before = MemoryDisk()
+    one = journal(before)
+    one.begin()
+    one.append("r1", entry(0, 3 * before.reserve_bytes))
+    one.sync()
+    for at in itertools.count(1):
+        disk = before.copy()
+        disk.fail_at, disk.error = at, errno.ENOSPC
+        failing = journal(disk)
+        failing.recover()
+        with contextlib.suppress(SyncFailed):
+            failing.begin()
+            break
+        if disk.log[at - 1].startswith("write"):
+            assert disk.files() == before.files()
+        again = journal(disk)
+        again.recover()
+        assert again.images == one.images
+    assert at > disk.operations  # no failure went unnoticed
+
+
+def test_format_1_is_read_and_left_behind_whenever_the_power_fails(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It had zeros for room, and none in a new segment or behind a group that used up the last."""
+    written = MemoryDisk()
+    store = partial(Store.open, identity=IDENTITY, kinds=KINDS, machine=MACHINE)
+    pasts = []
+    with monkeypatch.context() as earlier:
+        for module in journals, identities:
+            earlier.setattr(module, "FORMAT", 1)
+        with contextlib.closing(store(written, initialise=True, segment_bytes_max=9000)) as old:
+            for index in range(20):
+                old.append("r1", entry(index))
+                old.sync()
+                pasts.append(written.copy())
+    room = BLANK * (written.reserve_bytes // SECTOR_BYTES)
+    for count, past in enumerate(pasts, 1):
+        for name, data in past.files().items():
+            past.put(name, data.removesuffix(room).replace(BLANK, bytes(SECTOR_BYTES)))
+        for at in range(1, 20):
+            disk = past.copy()
+            disk.crash_at = at
+            with contextlib.suppress(PowerLoss):
+                store(disk).close()
+            disk = disk.survivor(Stream(at, count))
+            with contextlib.closing(store(disk)) as new:
+                assert len(new.images["r1"]["", "log"]) == count
+            assert msgspec.json.decode(disk.read(identities.FILE))["format"] == 2
 
 
 def test_records_of_a_dropped_child_forget_its_snapshots() -> None:

@@ -59,6 +59,7 @@ def names_are_not_synced(patch: pytest.MonkeyPatch) -> None:
 def a_new_segment_counts_before_its_name_is_durable(patch: pytest.MonkeyPatch) -> None:
     def hasty(self: Any) -> None:
         self._next_file = self.disk.create(journal._name_of(self._number + 1))
+        self._reserve(self._next_file, 0, 0)
 
     patch.setattr(journal.Journal, "_prepare", hasty)
 
@@ -121,6 +122,17 @@ def a_damaged_tail_is_dropped_without_proof(patch: pytest.MonkeyPatch) -> None:
 
 
 @breaks("damage_is_never_silent")
+def zeros_pass_for_never_written(patch: pytest.MonkeyPatch) -> None:
+    for module in sectors, journal:
+        patch.setattr(module, "BLANK", bytes(len(sectors.BLANK)))
+
+
+@breaks("damage_is_never_silent")
+def segments_from_before_a_restart_may_come_back(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(journal.Journal, "begin", journal.Journal._begin)
+
+
+@breaks("damage_is_never_silent")
 def checksums_are_not_checked(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sectors, "_intact", lambda sector, seed: True)
 
@@ -131,7 +143,7 @@ def an_unsynced_group_is_damage(patch: pytest.MonkeyPatch) -> None:
 
     def strict(data: memoryview, at: int, seed: int) -> Any:
         found = unseal(data, at, seed)
-        if found is None and bytes(data[at:]).strip(b"\0"):
+        if found is None and any(sectors._written(data, at)):
             raise sectors.Broken(at)
         return found
 

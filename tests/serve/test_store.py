@@ -154,7 +154,7 @@ def test_storage_of_a_later_format_is_a_mismatch(directory: Path) -> None:
     file = directory / "identity.json"
     later = msgspec.json.decode(file.read_bytes()) | {"format": 7}
     file.write_bytes(msgspec.json.encode({"format": 7, "new": later}))
-    with pytest.raises(Mismatch, match="format 7, expected 1 or lower"):
+    with pytest.raises(Mismatch, match="format 7, expected 2 or lower"):
         open_store(directory)
     with pytest.raises(Mismatch, match="format 7"):
         open_store(directory, wiped=True)

@@ -30,7 +30,7 @@ SECTOR_BYTES = 512
 """What even old disks write whole or not at all."""
 
 RESERVE_BYTES = 1 << 20
-"""Space that a segment takes in advance, as zeros that are written: a sync that changes nothing but
+"""Space that a segment takes in advance, by writing to it: a sync that changes nothing but
 content took 0.09 ms here where one that has a new length to note took 0.13, and one that has
 allocated but unwritten space 0.12 (10 KiB each, ext4); with a slow disk 4 ms instead of 8."""
 
@@ -157,13 +157,6 @@ class Disk:
     def create(self, name: str) -> int:
         """A new, empty file, open for writing."""
         return self._opened(self.directory / name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
-
-    def reserve(self, file: int, at: int) -> int:
-        """Let a file go on with zeros behind `at`, durably. -> its size."""
-        size = (at // self.reserve_bytes + 1) * self.reserve_bytes
-        self.write(file, bytes(size - at), at)
-        self.sync(file)
-        return size
 
     def write(self, file: int, data: Any, at: int) -> None:
         rest = memoryview(data)

@@ -23,7 +23,8 @@ import msgspec
 
 from concur.serve.disk import Damaged, Disk, Mismatch, replace
 
-FORMAT = 1
+FORMAT = 2
+"""Of the whole directory. In 1, which is still read, the room in segments was zeros."""
 FILE = "identity.json"
 INITIALISING, WIPING, READY = "initialising", "wiping", "ready"
 

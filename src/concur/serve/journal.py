@@ -24,9 +24,11 @@ until then they are what a restart reads. A journal is at most two segments and 
 from segment to segment, so that none can be missing in the middle. Then a new segment with a whole
 base is made at once: what was found in the page cache may never have reached the disk, and a node
 must not act on it before it has (a crash of the process alone keeps what was written and not
-synced). So no segment is ever continued, and nothing that was synced is ever rewritten.
+synced). So no segment is ever continued, and nothing that was synced is ever rewritten. The
+older segments do not tell of this one, so they are durably gone before it holds anything new.
 """
 
+import contextlib
 import re
 import struct
 from collections.abc import Iterator
@@ -39,10 +41,9 @@ from concur.errors import BadInput
 from concur.messages import encode
 from concur.serve.disk import SECTOR_BYTES, Damaged, Disk, Mismatch, SyncFailed
 from concur.serve.fields import Fields, Image, encode_image, encode_record
-from concur.serve.identity import ADVICE, Identity
-from concur.serve.sectors import Broken, seal, seed_of, unseal
+from concur.serve.identity import ADVICE, FORMAT, Identity
+from concur.serve.sectors import BLANK, Broken, from_format_1, seal, seed_of, unseal
 
-FORMAT = 1
 BASE_SHARE = 512
 """While a base is written, one part in so many of a segment's size goes along with each sync, which
 is 128 KiB of 64 MiB; or twice the size of its records, if that is more, to be done in time."""
@@ -116,8 +117,8 @@ class Journal:
 
     # --- reading ----------------------------------------------------------------------------------
 
-    def recover(self) -> None:
-        """Read what there is; changes nothing. Raises Damaged or Mismatch."""
+    def recover(self, format: int = FORMAT) -> None:
+        """Read a directory of that format; changes nothing. Raises Damaged or Mismatch."""
         names = [name for name in self.disk.names() if _NAME.fullmatch(name)]
         self.old = {name: self.disk.size(name) for name in names}
         if not names:
@@ -125,10 +126,10 @@ class Journal:
         numbers = {int(name[8:20]): name for name in names}
         self._number = max(numbers)
         unread = sorted(numbers)
-        segment = self._read(numbers[unread.pop()])
+        segment = self._read(numbers[unread.pop()], format)
         while segment.head is None and not segment.damage and unread:
             # Begun, and never synced: it is as if it were not there.
-            segment = self._read(numbers[unread.pop()])
+            segment = self._read(numbers[unread.pop()], format)
         chain: list[Segment] = []
         after = -1  # how many groups came before the segment that follows
         while True:
@@ -145,10 +146,10 @@ class Journal:
                     f"{self.disk}: the segment before {segment.name} is missing; {ADVICE}"
                 )
             after = head.groups
-            segment = self._read(numbers[head.follows])
+            segment = self._read(numbers[head.follows], format)
         newest = chain[0].head
         assert newest is not None
-        if chain[0].says(_FULL) and self.old.get(_name_of(chain[0].number + 1), 0) < SECTOR_BYTES:
+        if chain[0].says(_FULL) and chain[0].number + 1 not in numbers:
             raise Damaged(f"{self.disk}: the segment after {chain[0].name} is missing; {ADVICE}")
         self._groups = newest.groups + chain[0].groups
         self._first = newest.groups
@@ -173,11 +174,12 @@ class Journal:
             patch(self.images[place], persist)
             self._forget_dropped(place, persist)
 
-    def _read(self, name: str) -> Segment:
+    def _read(self, name: str, format: int) -> Segment:
         """The groups of a segment, as far as they are whole."""
         number = int(name[8:20])
         segment = Segment(name, number)
-        data = memoryview(self.disk.read(name))
+        raw = self.disk.read(name)
+        data = memoryview(from_format_1(raw, self.disk.reserve_bytes) if format == 1 else raw)
         at = 0
         while True:
             seed = seed_of(self._key, number, segment.groups, at)
@@ -217,13 +219,27 @@ class Journal:
     def begin(self) -> None:
         """Begin a segment with a whole base, durable when this returns; remove older ones."""
         try:
+            self._begin()
+            for name in self.old:
+                self.disk.remove(name)
+            self.disk.sync_names()
+        except OSError as error:
+            raise self._fail(error) from None
+        self.old.clear()
+
+    def _begin(self) -> None:
+        name = _name_of(self._number + 1)
+        try:
             self._prepare()
             self._freeze()
             self._rotate()
             self._add_base(None)
             self._write()
-        except OSError as error:
-            raise self._fail(error) from None
+        except OSError:  # a disk that is full would be filled again by every attempt
+            with contextlib.suppress(OSError):
+                self.disk.remove(f"{name}.part")
+                self.disk.remove(name)
+            raise
 
     def append(self, place: str, persist: Persist) -> None:
         """Add a record to the group that gathers."""
@@ -268,6 +284,8 @@ class Journal:
             elif self._base is not None:
                 self._add_base(max(self.bytes_max // BASE_SHARE, 2 * sum(map(len, self._items))))
             self._write()
+            if self._base is None and self.old:
+                self._remove_old()
         except (OSError, OverflowError) as error:
             raise self._fail(error) from None
 
@@ -298,22 +316,31 @@ class Journal:
         group = seal(self._items, seed_of(self._key, self._number, self._groups - self._first, at))
         end = at + len(group)
         if end >= self._reserved:
-            self._reserved = disk.reserve(self._file, end)
+            self._reserved = self._reserve(self._file, self._reserved, end)
         disk.write(self._file, group, at)
         disk.sync(self._file)
         self._at = end
         self._groups += 1
         self._items.clear()
         self.dirty = False
-        if self._base is None and self.old:
-            self._remove_old()
         if self._next_file >= 0:
             self._freeze()
 
+    def _reserve(self, file: int, size: int, end: int) -> int:
+        """Let a file of `size` bytes go on with blank sectors beyond `end`. -> its new size."""
+        room = BLANK * (self.disk.reserve_bytes // SECTOR_BYTES)
+        while size <= end:
+            self.disk.write(file, room, size)
+            size += len(room)
+        self.disk.sync(file)
+        return size
+
     def _prepare(self) -> None:
-        """Make the file of the next segment."""
-        self._next_file = self.disk.create(_name_of(self._number + 1))
-        self.disk.reserve(self._next_file, 0)
+        """Make the file of the next segment: it has room before it has its name."""
+        name = _name_of(self._number + 1)
+        self._next_file = self.disk.create(f"{name}.part")
+        self._reserve(self._next_file, 0, 0)
+        self.disk.rename(f"{name}.part", name)
         self.disk.sync_names()
 
     def _freeze(self) -> None:

@@ -3,22 +3,21 @@
 A group is its length and its payload, cut into sectors of 512 bytes, each 4 bytes of checksum and
 508 of content, the last one filled up with zeros. The checksum of a sector also covers whose it is:
 it starts from the group's seed, made of the journal, the segment, the group's number and its
-position, plus the sector's number in the group. So a sector never passes for another one. No sector
-is all zeros, because no checksum is 0 (0 is stored as 1).
+position, plus the sector's number in the group. So a sector never passes for another one.
+
+**Room.** Before a group is written, its place and a sector more are filled with BLANK, durably. No
+sector of a group looks like that, because no checksum is 0 (0 is stored as 1).
 
 **What the last group proves.** A crash in the middle of a write leaves any subset of its sectors;
-a group that was synced is there whole. So if every sector of the group is intact or was never
-written (zeros), and at least one was never written, its sync never returned, nothing of it was ever
-acknowledged, and it may be dropped. Anything else that is not a whole group is damage: something
-that was synced has changed.
-
-**The end of the file proves nothing**: whatever was cut off may have been acknowledged. So a file
-is made longer, durably, before a group is written there, by a sector more than that needs. No crash
-leaves one that ends inside a group or right behind it.
+a group that was synced is there whole. So if every sector of the group is intact or blank, and at
+least one is blank, its sync never returned, nothing of it was ever acknowledged, and it may be
+dropped. Anything else that is not a whole group is damage: something that was synced has changed.
+Zeros prove nothing, nor does the end of the file: they are what disks and file systems leave of
+data that they lost, and a crash leaves them only further on, where room was being made.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 from zlib import crc32
 
@@ -27,11 +26,13 @@ from concur.serve.disk import SECTOR_BYTES
 CONTENT_BYTES = SECTOR_BYTES - 4
 GROUP_BYTES_MAX = (1 << 32) - 1
 """What the length of a group can say."""
+BLANK = bytes(4) + b"." * CONTENT_BYTES
+"""A sector that waits to be written."""
 
 _MASK = 0xFFFFFFFF
 _place = struct.Struct(">IQQQ").pack
 _length = struct.Struct(">I")
-_NOTHING = bytes(SECTOR_BYTES)
+_ZEROS = bytes(SECTOR_BYTES)
 _PADDING = bytes(CONTENT_BYTES)
 
 
@@ -73,46 +74,47 @@ def unseal(data: memoryview, at: int, seed: int) -> tuple[bytes, int] | None:
     None if there is none, or one whose sync provably never returned, and nothing after it. Raises
     Broken for everything else.
     """
-    first = data[at : at + SECTOR_BYTES]
-    if len(first) < SECTOR_BYTES and (at or any(first)):
-        raise Broken(at, "cut off")
-    if not any(first):
-        _refuse_strangers(data, at, seed)
+    first = _content(data, at, seed)
+    if first is None:  # its length is unknown, so whatever follows must be of this group
+        for start in _written(data, at):
+            _content(data, start, seed + (start - at) // SECTOR_BYTES)
         return None
-    if not _intact(first, seed):
-        raise Broken(at)
-    (size,) = _length.unpack_from(first, 4)
+    (size,) = _length.unpack_from(first)
     count = -(-(size + 4) // CONTENT_BYTES)
     end = at + count * SECTOR_BYTES
-    pieces = []
-    unwritten = False
-    for start in range(at, end, SECTOR_BYTES):
-        sector = data[start : start + SECTOR_BYTES]
-        if len(sector) < SECTOR_BYTES:
-            raise Broken(start, "cut off")
-        if sector == _NOTHING:
-            unwritten = True
-        elif _intact(sector, seed):
-            pieces.append(sector[4:])
-        else:
-            raise Broken(start)
-        seed += 1
-    if not unwritten:
+    rest = (_content(data, at + n * SECTOR_BYTES, seed + n) for n in range(1, count))
+    pieces = [first, *filter(None, rest)]
+    if len(pieces) == count:
         return b"".join(pieces)[4 : 4 + size], end
-    if bytes(data[end:]).strip(b"\0"):
-        raise Broken(end)  # a later group was begun, so this one had been synced
+    for start in _written(data, end):
+        raise Broken(start)  # a later group was begun, so this one had been synced
     return None
 
 
-def _refuse_strangers(data: memoryview, at: int, seed: int) -> None:
-    """The first sector was never written: what follows must be sectors of that group, or zeros."""
-    if not bytes(data[at:]).strip(b"\0"):
-        return
+def from_format_1(data: bytes, reserve_bytes: int) -> bytes:
+    """A file whose room was zeros, and made only when it had run out, as it would be now."""
+    sectors = (data[at : at + SECTOR_BYTES] for at in range(0, len(data), SECTOR_BYTES))
+    room = b"" if len(data) % reserve_bytes else BLANK
+    return b"".join(BLANK if sector == _ZEROS else sector for sector in sectors) + room
+
+
+def _content(data: memoryview, at: int, seed: int) -> memoryview | None:
+    """What the sector at `at` holds, None if it is blank. Raises Broken."""
+    sector = data[at : at + SECTOR_BYTES]
+    if len(sector) < SECTOR_BYTES:
+        raise Broken(at, "cut off")
+    if sector == BLANK:
+        return None
+    if not _intact(sector, seed):
+        raise Broken(at)
+    return sector[4:]
+
+
+def _written(data: memoryview, at: int) -> Iterator[int]:
+    """Where the sectors are, from `at` on, that are neither room nor room in the making."""
     for start in range(at, len(data), SECTOR_BYTES):
-        sector = data[start : start + SECTOR_BYTES]
-        if len(sector) == SECTOR_BYTES and sector != _NOTHING and not _intact(sector, seed):
-            raise Broken(start)
-        seed += 1
+        if not BLANK.startswith(bytes(data[start : start + SECTOR_BYTES]).rstrip(b"\0")):
+            yield start
 
 
 def _intact(sector: memoryview, seed: int) -> bool:

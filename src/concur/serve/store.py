@@ -19,8 +19,8 @@ storage that is damaged, unless provably in what was never synced, raises Damage
 caller who decides to open it as wiped. A snapshot that a log was cut by is part of that: the
 journal notes which snapshots must be there.
 
-Damage that nothing can prove is a disk that gives zeros for the last sectors that it said
-were durable: they look like ones that were never written.
+Damage that nothing can prove is a disk that goes back to what the last sectors held before, though
+it said that they were durable.
 """
 
 import errno
@@ -216,19 +216,19 @@ class Store:
             raise Missing(f"{disk}: its making was interrupted, expected to be initialised again")
         if found.state != READY:
             raise Damaged(f"{disk}: setting old files aside was interrupted; open it as wiped")
-        journal.recover()
+        journal.recover(found.format)
         self._read_snapshots()
         self.images = {place: dict(image) for place, image in journal.images.items()}
         # What it was before it persisted anything, it is until then.
         empty = not any(self.images.values())
         again = empty if self._fields.durable else not found.handed
         self.kind = found.began if again else "restart"
-        self._write_identity(READY, found.began)
-        journal.begin()
-        remove_older(disk, journal.saved)
         for name in disk.names():
             if name.endswith(".part"):
                 disk.remove(name)
+        journal.begin()
+        self._write_identity(READY, found.began)  # only now is nothing left of an older format
+        remove_older(disk, journal.saved)
 
     def _read_snapshots(self) -> None:
         disk, journal = self.disk, self._journal

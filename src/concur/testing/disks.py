@@ -160,7 +160,7 @@ class MemoryDisk(Disk):
 
     def write(self, file: int, data: Any, at: int) -> None:
         inode, whole = self._open[file], bytes(data)
-        half = at, whole[: len(whole) // 2]
+        half = at, whole[: len(whole) // 2 // SECTOR_BYTES * SECTOR_BYTES]  # sectors stay whole
 
         def write() -> None:
             inode.pending.append((at, whole))

@@ -216,8 +216,8 @@ def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
 
 
 def damage_is_never_silent(open: Open, times: int) -> None:
-    """Bits flipped, sectors lost, files cut short or gone, at any place: the images are right, or
-    it is refused. Only a sector of zeros may be taken for never written."""
+    """Bits flipped, sectors zeroed, files cut short or gone, at any place, also soon after a
+    restart and with a power loss: the images are right, or it is refused."""
     draws = Stream(0, "damage")
     for number in range(len(HARMS) * times):
         if number % 60 == 0:
@@ -228,11 +228,15 @@ def damage_is_never_silent(open: Open, times: int) -> None:
             life.save(life.asked)
             life.run(draws.below(2 * LIFE_ACTS))
             _close(life)
-        disk = life.disk.copy()
-        what, prefix = HARMS[number % len(HARMS)](disk, draws)
+        elif number % 60 == 40:
+            life.resume()
+            life.run(3)
+            _close(life)
+        disk = life.disk.survivor(draws)
+        what = HARMS[number % len(HARMS)](disk, draws)
         after = Life(open, draws, disk)
         after.states, after.durable, after.asked = life.states[:], life.durable, life.asked
-        after.synced = 0 if prefix else life.synced
+        after.synced = life.synced
         try:
             after.resume()
         except (Damaged, Mismatch):
@@ -535,46 +539,44 @@ def _close(life: Life) -> None:
     life.store.close()
 
 
-def _flip(disk: MemoryDisk, draws: Stream) -> tuple[str, bool]:
-    name, data = _some_file(disk, draws)
-    at, bit = draws.below(len(data)), draws.below(8)
-    if draws.chance(0.3):
-        at -= at % SECTOR_BYTES
+def _flip(disk: MemoryDisk, draws: Stream) -> str:
+    name, data, at = _some_place(disk, draws)
+    bit = draws.below(8)
     disk.put(name, data[:at] + bytes((data[at] ^ (1 << bit),)) + data[at + 1 :])
-    return f"bit {bit} of byte {at} of {len(data)} of {name} flipped", False
+    return f"bit {bit} of byte {at} of {len(data)} of {name} flipped"
 
 
-def _lose_sector(disk: MemoryDisk, draws: Stream) -> tuple[str, bool]:
-    name, data = _some_file(disk, draws)
-    at = draws.below(len(data)) // SECTOR_BYTES * SECTOR_BYTES
-    lost = bytes(len(data[at : at + SECTOR_BYTES]))
-    disk.put(name, data[:at] + lost + data[at + SECTOR_BYTES :])
-    return f"the sector at {at} of {len(data)} of {name} lost", True
+def _zero(disk: MemoryDisk, draws: Stream) -> str:
+    name, data, at = _some_place(disk, draws)
+    count = min(draws.choice((SECTOR_BYTES, 8 * SECTOR_BYTES, len(data))), len(data) - at)
+    disk.put(name, data[:at] + bytes(count) + data[at + count :])
+    return f"{count} bytes at {at} of {len(data)} of {name} zeroed"
 
 
-def _cut(disk: MemoryDisk, draws: Stream) -> tuple[str, bool]:
-    name, data = _some_file(disk, draws)
-    at = draws.below(len(data))
-    if draws.chance(0.5):
-        at -= at % SECTOR_BYTES
+def _cut(disk: MemoryDisk, draws: Stream) -> str:
+    name, data, at = _some_place(disk, draws)
     disk.put(name, data[:at])
-    return f"{name} cut to {at} of {len(data)} bytes", False
+    return f"{name} cut to {at} of {len(data)} bytes"
 
 
-def _lose_file(disk: MemoryDisk, draws: Stream) -> tuple[str, bool]:
-    name, _ = _some_file(disk, draws)
+def _lose_file(disk: MemoryDisk, draws: Stream) -> str:
+    name, _, _ = _some_place(disk, draws)
     disk.put(name, None)
-    return f"{name} lost", False
+    return f"{name} lost"
 
 
-HARMS = (_flip, _lose_sector, _cut, _lose_file)
+HARMS = (_flip, _zero, _cut, _lose_file)
 
 
-def _some_file(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes]:
-    """A file, and its content up to a little behind the last byte that is not zero."""
+def _some_place(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes, int]:
+    """A file, its content, and a byte of it, often the first of a sector. Equal sectors at the end
+    are only room, and count as one."""
     name, data = draws.choice([(name, data) for name, data in disk.files().items() if data])
-    used = len(data.rstrip(b"\0")) + 2 * SECTOR_BYTES  # with less it would be refused as cut short
-    return name, data[:used]
+    used = len(data)
+    while used > SECTOR_BYTES and data.endswith(data[-SECTOR_BYTES:], 0, used - SECTOR_BYTES):
+        used -= SECTOR_BYTES
+    at = draws.below(used)
+    return name, data, at - at % SECTOR_BYTES if draws.chance(0.5) else at
 
 
 def _stays_refused(open: Open, disk: MemoryDisk, what: str) -> None:
