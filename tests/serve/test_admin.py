@@ -11,11 +11,14 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from redis.asyncio import Redis
 
 from concur.effects import Ok
 from concur.errors import BadInput
 from concur.machines.keyspace import Keyspace, bind
 from concur.machines.kv import Put
+from concur.parts.client import Request
+from concur.parts.sessions import IN_FLIGHT_MAX
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
@@ -23,6 +26,7 @@ from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.serve import readiness
 from concur.serve.admin import Admin
+from concur.serve.host import Host
 from concur.serve.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
@@ -80,6 +84,35 @@ def test_who_asks_a_follower_first_hears_that_it_is_ready(
                 assert await readiness.Readiness(server).why_not() == ""
 
     asyncio.run(main())
+
+
+def test_a_question_whose_request_is_lost_fails_no_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It shares its session with the gateway, and only so many commands may pass a late one."""
+    receive, lost = Host.receive, []
+
+    def lossy(host: Host, *arrived: Any) -> None:
+        requests = [m for m in arrived if isinstance(m, Request) and not m.again]
+        if any(request.command.body == readiness.NO_COMMAND for request in requests):
+            lost.extend(requests)
+        else:
+            receive(host, *arrived)
+
+    monkeypatch.setattr(Host, "receive", lossy)
+
+    async def main() -> None:
+        async with nodes(tmp_path, Raft(retry_s=1.0), machine="redis") as cluster:
+            follower = cluster.servers["r2" if await cluster.leader() == "r1" else "r1"]
+            async with Redis.from_url(f"redis://{follower.config.listen.redis}") as client:
+                await client.set("n", 0)
+                asking = asyncio.create_task(readiness.Readiness(follower).why_not())
+                for count in range(1, 3 * IN_FLIGHT_MAX):
+                    assert await client.incr("n") == count
+                await asking
+
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+    assert lost
 
 
 def test_to_ask_whether_a_node_is_ready_decides_nothing(tmp_path: Path) -> None:
