@@ -344,6 +344,41 @@ def test_a_beginning_that_fails_loses_nothing_and_takes_no_room() -> None:
     assert at > disk.operations  # no failure went unnoticed
 
 
+def test_a_segment_begun_at_a_restart_is_missed_whatever_the_power_did() -> None:
+    disk = MemoryDisk()
+    journal(disk).begin()
+    one = journal(disk)
+    one.recover()
+    one.begin()
+    one.append("r1", entry(0))
+    one.sync()
+    for seed in range(20):
+        left = disk.survivor(Stream(seed, "survivor"))
+        left.put(left.names()[-1], None)
+        with pytest.raises(Damaged, match="missing"):
+            journal(left).recover()
+
+
+def test_a_later_file_does_not_stand_in_for_the_segment_after_a_full_one() -> None:
+    disk = MemoryDisk()
+    one = journal(disk, SECTOR_BYTES)
+    one.begin()
+    one.append("r1", entry(0))
+    one.sync()
+    disk.rename("journal-000000000002.log", "journal-000000000003.log")
+    with pytest.raises(Damaged, match="the segment after"):
+        journal(disk).recover()
+
+
+def test_format_1_that_ends_early_proves_nothing_either() -> None:
+    disk = MemoryDisk()
+    journal(disk).begin()
+    [(name, data)] = disk.files().items()
+    disk.put(name, data[: data.index(BLANK)])
+    with pytest.raises(Damaged, match="cut off"):
+        journal(disk).recover(format=1)
+
+
 def test_format_1_is_read_and_left_behind_whenever_the_power_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -57,11 +57,10 @@ def names_are_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 @breaks("a_power_loss_keeps_a_prefix_of_the_records")
 def a_new_segment_counts_before_its_name_is_durable(patch: pytest.MonkeyPatch) -> None:
-    def hasty(self: Any) -> None:
-        self._next_file = self.disk.create(journal._name_of(self._number + 1))
-        self._reserve(self._next_file, 0, 0)
+    def hasty(self: Any, name: str) -> None:
+        self.disk.rename(f"{name}.part", name)
 
-    patch.setattr(journal.Journal, "_prepare", hasty)
+    patch.setattr(journal.Journal, "_publish", hasty)
 
 
 @breaks("a_power_loss_keeps_a_prefix_of_the_records")
@@ -128,8 +127,8 @@ def zeros_pass_for_never_written(patch: pytest.MonkeyPatch) -> None:
 
 
 @breaks("damage_is_never_silent")
-def segments_from_before_a_restart_may_come_back(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(journal.Journal, "begin", journal.Journal._begin)
+def segments_from_before_a_restart_stay(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(MemoryDisk, "remove", lambda disk, name: None)
 
 
 @breaks("damage_is_never_silent")

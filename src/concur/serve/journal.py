@@ -218,28 +218,22 @@ class Journal:
 
     def begin(self) -> None:
         """Begin a segment with a whole base, durable when this returns; remove older ones."""
-        try:
-            self._begin()
-            for name in self.old:
-                self.disk.remove(name)
-            self.disk.sync_names()
-        except OSError as error:
-            raise self._fail(error) from None
-        self.old.clear()
-
-    def _begin(self) -> None:
         name = _name_of(self._number + 1)
         try:
-            self._prepare()
+            self._prepare(name)
             self._freeze()
             self._rotate()
             self._add_base(None)
             self._write()
-        except OSError:  # a disk that is full would be filled again by every attempt
-            with contextlib.suppress(OSError):
+            self._publish(name)
+            for old in self.old:
+                self.disk.remove(old)
+            self.disk.sync_names()
+        except OSError as error:
+            with contextlib.suppress(OSError):  # others may need the room
                 self.disk.remove(f"{name}.part")
-                self.disk.remove(name)
-            raise
+            raise self._fail(error) from None
+        self.old.clear()
 
     def append(self, place: str, persist: Persist) -> None:
         """Add a record to the group that gathers."""
@@ -279,7 +273,9 @@ class Journal:
             if self._next is not None:
                 self._rotate()
             if self._base is None and (self._full or self._at >= self.bytes_max):
-                self._prepare()
+                name = _name_of(self._number + 1)
+                self._prepare(name)
+                self._publish(name)
                 self._items += (_pack_item(0, _FULL), b"")
             elif self._base is not None:
                 self._add_base(max(self.bytes_max // BASE_SHARE, 2 * sum(map(len, self._items))))
@@ -335,11 +331,12 @@ class Journal:
         self.disk.sync(file)
         return size
 
-    def _prepare(self) -> None:
-        """Make the file of the next segment: it has room before it has its name."""
-        name = _name_of(self._number + 1)
+    def _prepare(self, name: str) -> None:
+        """Make the file of the next segment, with room. It does not count until it is published."""
         self._next_file = self.disk.create(f"{name}.part")
         self._reserve(self._next_file, 0, 0)
+
+    def _publish(self, name: str) -> None:
         self.disk.rename(f"{name}.part", name)
         self.disk.sync_names()
 
