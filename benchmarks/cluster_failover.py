@@ -47,6 +47,8 @@ def main() -> int:
     parser.add_argument("--calm", type=float, default=0.0, metavar="SECONDS")
     parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
     given = parser.parse_args()
+    if given.rounds < 1:
+        parser.error(f"--rounds {given.rounds}: expected at least 1")
     for name in given.systems:
         if name not in SYSTEMS:
             parser.error(f"{name}: expected some of {', '.join(SYSTEMS)}")
@@ -105,7 +107,7 @@ def show(gaps: dict[str, list[float]]) -> None:
     for name, all_of in gaps.items():
         ms = sorted(gap * 1e3 for gap in all_of)
         if ms:
-            p90 = quantiles(ms, n=10)[-1] if len(ms) > 1 else ms[0]
+            p90 = quantiles(ms, n=10, method="inclusive")[-1] if len(ms) > 1 else ms[0]
             print(f"{name:34}{len(ms):>8}{median(ms):>8.0f}{ms[0]:>8.0f}{p90:>8.0f}{ms[-1]:>8.0f}")
 
 

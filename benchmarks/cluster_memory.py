@@ -113,7 +113,7 @@ async def puts(system: Ours, count: int, folder: Path) -> None:
     print(f"{rate:,.0f} puts per s; all {len(written):,} keys were read back", flush=True)
     print(
         f"segments of the journals: {[s['journal_segments'] for s in system.statuses()]}, "
-        f"snapshots: {system.counted('snapshots')}, elections: {system.counted('leader')}"
+        f"snapshots: {system.counted('snapshots')}, leaders elected: {system.counted('leader')}"
     )
 
 

@@ -55,6 +55,8 @@ def main() -> int:
     given = parser.parse_args()
     if given.quick:
         given.repeat, given.seconds, given.connections, given.placement = 1, 1.0, "64", "free"
+    if not all(count.isdecimal() and int(count) for count in given.connections.split(",")):
+        parser.error(f"--connections {given.connections}: expected counts, as in 1,64,256")
     for what, known in (("workloads", ASKS), ("placement", PLACEMENTS)):
         for name in getattr(given, what).split(","):
             if name not in known:

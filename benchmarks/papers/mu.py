@@ -130,6 +130,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--trials", type=int, default=300, help="leaders that fail, for each line")
     trials = parser.parse_args().trials
+    if trials < 1:
+        parser.error(f"--trials {trials}: expected at least 1")
     setting.show()
 
     print(f"\nreplication, {trials} commands of {len(encode(VALUE))} bytes, median")

@@ -178,6 +178,12 @@ def test_two_traces_are_compared_to_their_first_difference(tmp_path: Path) -> No
 
 
 @pytest.mark.skipif(not Path("/dev/full").is_char_device(), reason="no /dev/full here")
+def test_a_full_disk_behind_stderr_leaves_the_status_as_it_is() -> None:
+    with open("/dev/full", "w") as full:
+        assert subprocess.run([*CONCUR, "serve", "--config", "none"], stderr=full).returncode == 2
+
+
+@pytest.mark.skipif(not Path("/dev/full").is_char_device(), reason="no /dev/full here")
 def test_a_full_disk_behind_stdout_gets_one_line() -> None:
     with open("/dev/full", "w") as full:
         done = subprocess.run(

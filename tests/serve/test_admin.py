@@ -522,13 +522,16 @@ def test_who_does_not_go_is_cut_off(tmp_path: Path) -> None:
     door(main, tmp_path, limits=Limits(response_s=0.05))
 
 
-def test_connections_are_bounded_and_places_are_given_back(tmp_path: Path) -> None:
+def test_connections_are_bounded_and_the_longest_idle_gives_way(tmp_path: Path) -> None:
     async def main(standing: Standing, admin: Admin, address: str) -> None:
         host, _, port = address.rpartition(":")
         idle = [await asyncio.open_connection(host, int(port)) for _ in range(2)]
         while len(admin.http.connections) < 2:
             await asyncio.sleep(0)
-        assert await send(address, b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n") == b""
+        oldest, other = admin.http.connections
+        assert (await ask(address, "GET /health"))[0] == 200
+        assert oldest not in admin.http.connections
+        assert other in admin.http.connections
         for _, writer in idle:
             writer.close()
         while admin.http.connections:
@@ -536,6 +539,25 @@ def test_connections_are_bounded_and_places_are_given_back(tmp_path: Path) -> No
         assert (await ask(address, "GET /health"))[0] == 200
 
     door(main, tmp_path, limits=Limits(connections_max=2))
+
+
+def test_who_waits_for_an_answer_does_not_give_way(tmp_path: Path) -> None:
+    async def main(standing: Standing, admin: Admin, address: str) -> None:
+        answer, meeting = admin.http.answer, asyncio.Barrier(2)
+
+        async def slow(request: Any) -> Any:
+            await meeting.wait()
+            await meeting.wait()
+            return await answer(request)
+
+        admin.http.answer = slow
+        first = asyncio.create_task(ask(address, "GET /health"))
+        await meeting.wait()
+        assert await send(address, b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n") == b""
+        await meeting.wait()
+        assert (await first)[0] == 200
+
+    door(main, tmp_path, limits=Limits(connections_max=1))
 
 
 def test_who_has_said_all_still_gets_an_answer(tmp_path: Path) -> None:

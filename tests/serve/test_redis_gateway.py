@@ -195,6 +195,17 @@ def test_a_batch_whose_results_are_cut_goes_on_with_the_rest(
     assert rig.client().ask("get", "n") == b"$1\r\n3\r\n"
 
 
+def test_who_was_left_out_of_a_batch_comes_before_whoever_filled_it(rig: Rig) -> None:
+    greedy, modest = rig.client(), rig.client()
+    greedy.ask("set", "large", bytes(batch.RESULT_BYTES_MAX))
+    greedy.send(request("get", "large") * 5)
+    modest.send(request("get", "small"))
+    for _ in range(2):
+        rig.turn()
+        rig.execute()()
+    assert modest.said() == b"$-1\r\n"
+
+
 def test_a_batch_has_one_command_that_takes_long(rig: Rig) -> None:
     rig = Rig(limits=Limits(reads_max=100, writes_max=100))
     clients = [rig.client() for _ in range(2)]

@@ -129,7 +129,8 @@ def main() -> None:
         if isinstance(error, BrokenPipeError):
             raise
         sys.stdout = None  # what is left in its buffer would fail again at exit
-        sys.exit(_refuse(f"cannot write: {error.strerror}, expected room for the output"))
+        where = f" {error.filename}" if error.filename else ""
+        sys.exit(_refuse(f"cannot write{where}: {error.strerror}, expected room for the output"))
     finally:
         _flush()
 
@@ -144,7 +145,10 @@ def _flush() -> None:
 
 
 def _refuse(line: str) -> int:
-    print(f"concur: {line}", file=sys.stderr)
+    try:
+        print(f"concur: {line}", file=sys.stderr)
+    except OSError:  # a full disk, say: the status must still tell
+        sys.stderr = None
     return 2
 
 

@@ -18,3 +18,5 @@ cdef class Gateway:
     cdef _answer(self, Taken taken, result)
     @cython.locals(connection=RespConnection)
     cdef _fail(self, Taken taken, words)
+    @cython.locals(connection=RespConnection)
+    cdef _put_back(self, Taken taken, missing)

@@ -9,8 +9,8 @@ the other; the result is an array of encoded results, each as the machine alone 
 
 **A result is bounded.** Once the results fill RESULT_BYTES_MAX the rest of the batch is left out:
 not executed, for certain, on any replica. So there may be fewer results than commands, but never
-none. Ask again for the rest. With a write among the commands the bound is KEPT_BYTES_MAX, because
-every replica keeps the results of writes, in case that somebody asks for them again.
+none. Ask again for the rest. Every replica keeps the results of writes, in case that somebody
+asks for them again; and a leader is silent while it copies those of reads.
 """
 
 from collections import deque
@@ -29,11 +29,8 @@ C = TypeVar("C")
 COMMANDS_MAX = 1 << 16
 """Commands of one batch."""
 
-RESULT_BYTES_MAX = 16 << 20
+RESULT_BYTES_MAX = 1 << 20
 """Bytes of results after which a batch ends; the last one may exceed it."""
-
-KEPT_BYTES_MAX = 1 << 20
-"""The same, if one of the commands is not read-only."""
 
 RECALLED_MAX = 2
 """Decoded batches that are remembered: what a client has looked at, its replica executes next."""
@@ -75,7 +72,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         inner = self.inner
         apply = inner.apply
         results: list[bytes] = []
-        size, most = 0, min(KEPT_BYTES_MAX, RESULT_BYTES_MAX)
+        size, most = 0, RESULT_BYTES_MAX
         if len(command) > 1 and (done := inner.run_all(state, command, most)) is not None:
             return done
         for each in command:
@@ -93,10 +90,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
             results.append(encoded)
             size += len(encoded)
             if size >= most:
-                if most < RESULT_BYTES_MAX and self.read_only(command):
-                    most = RESULT_BYTES_MAX
-                if size >= most:
-                    break
+                break
         return state, tuple(results)
 
     def read_only(self, command: tuple[Any, ...]) -> bool:

@@ -1,7 +1,8 @@
 """HTTP/1.1 for the few who look after a node: one request for each connection, all of it bounded.
 
 h11 reads what comes in. Whoever sends garbage, too much, too slowly or nothing at all gets one
-answer at the most, and is cut off. Connections beyond the limit are closed unheard.
+answer at the most, and is cut off. At the limit of connections the oldest that is owed no answer
+gives way, so that idle ones cannot shut the door.
 """
 
 import asyncio
@@ -125,13 +126,14 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         server = self.server
-        if len(server.connections) >= server.limits.connections_max:
-            server.counters["dropped: too many connections"] += 1
-            self.abort()
-            return
         server.connections[self] = None
         server.counters["connections"] += 1
         self._cut_off_after(server.limits.request_s)
+        if len(server.connections) > server.limits.connections_max:
+            server.counters["dropped: too many connections"] += 1
+            idle = next(each for each in server.connections if each._answered or not each._heard)
+            del server.connections[idle]
+            idle.abort()
 
     def data_received(self, data: bytes) -> None:
         if self._heard:

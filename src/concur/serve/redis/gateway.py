@@ -180,8 +180,10 @@ class Gateway:
             self._fail(taken, _wrong(result))
             return
         at, end = (1 if taken.ticked else 0), len(results)
+        if end < len(taken.bodies):
+            self._put_back(taken, len(taken.bodies) - end)
         for connection, bodies, keys, replies in taken.segments:
-            if len(replies) == 1 and at < end:
+            if len(replies) == 1:
                 connection.answer(replies[0](results[at]))  # type: ignore[operator]
                 at += 1
                 continue
@@ -197,6 +199,16 @@ class Gateway:
                     connection.put_back(bodies[done:], keys[done:], replies[number:], taken.writes)
                     break
             connection.answer(b"".join(data))
+
+    def _put_back(self, taken: Taken, missing: int) -> None:
+        """Those who got none of the results queue again before whoever used up the room."""
+        left_out: list[Segment] = []
+        while taken.segments and len(taken.segments[-1][1]) <= missing:
+            left_out.append(taken.segments.pop())
+            missing -= len(left_out[-1][1])
+        for connection, bodies, keys, replies in reversed(left_out):
+            connection.put_back(bodies, keys, replies, taken.writes)
+            connection.answer(b"")
 
     def _fail(self, taken: Taken, words: bytes) -> None:
         for connection, _, _, replies in taken.segments:
