@@ -25,7 +25,7 @@ from concur.serve.journal import Journal
 from concur.serve.sectors import BLANK, CONTENT_BYTES, Broken, seal, seed_of, unseal
 from concur.serve.store import Store
 from concur.testing.disks import MemoryDisk, PowerLoss
-from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, Keeper, same
+from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, Keeper, Life, same
 from concur.values import Map, Set
 
 SEED = seed_of(1, 2, 3, 4)
@@ -357,6 +357,20 @@ def test_a_segment_begun_at_a_restart_is_missed_whatever_the_power_did() -> None
         left.put(left.names()[-1], None)
         with pytest.raises(Damaged, match="missing"):
             journal(left).recover()
+
+
+def test_a_restart_relies_on_no_snapshot_whose_name_may_be_lost() -> None:
+    for at in range(1, 16):
+        life = Life(Store.open, Stream(0, "acts"), MemoryDisk())
+        with contextlib.closing(life.begin(initialise=True)):
+            life.disk.sync_names = lambda: None  # type: ignore[method-assign]  # killed before it
+            life.save(1)
+        disk = life.disk.killed()
+        disk.crash_at = at
+        with contextlib.suppress(PowerLoss):
+            Store.open(disk, IDENTITY, KINDS, MACHINE).close()
+        for seed in range(30):
+            Store.open(disk.survivor(Stream(seed, "left")), IDENTITY, KINDS, MACHINE).close()
 
 
 def test_a_later_file_does_not_stand_in_for_the_segment_after_a_full_one() -> None:

@@ -226,6 +226,7 @@ class Store:
         for name in disk.names():
             if name.endswith(".part"):
                 disk.remove(name)
+        disk.sync_names()  # the base will rely on the snapshots that were found
         journal.begin()
         self._write_identity(READY, found.began)  # only now is nothing left of an older format
         remove_older(disk, journal.saved)
