@@ -113,6 +113,8 @@ def test_results_of_reads_are_as_short_as_those_of_writes() -> None:
     reads = (redis.Get(b"a"),) * 50
     assert len(Batch(store).apply(state, reads)[1]) == 2
     assert len(Batch(store).apply(state, (*reads, redis.IncrBy(b"n", 1)))[1]) == 2
+    state, _ = store.apply(state, redis.Set(b"a", bytes(2 * batch.RESULT_BYTES_MAX)))
+    assert len(Batch(store).apply(state, reads)[1]) == 1
 
 
 def test_reads_only_if_all_of_it_does() -> None:

@@ -95,6 +95,11 @@ def test_a_group_of_another_journal_segment_number_or_place_is_damage(
         unseal(memoryview(seal([b"x"], seed_of(*other))), 0, SEED)
 
 
+def test_a_sector_of_zeros_is_never_written() -> None:
+    zeros, seeds = bytes(SECTOR_BYTES), range(SEED, SEED + 2000)
+    assert not any(sector == zeros for s in seeds for sector in sectors_of(seal([zeros], s)))
+
+
 def test_a_sector_that_is_written_is_never_blank(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("concur.serve.sectors.crc32", lambda data, seed: 0)
     payload = BLANK[4:] * 3
