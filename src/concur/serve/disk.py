@@ -34,6 +34,10 @@ RESERVE_BYTES = 1 << 20
 content took 0.09 ms here where one that has a new length to note took 0.13, and one that has
 allocated but unwritten space 0.12 (10 KiB each, ext4); with a slow disk 4 ms instead of 8."""
 
+WRITE_BYTES_MAX = 64 << 10
+"""Of one system call. Linux may cache what one call wrote as one large folio, and goes through all
+blocks of that whenever a sector of it is written or synced again, as those of a segment are."""
+
 LOCK = "lock"
 LOCK_WAIT_S = 5.0
 """For the lock of a dead process: its child, which saves a snapshot, has it a moment longer."""
@@ -161,7 +165,7 @@ class Disk:
     def write(self, file: int, data: Any, at: int) -> None:
         rest = memoryview(data)
         while rest:
-            written = os.pwrite(file, rest, at)
+            written = os.pwrite(file, rest[:WRITE_BYTES_MAX], at)
             rest = rest[written:]
             at += written
 
