@@ -1,6 +1,6 @@
 """The real cluster against its peers: puts and linearizable reads a second, in one run.
 
-    python benchmarks/cluster_speed.py                                all, some forty minutes
+    python benchmarks/cluster_speed.py                                all, nearly an hour
     python benchmarks/cluster_speed.py raft zookeeper redis           some
     python benchmarks/cluster_speed.py --quick                        to see that it works
 
@@ -9,7 +9,9 @@ Every system has three nodes on loopback (redis and unreplicated have one), with
 take turns within each repetition, so that all see the same weather. The load is a closed loop: so
 many connections to the leader (`--spread`: to all nodes), one request outstanding on each, no
 pipelining; values of 128 bytes over 10,000 keys. Every answer is checked, and after every load of
-puts all keys are read back. PySyncObj has its load inside the leader's process.
+puts all keys are read back. PySyncObj has its load inside the leader's process. Before all
+that, each system gets each workload for `--preheat` seconds, unmeasured: ZooKeeper's Java spends up
+to half of its time on compiling at first.
 
 Beside every figure: CPU of the generator and of the idle systems, in cores; a canary of fdatasync,
 milliseconds, and one of Python, milliseconds for a million additions; server CPU for each command,
@@ -20,6 +22,7 @@ the leader first, and for ours by layer at the end. A figure is the median of th
 import argparse
 import os
 import sys
+from itertools import product
 from pathlib import Path
 
 import msgspec
@@ -29,6 +32,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent))
 from cluster.placement import PLACEMENTS
 from cluster.point import Point, Setting, measure
 from cluster.processes import Broken
+from cluster.system import FILLING, System
 from cluster.systems import OURS, PEERS, SYSTEMS, running
 from cluster.tables import HEAD, line, show, show_layers, show_ratios
 from cluster.workload import ASKS
@@ -47,6 +51,7 @@ def main() -> int:
         f"{name}: {what}" for name, what in PLACEMENTS.items()))  # fmt: skip
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--warmup", type=float, default=1.0)
+    parser.add_argument("--preheat", type=float, default=40.0, help="seconds, once for a workload")
     parser.add_argument("--repeat", type=int, default=3)
     parser.add_argument("--spread", action="store_true", help="connect to all nodes in turn")
     parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
@@ -55,6 +60,7 @@ def main() -> int:
     given = parser.parse_args()
     if given.quick:
         given.repeat, given.seconds, given.connections, given.placement = 1, 1.0, "64", "free"
+        given.preheat = 0.0
     if not all(count.isdecimal() and int(count) for count in given.connections.split(",")):
         parser.error(f"--connections {given.connections}: expected counts, as in 1,64,256")
     for what, known in (("workloads", ASKS), ("placement", PLACEMENTS)):
@@ -90,6 +96,16 @@ async def run(given: argparse.Namespace, points: list[Point]) -> int:
     print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {given.dir.resolve()}")
     status = 0
     with running(given.systems or [*OURS, *PEERS], given.dir) as systems:
+        if given.preheat > 0:
+            for system, workload in product(systems, given.workloads.split(",")):
+                print(f"{system.name}: {given.preheat:g} s of {workload}, unmeasured", flush=True)
+                try:
+                    await system.load(
+                        workload, FILLING, warmup_s=0.0, seconds=given.preheat,
+                        spread=given.spread, mark=lambda: None,
+                    )  # fmt: skip
+                except (ConcurError, Broken) as why:
+                    status = failed(system, why)
         print(HEAD)
         for _ in range(given.repeat):
             for setting in settings:
@@ -101,12 +117,17 @@ async def run(given: argparse.Namespace, points: list[Point]) -> int:
                             seconds=given.seconds, spread=given.spread, folder=given.dir,
                         )  # fmt: skip
                     except (ConcurError, Broken) as why:
-                        print(f"{system.name}: FAILED, {type(why).__name__}: {why}", flush=True)
-                        status = 1
+                        status = failed(system, why)
                         continue
                     points.append(point)
                     print(line(system.name, setting, [point]), flush=True)
     return status
+
+
+def failed(system: System, why: Exception) -> int:
+    """Say so. -> the exit status."""
+    print(f"{system.name}: FAILED, {type(why).__name__}: {why}", flush=True)
+    return 1
 
 
 if __name__ == "__main__":
