@@ -8,8 +8,8 @@ leaves all the same, as long as no more than so many are under way.
 Clients in a closed loop ask again as soon as they are answered. A batch that left with the first of
 them would cost as much as one of all, and keep the others waiting. Such a crowd shows in that the
 number of those who ask keeps reaching the same ceiling. Then the next batch waits for all of them,
-for LINGER_S_MAX at the most (group commit, as databases have it). Nobody waits for a few clients,
-and hardly ever for those who come as they please.
+for LINGER_S (group commit, as databases have it), and a little longer while a large one is still
+streaming in. Nobody waits for a few clients, and hardly ever for those who come as they please.
 
 Writes run in a session, which remembers the results of its last commands only. So while one of them
 is late, perhaps because it went to a leader that is no more, only so many others may pass it; the
@@ -17,7 +17,7 @@ client node would refuse what comes after them.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from typing import Generic, TypeVar
 
 from concur.effects import Outcome
@@ -31,9 +31,9 @@ Later = Callable[[float, Callable[[], None]], object]
 
 GATHER_S = 0.005
 """Longer than a batch takes in one rack, and little beside the round trip of a continent."""
-LINGER_S_MIN, LINGER_S_MAX = 0.003, 0.01
-LINGER_EACH_S = 50e-6
-"""To answer one client and hear it again, with time to spare: a larger crowd takes longer."""
+LINGER_S = 0.003
+GRACE_S, GRACES_MAX = 0.001, 7
+"""Beyond that, while a crowd is missing; and again only if a crowd came in the grace before."""
 CROWD_MIN = 8
 REACHED_MIN, RECALLED = 3, 32
 """How often, of the last so many batches, a number was reached that counts as a ceiling."""
@@ -70,12 +70,20 @@ class Pace:
             number = self._number
             self._later(GATHER_S, lambda: self._gathered(number))
 
-    def linger(self, awaited: int) -> None:
-        """Let no batch leave until `enough` is said, or so many have had time to come."""
+    def linger(self, awaited: int, waiting: Sized) -> None:
+        """Let no batch leave until `enough` is said, or those who are not `waiting` are late."""
         self.awaited = awaited
         number = self._number
-        wait_s = min(max(awaited * LINGER_EACH_S, LINGER_S_MIN), LINGER_S_MAX)
-        self._later(wait_s, lambda: self.enough() if number == self._number else None)
+        self._later(LINGER_S, lambda: self._lingered(number, waiting, 0, GRACES_MAX))
+
+    def _lingered(self, number: int, waiting: Sized, least: int, graces: int) -> None:
+        if number != self._number:
+            return
+        if graces and least <= len(waiting) <= self.awaited - CROWD_MIN:
+            more = len(waiting) + CROWD_MIN
+            self._later(GRACE_S, lambda: self._lingered(number, waiting, more, graces - 1))
+        else:
+            self.enough()
 
     def enough(self) -> None:
         self.awaited = 0
@@ -138,4 +146,4 @@ class Lane(Generic[W]):
         if count >= CROWD_MIN and count >= len(self.waiting):
             ceiling = max(self._asking)
             if self._asking.count(ceiling) >= REACHED_MIN:
-                self.pace.linger(ceiling)
+                self.pace.linger(ceiling, self.waiting)
