@@ -4,15 +4,17 @@ Versions of one log share a buffer that only grows: a version is the buffer and 
 slice in Go, so that append, truncation and the comparison of two versions are O(1). Appending to
 anything but the newest version copies, which happens when a log is truncated and grows again.
 
-Equality and hash use a running chain hash (SHA-256 over the entries' encodings), computed when
-first asked for; the compaction base (index, mark, chain) is part of both.
+Equality and hash use a running chain hash (128 bits of XXH3 over the entries' encodings), computed
+when first asked for; the compaction base (index, mark, chain) is part of both. So the step that
+compacts hashes all that it drops, and its replica is silent meanwhile: with SHA-256 that was long
+enough for an election. The hash tells logs apart that differ by chance, not those of a forger.
 """
 
-import hashlib
 from collections.abc import Iterable, Iterator
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
+from xxhash import xxh3_128_digest
 
 from concur.values import _convert, encode_collection
 
@@ -54,7 +56,7 @@ class _Buffer(Generic[E]):
         chains = self.chains
         while len(chains) <= length:
             encoded = _encoder.encode(self.entries[len(chains) - 1])
-            chains.append(hashlib.sha256(chains[-1] + encoded).digest()[:16])
+            chains.append(xxh3_128_digest(chains[-1] + encoded))
         return chains[length]
 
 
