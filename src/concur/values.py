@@ -12,6 +12,8 @@ from typing import Any, Generic, TypeVar, overload
 import immutables
 import msgspec
 
+from concur.drafts import Draft
+
 K = TypeVar("K")
 V = TypeVar("V")
 T = TypeVar("T")
@@ -149,6 +151,22 @@ class Map(Generic[K, V]):
         """This map with each of the pairs put, in turn."""
         bound = dict(pairs)
         return _map(self._items.update(bound), _link(self._recent, tuple(bound))) if bound else self
+
+    def exchange(self, pairs: dict[K, V]) -> "tuple[Map[K, V], list[V | None]]":
+        """As `update`, and the values that those keys had before, None for none: so no value may be
+        None. Twice as fast for a large map that goes from one exchange to the next.
+
+        The result keeps what later exchanges overwrite, so `settle` one that is kept for long.
+        """
+        items: Any
+        items, old = Draft.exchange(self._items, pairs)
+        return _map(items, _link(self._recent, tuple(pairs))), old
+
+    def settle(self) -> None:
+        """See `exchange`. Changes nothing that shows."""
+        items: Any = self._items
+        if type(items) is Draft:
+            self._items = items.settled()
 
     def without(self, keys: Iterable[K]) -> "Map[K, V]":
         """This map without any of `keys`; absent ones are ignored."""

@@ -94,16 +94,15 @@ def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) ->
 
 def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
     """As `bind` of each, for ever."""
-    if space.agenda:
-        for key in pairs:
-            if expiry_at(space, key) is not None:
-                space = unbind(space, key)
-    values, places = space.values.update(pairs), space.places
-    if len(values) > len(space.values):
-        for key in pairs:
-            if key not in space.values:
+    values, before = space.values.exchange(pairs)  # type: ignore[arg-type]
+    places, agenda = space.places, space.agenda
+    if set(map(type, before)) != {bytes}:
+        for key, old in zip(pairs, before, strict=True):
+            if old is None:
                 places = _enter(places, _place(key), key)
-    return Keyspace(values, places, space.agenda, space.now_ms, space.horizon)
+            elif type(old) is Expiring:
+                agenda = _leave(agenda, old.at_ms >> AGENDA_SHIFT, key)
+    return Keyspace(values, places, agenda, space.now_ms, space.horizon)
 
 
 def unbind(space: Keyspace, key: bytes) -> Keyspace:

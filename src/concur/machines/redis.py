@@ -117,6 +117,7 @@ NOT_AN_INTEGER = "value is not an integer or out of range"
 
 _READS = frozenset(READS)
 _HEADER_BYTES_MAX = 5  # of encoded bytes
+_NONE = encode(None)
 _key = attrgetter("key")
 
 
@@ -155,7 +156,7 @@ class Redis(Machine[Keyspace, Any]):
         if len(commands) >= bytes_max:
             return None
         pairs = {command.key: command.value for command in commands}
-        return bind_all(state, pairs), (encode(None),) * len(commands)
+        return bind_all(state, pairs), (_NONE,) * len(commands)
 
     def read_only(self, command: Any) -> bool:
         kind = type(command)
@@ -245,6 +246,10 @@ class Redis(Machine[Keyspace, Any]):
 
     def restore(self, data: bytes) -> Keyspace:
         return keyspace(data)
+
+    def capture(self, state: Keyspace) -> Keyspace:
+        state.values.settle()
+        return state
 
     def _reads(self, body: bytes) -> bool:
         try:
