@@ -45,6 +45,20 @@ def test_those_who_answer_in_time_are_asked_first_and_the_others_get_all_togethe
     asyncio.run(main())
 
 
+def test_who_is_late_is_passed_over_even_if_heartbeats_always_come_before_the_timer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def main() -> None:
+        monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: 0.0)
+        thrift = Thrift(("r2", "r3"), GENEROUS_S, print, print)
+        assert thrift.spare([*sends("a", "r2", "r3"), RECORD]) == [*sends("a", "r2"), RECORD]
+        monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: GENEROUS_S / 2)
+        thrift.catch_up("r3")
+        assert thrift.spare([*sends("b", "r2", "r3"), RECORD]) == [*sends("b", "r3"), RECORD]
+
+    asyncio.run(main())
+
+
 def test_only_proposals_to_several_wait() -> None:
     thrift = Thrift(PEERS, 1.0, print, print)
     heartbeats, votes = sends("beat", *PEERS), [RECORD, *sends("vote for me", *PEERS)]

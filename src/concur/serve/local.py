@@ -60,8 +60,9 @@ NEARBY: dict[str, Any] = {
 round trips of a continent; here one takes less than a millisecond. And leases need a bound on how
 far the clocks of nodes drift apart: here all go by the same one. Nodes take their snapshots at the
 same time and on the same cores, so they take few: one for 100,000 small puts, as etcd does."""
-THRIFTY_S = 0.02
-"""Its nodes share cores and a disk (`concur.serve.thrift`)."""
+THRIFTY_S = 0.05
+"""Its nodes share cores and a disk (`concur.serve.thrift`). A heartbeat takes along what waits,
+so to wait for longer would spare nothing."""
 
 
 def make(

@@ -74,18 +74,22 @@ class Thrift:
         return urgent + effects[ahead:]
 
     def catch_up(self, peer: str) -> None:
-        """Let go what waits for a peer: nothing may overtake it."""
+        """Let go what waits for a peer: nothing may overtake it. Once nothing waits any more, the
+        next proposal may wait as long again."""
         for effect in self.waiting.pop(peer):
             self._send(effect)
+        if not self.waiting:
+            self.stop()
+            for asked in self._due_s:
+                self._pass_over_if_late(asked)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
 
     def _ring(self) -> None:
         self._timer = None
-        for peer in self._due_s:
-            self._pass_over_if_late(peer)
         for peer in list(self.waiting):
             self.catch_up(peer)
         self._flush()
