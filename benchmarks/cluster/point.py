@@ -44,6 +44,8 @@ class Point(msgspec.Struct, frozen=True):
     sync_ms: float
     loop_ms: float
     refusals: int
+    deposed: bool
+    """Another node led at the end than at the beginning, though nobody was killed."""
 
 
 async def measure(
@@ -58,7 +60,7 @@ async def measure(
     folder: Path,
 ) -> Point:
     placement.place(setting.placement, system, cpus)
-    canary = look(folder)
+    canary, led = look(folder), system.wait_for_leader()
     idle = [pid for other in others for pid in other.pids]
     marks: list[tuple[float, list[float], float, list[dict[str, float]]]] = []
 
@@ -76,7 +78,7 @@ async def measure(
     )
     (begin, before, idle_before, said), (end, after, idle_after, says) = marks
     commands = max(figures["commands"], 1)
-    leader = system.leader() or 0
+    leader = system.wait_for_leader()
     used = [(b - a) * 1e6 / commands for a, b in zip(before, after, strict=True)]
     layers = [
         {layer: (b[layer] - a.get(layer, 0.0)) * 1e6 / commands for layer in b}
@@ -96,6 +98,7 @@ async def measure(
         sync_ms=canary.sync_ms,
         loop_ms=canary.loop_ms,
         refusals=figures["refusals"],
+        deposed=leader != led,
     )
 
 

@@ -23,12 +23,15 @@ def line(name: str, setting: Setting, points: Sequence[Point]) -> str:
     nodes = zip(*(point.server_us for point in points), strict=True)
     used = [median(node) for node in nodes]
     each = f"{sum(used):6.1f} = " + " + ".join(f"{us:.1f}" for us in used)
-    refused = sum(point.refusals for point in points)
+    if refused := sum(point.refusals for point in points):
+        each += f"  {refused} refused"
+    if deposed := sum(point.deposed for point in points):
+        each += f"  {deposed} with a change of leader"
     return (
         f"{name:32}{setting.placement:>10}{setting.connections:>6}{median(rates):>9,.0f}"
         f"{min(rates):>9,.0f}{max(rates):>9,.0f}{middle('p10_ms'):>9.2f}{middle('p50_ms'):>9.2f}{middle('p99_ms'):>9.2f}"
         f"{middle('generator_cores'):>9.2f}{middle('others_cores'):>9.2f}{middle('sync_ms'):>9.2f}"
-        f"{middle('loop_ms'):>9.1f}  {each}" + (f"  {refused} refused" if refused else "")
+        f"{middle('loop_ms'):>9.1f}  {each}"
     )
 
 
