@@ -220,21 +220,19 @@ def patch(image: dict[tuple[str, str], Any], persist: Persist) -> None:
 
     A durable `Map` or `Log` is empty in a new node, so a field's first delta says what it is.
     """
-    for path, field, delta in map(_parts, persist.changes):
+    for change in persist.changes:
+        path, field, delta = change.path, change.field, change.delta
         if not field:
             below = f"{path}/"
             for key in [k for k in image if k[0] == path or k[0].startswith(below)]:
                 del image[key]
-        elif type(delta) is MapDelta:
-            image[path, field] = image.get((path, field), Map()).patch(delta)
-        elif type(delta) is LogDelta:
-            image[path, field] = image.get((path, field), Log()).patch(delta)
+        elif type(delta) is MapDelta or type(delta) is LogDelta:
+            old: Any = image.get((path, field))
+            if old is None:
+                old = Map() if type(delta) is MapDelta else Log()
+            image[path, field] = old.patch(delta)
         else:
             image[path, field] = delta
-
-
-def _parts(change: Change) -> tuple[str, str, Any]:
-    return change.path, change.field, change.delta
 
 
 class Inputs(typing.Protocol):

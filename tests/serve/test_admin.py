@@ -26,8 +26,8 @@ from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.serve import readiness
 from concur.serve.admin import Admin
-from concur.serve.host import Host
 from concur.serve.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
+from concur.serve.server import Server
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
 from tests.serve.standing import Standing, ask, bearer, parsed, send
@@ -90,16 +90,16 @@ def test_a_question_whose_request_is_lost_fails_no_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It shares its session with the gateway, and only so many commands may pass a late one."""
-    receive, lost = Host.receive, []
+    receive, lost = Server._receive, []
 
-    def lossy(host: Host, *arrived: Any) -> None:
-        requests = [m for m in arrived if isinstance(m, Request) and not m.again]
-        if any(request.command.body == readiness.NO_COMMAND for request in requests):
-            lost.extend(requests)
+    def lossy(server: Server, *arrived: Any) -> None:
+        m = server.codec.decode(arrived[-1])
+        if isinstance(m, Request) and not m.again and m.command.body == readiness.NO_COMMAND:
+            lost.append(m)
         else:
-            receive(host, *arrived)
+            receive(server, *arrived)
 
-    monkeypatch.setattr(Host, "receive", lossy)
+    monkeypatch.setattr(Server, "_receive", lossy)
 
     async def main() -> None:
         async with nodes(tmp_path, Raft(retry_s=1.0), machine="redis") as cluster:

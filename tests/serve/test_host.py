@@ -266,6 +266,38 @@ def test_timers_ring_once_in_order_unless_cancelled_or_replaced() -> None:
     runs(main)
 
 
+class Restless(Diary):
+    @on(Start)
+    def start(self, event: Start) -> None:
+        self.set_timer(("again", "put off"), 1_000_000)
+        self.set_timer(("again", "put off"), 60_000_000)
+        self.set_timer(("again", "cancelled"), 0)
+        self.cancel_timer(("again", "cancelled"))
+        self.set_timer("busy", 0)
+
+    @on(Timer("busy"))
+    def go_on(self) -> None:
+        if not self.rang:
+            self.set_timer("busy", 0)
+
+
+@pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+def test_a_timer_that_was_put_off_rings_at_its_new_time_though_others_keep_the_host_busy(
+    loop: Callable[[], Any],
+) -> None:
+    async def main() -> None:
+        began_s, alone = time.monotonic(), Alone(Restless)
+        async with asyncio.timeout(GENEROUS_S):
+            while not alone.place.node.rang:
+                await asyncio.sleep(0)
+        assert time.monotonic() - began_s > 0.05
+        assert alone.place.node.rang == ("put off",)
+        alone.host.stop()
+
+    with asyncio.Runner(loop_factory=loop) as runner:
+        runner.run(main())
+
+
 class Patient(Diary):
     @on(Start)
     def start(self, event: Start) -> None:

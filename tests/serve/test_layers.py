@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from concur.serve import layers
-from concur.serve.layers import LAYERS, LOOP, layer_of
+from concur.serve.layers import LAYERS, LOOP, framed, layer_of
 
 
 def defined_in(module: str, source: str, **names: Any) -> Callable[..., Any]:
@@ -55,6 +55,12 @@ def test_what_came_before_the_first_instruction_of_a_function_was_its_callers() 
     finally:
         sys.setprofile(before)
     assert seen == [LOOP, "host"]
+
+
+def test_what_has_no_frames_counts_for_the_module_that_lends_it_one() -> None:
+    seen: list[tuple[str, int]] = []
+    framed(lambda number: seen.append((layer_of(here()), number)), "concur.serve.host")(7)
+    assert seen == [("host", 7)]
 
 
 def test_every_layer_is_a_module_that_exists() -> None:

@@ -1,3 +1,6 @@
+cimport cython
+
+from concur.serve.pace cimport Lane
 from concur.serve.redis.gateway cimport Gateway
 from concur.serve.resp cimport Parser
 
@@ -11,6 +14,8 @@ cdef class RespConnection:
     cdef public bint authenticated, behind, busy, closing, going_on, paused, stuck, timed, waiting
     cdef public bint writes
 
+    @cython.locals(lane=Lane, name=bytes)
     cdef bint _take_plain(self, list a) except -1
+    @cython.locals(count=Py_ssize_t)
     cdef tuple segment(self, Py_ssize_t keys_max, Py_ssize_t bytes_max)
     cdef answer(self, data)

@@ -1,5 +1,6 @@
 cimport cython
 
+from concur.serve.pace cimport Lane
 from concur.serve.redis.connection cimport RespConnection
 
 @cython.final
@@ -9,11 +10,12 @@ cdef class Taken:
 
 cdef class Gateway:
     cdef dict __dict__
-    cdef public object reads, writes
+    cdef readonly Lane reads, writes
 
-    @cython.locals(connection=RespConnection, keys_left=Py_ssize_t, bytes_left=Py_ssize_t)
-    cdef Taken _gathered(self, lane)
-    cdef _launch(self, lane, Taken taken)
+    @cython.locals(connection=RespConnection, bodies=list, keys=list)
+    @cython.locals(keys_left=Py_ssize_t, bytes_left=Py_ssize_t, named=Py_ssize_t)
+    cdef Taken _gathered(self, Lane lane)
+    cdef _launch(self, Lane lane, Taken taken)
     @cython.locals(connection=RespConnection, results=list, replies=list, at=Py_ssize_t)
     cdef _answer(self, Taken taken, result)
     @cython.locals(connection=RespConnection)

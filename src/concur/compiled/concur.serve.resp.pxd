@@ -1,9 +1,11 @@
 cimport cython
 
+cdef dict _LENGTHS
+
 @cython.final
 cdef class Parser:
     cdef public object limits, refuse, held
     cdef object _begun, _bytes, _chunks, _dropping, _left, _missing, _needed
 
-    @cython.locals(words=list)
-    cpdef alone(self, data)
+    @cython.locals(words=list, size=Py_ssize_t, star=bytes, name=bytes, key=bytes, value=bytes, end=bytes)
+    cpdef list alone(self, data)

@@ -4,8 +4,8 @@ The twin of `concur.simulate.hosts`, with the same rules and real time:
 
 1. A turn drains the inbox: messages, timers that rang, and what applications asked for. At its end
    each node that has gathered something gets its `TurnEnd` (CORE 14).
-2. Once a step has persisted something, nothing that is said after it leaves (CORE 5). At the end
-   of the turn what was said before has left, so that peers write while this node does. Then all
+2. Once a step has persisted something, nothing that is said after it leaves (CORE 5). What was
+   said before leaves at once, so that peers write while this node does. At the end of the turn all
    records go to the journal with one write and one sync, and the rest leaves, in order. So a turn
    that finds much to do shares its sync among much. The sync blocks the loop: meanwhile the next
    turn gathers, and a thread would cost more than it saves.
@@ -25,6 +25,7 @@ import secrets
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
+from operator import itemgetter
 from typing import Any, Protocol
 
 from concur.base import Role
@@ -53,6 +54,7 @@ from concur.effects import (
 from concur.errors import ConcurError
 from concur.messages import Message, encode
 from concur.node import Config, Node
+from concur.serve.layers import framed
 from concur.serve.lookout import Lookout
 from concur.serve.thrift import Thrift
 from concur.serve.uptime import uptime_ns
@@ -97,13 +99,13 @@ class Network(Protocol):
 
 
 class Ringing:
-    """A timer that is set. `deadline` may have moved back behind `due`, when the loop looks."""
+    """A timer that is set, until it is cancelled, replaced or has had its step. `deadline_s` is of
+    the loop's clock, and infinite once it has rung."""
 
-    __slots__ = ("deadline", "due", "handle")
+    __slots__ = ("deadline_s",)
 
-    def __init__(self, deadline: float, handle: asyncio.TimerHandle) -> None:
-        self.deadline = self.due = deadline
-        self.handle = handle
+    def __init__(self, deadline_s: float) -> None:
+        self.deadline_s = deadline_s
 
 
 class Place:
@@ -181,7 +183,11 @@ class Host:
         self._inbox: deque[tuple[Place, str, Any, Any]] = deque()
         self._held: list[tuple[Place, Effect]] = []
         self._waking = False
+        self._dirty = False  # the disk, in this turn
         self._stopped = False
+        self._alarm: asyncio.TimerHandle | None = None
+        self._alarm_s = math.inf
+        self._framed_turn = framed(self._turn, __name__)
         self._encoded: tuple[Message | None, bytes] = (None, b"")
         self._replicas: list[Place] = []
         self._watching = self.loop.call_later(WATCH_S, self._watch)
@@ -251,9 +257,8 @@ class Host:
         """No more turns. What was not released is as lost as in a crash."""
         self._stopped = True
         self._watching.cancel()
+        self._set_alarm(math.inf)
         for place in self.places.values():
-            for timer in place.timers.values():
-                timer.handle.cancel()
             place.timers.clear()
             if place.thrift is not None:
                 place.thrift.stop()
@@ -261,9 +266,12 @@ class Host:
     def _put(self, place: Place, source: str, what: Any, detail: Any) -> None:
         """`detail` is the path of a message, or the timer that rang."""
         self._inbox.append((place, source, what, detail))
+        self._wake()
+
+    def _wake(self) -> None:
         if not self._waking:
             self._waking = True
-            self.loop.call_soon(self._turn)
+            self.loop.call_soon(self._framed_turn)
 
     # --- turns ----------------------------------------------------------------------------------
 
@@ -272,12 +280,12 @@ class Host:
         if self._stopped:
             return
         try:
+            self._dirty = self.disk.dirty
             self._steps()
-            if self.disk.dirty:
-                self.network.flush()
+            if self._dirty:
                 began = time.perf_counter_ns()
                 self.disk.sync()
-                self.lookout.synced(time.perf_counter_ns() - began)
+                took_ns = time.perf_counter_ns() - began
             held, self._held = self._held, []
             for place, effect in held:
                 self._release(place, effect)
@@ -286,12 +294,13 @@ class Host:
             self.fail(error)
             return
         self.counters["turns"] += 1
+        if self._dirty:
+            self.lookout.synced(took_ns)
         for place in self._replicas:
             if place.node.leader != place.leader:  # type: ignore[attr-defined]
                 self._follows(place, place.node.leader)  # type: ignore[attr-defined]
-        if self._inbox and not self._waking:
-            self._waking = True
-            self.loop.call_soon(self._turn)
+        if self._inbox:
+            self._wake()
 
     def _steps(self) -> None:
         """All steps of a turn: until nothing is left to do, or something must be synced first."""
@@ -316,25 +325,26 @@ class Host:
                 node = place.node
                 if node._children or (place.turn_end and node.turn_end_due()):
                     self._carry_out(place, node.deliver("", TURN_END))
-            if not inbox or not left or self.disk.dirty:
+            if not inbox or not left or self._dirty:
                 self.counters["steps"] += TURN_EVENTS_MAX - left
                 return
 
     def _carry_out(self, place: Place, effects: list[Effect]) -> None:
         held = self._held
-        if place.thrift is not None and not self.disk.dirty:
+        if place.thrift is not None and not self._dirty:
             effects = place.thrift.spare(effects)
         for effect in effects:
             kind = type(effect)
             if kind is Persist:
+                if not self._dirty:  # nothing more leaves before the sync
+                    self._dirty = True
+                    self.network.flush()
                 self.disk.append(place.id, effect)  # type: ignore[arg-type]
             elif kind is SetTimer:
                 self._set_timer(place, effect)  # type: ignore[arg-type]
             elif kind is CancelTimer:
-                timer = place.timers.pop((effect.path, effect.name), None)  # type: ignore[union-attr]
-                if timer is not None:
-                    timer.handle.cancel()
-            elif self.disk.dirty:
+                place.timers.pop((effect.path, effect.name), None)  # type: ignore[union-attr]
+            elif self._dirty:
                 held.append((place, effect))
             else:
                 self._release(place, effect)
@@ -358,7 +368,7 @@ class Host:
             me = f"{place.id}/{effect.path}" if effect.path else place.id  # type: ignore[union-attr]
             if isinstance(group, str):
                 ids = place.node.config.role(group)
-                group = tuple(f"{id}/{effect.path}" if effect.path else id for id in ids)  # type: ignore[union-attr]
+                group = [f"{id}/{effect.path}" if effect.path else id for id in ids]  # type: ignore[union-attr]
             for to in group:
                 if to != me:
                     self._send(place, to, effect)  # type: ignore[arg-type]
@@ -422,35 +432,45 @@ class Host:
     # --- timers ---------------------------------------------------------------------------------
 
     def _set_timer(self, place: Place, effect: SetTimer) -> None:
-        """Heartbeats move the deadline of an election timer back all the time: that only notes the
-        new one, and the loop looks again when it gets to the old one."""
-        deadline = self.loop.time() + max(effect.after_ns, 0) * 1e-9
+        """Most timers are replaced or cancelled long before their time, so the loop knows of the
+        earliest only, and hears of no change that makes it later."""
         key = effect.path, effect.name
-        timer = place.timers.get(key)
-        if timer is not None:
-            if timer.due <= deadline:
-                timer.deadline = deadline
-                return
-            timer.handle.cancel()
-        handle = self.loop.call_at(deadline, self._ring, place, key)
-        place.timers[key] = Ringing(deadline, handle)
+        if effect.after_ns <= 0:
+            timer = place.timers[key] = Ringing(math.inf)
+            self.loop.call_soon(self._rings, place, key, timer)
+            return
+        timer = place.timers[key] = Ringing(self.loop.time() + effect.after_ns * 1e-9)
+        if timer.deadline_s < self._alarm_s:
+            self._set_alarm(timer.deadline_s)
 
-    def _ring(self, place: Place, key: tuple[str, TimerName]) -> None:
-        timer = place.timers.get(key)
-        if timer is None:
-            return
-        if timer.deadline > timer.due:
-            timer.due = timer.deadline
-            timer.handle = self.loop.call_at(timer.due, self._ring, place, key)
-            return
-        timer.due = math.inf  # set again before its turn comes, it is another timer
-        rung = place, "", Timer(key[1], key[0]), timer
-        if self.loop.time() < timer.deadline + LATE_S:
-            self._put(*rung)
-        else:
-            # This process stood still. What the timer waits for may be in the sockets, and uvloop
-            # looks at those after it has run the timers and what they call soon.
-            self.loop.call_soon(self.loop.call_soon, self._put, *rung)
+    def _set_alarm(self, at_s: float) -> None:
+        if self._alarm is not None:
+            self._alarm.cancel()
+        self._alarm_s = at_s
+        self._alarm = self.loop.call_at(at_s, self._look_at_timers) if at_s < math.inf else None
+
+    def _look_at_timers(self) -> None:
+        now_s = max(self.loop.time(), self._alarm_s)  # loops round
+        timers = [
+            (timer.deadline_s, place, key, timer)
+            for place in self.places.values()
+            for key, timer in place.timers.items()
+        ]
+        for deadline_s, place, key, timer in sorted(timers, key=itemgetter(0)):
+            if deadline_s > now_s:
+                self._set_alarm(deadline_s)
+                return
+            timer.deadline_s = math.inf
+            if now_s < deadline_s + LATE_S:
+                self._rings(place, key, timer)
+            else:
+                # This process stood still. What the timer waits for may be in the sockets, and
+                # uvloop looks at those after it has run the timers and what they call soon.
+                self.loop.call_soon(self.loop.call_soon, self._rings, place, key, timer)
+        self._set_alarm(math.inf)
+
+    def _rings(self, place: Place, key: tuple[str, TimerName], timer: Ringing) -> None:
+        self._put(place, "", Timer(key[1], key[0]), timer)
 
     # --- ending ---------------------------------------------------------------------------------
 

@@ -9,9 +9,10 @@ some microseconds each time, under a thousandth, so it is always on.
 import signal
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from types import FrameType
+from types import FrameType, FunctionType
+from typing import Any
 
 EVERY_S = 0.01
 
@@ -58,6 +59,16 @@ def watched() -> Iterator[None]:
         yield
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
+
+
+def framed(function: Callable[..., None], module: str) -> Callable[..., None]:
+    """`function`, whose time counts for `module` even where that is translated to C, and so has no
+    frames (`concur.compiled`)."""
+
+    def call(*arguments: Any) -> None:
+        function(*arguments)
+
+    return FunctionType(call.__code__, {"__name__": module}, closure=call.__closure__)
 
 
 def _look(number: int, frame: FrameType | None) -> None:

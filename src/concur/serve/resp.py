@@ -81,17 +81,17 @@ class Parser:
         if self._chunks is not None or self._dropping:
             return None
         words = data.split(b"\r\n")
-        count, length_of = len(words), _LENGTHS.get
+        count = len(words)
         if count == 6:
             star, name_size, name, key_size, key, end = words
-            if star != b"*2" or end or length_of(name_size) != len(name):
+            if star != b"*2" or end or _LENGTHS.get(name_size) != len(name):
                 return None
-            return [name, key] if length_of(key_size) == len(key) else None
+            return [name, key] if _LENGTHS.get(key_size) == len(key) else None
         if count == 8:
             star, name_size, name, key_size, key, value_size, value, end = words
-            if star != b"*3" or end or length_of(name_size) != len(name):
+            if star != b"*3" or end or _LENGTHS.get(name_size) != len(name):
                 return None
-            if length_of(key_size) == len(key) and length_of(value_size) == len(value):
+            if _LENGTHS.get(key_size) == len(key) and _LENGTHS.get(value_size) == len(value):
                 return [name, key, value]
         return None
 

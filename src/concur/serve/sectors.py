@@ -32,6 +32,7 @@ BLANK = bytes(4) + b"." * CONTENT_BYTES
 _MASK = 0xFFFFFFFF
 _place = struct.Struct(">IQQQ").pack
 _length = struct.Struct(">I")
+_word = _length.pack  # a length, or a checksum
 _ZEROS = bytes(SECTOR_BYTES)
 _PADDING = bytes(CONTENT_BYTES)
 
@@ -55,15 +56,12 @@ def seal(parts: Sequence[Any], seed: int) -> bytes:
     if size > GROUP_BYTES_MAX:
         raise OverflowError(f"a group of {size} bytes, at most {GROUP_BYTES_MAX} expected")
     padding = -(size + 4) % CONTENT_BYTES
-    content = b"".join((_length.pack(size), *parts, _PADDING[:padding]))
-    if len(content) == CONTENT_BYTES:
-        return (crc32(content, seed) or 1).to_bytes(4, "big") + content
+    content = b"".join((_word(size), *parts, _PADDING[:padding]))
     sectors: list[Any] = []
-    add = sectors.append
     for at in range(0, len(content), CONTENT_BYTES):
         piece = content[at : at + CONTENT_BYTES]
-        add((crc32(piece, seed & _MASK) or 1).to_bytes(4, "big"))
-        add(piece)
+        sectors.append(_word(crc32(piece, seed & _MASK) or 1))
+        sectors.append(piece)
         seed += 1
     return b"".join(sectors)
 

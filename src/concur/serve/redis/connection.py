@@ -145,9 +145,10 @@ class RespConnection:
         limit can be near. Does what `_take` and `settle` would. -> whether it was one."""
         if not self.authenticated or self.transaction is not None:
             return False
-        if a[0] == b"GET" and len(a) == 2:
+        name = a[0]
+        if name == b"GET" and len(a) == 2:
             body, shape, lane = _encode(Get(a[1])), BULK, self._gateway.reads
-        elif a[0] == b"SET" and len(a) == 3:
+        elif name == b"SET" and len(a) == 3:
             body, shape, lane = _encode(Set(a[1], a[2])), DONE, self._gateway.writes
             self.writes = True
         else:

@@ -15,6 +15,7 @@ from typing import Any
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
+from concur.serve.layers import framed
 from concur.serve.pace import Lane, Later, Soon
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.limits import Limits
@@ -75,8 +76,10 @@ class Gateway:
         self._invoke = invoke
         self._due = due
         self._tick = False
-        self.writes: Lane[RespConnection] = Lane(self._send_writes, soon, later, limits.writes_max)
-        self.reads: Lane[RespConnection] = Lane(self._send_reads, soon, later, limits.reads_max)
+        write, read = framed(self._send_writes, __name__), framed(self._send_reads, __name__)
+        self.writes: Lane[RespConnection] = Lane(write, soon, later, limits.writes_max)
+        self.reads: Lane[RespConnection] = Lane(read, soon, later, limits.reads_max)
+        self._framed_done = framed(self._done, __name__)
 
     # --- connections -----------------------------------------------------------------------------
 
@@ -147,7 +150,8 @@ class Gateway:
                     taken.ticked |= connection.timed
                 before = connection.bytes
                 bodies, keys, replies = connection.segment(keys_left, bytes_left)
-                keys_left -= sum(keys)
+                for named in keys:
+                    keys_left -= named
                 bytes_left -= before - connection.bytes
                 taken.segments.append((connection, bodies, keys, replies))
                 taken.bodies += bodies
@@ -157,7 +161,8 @@ class Gateway:
         if taken.bodies:
             self.counters["batches"] += 1
             self.counters["commands"] += len(taken.bodies)
-            self._invoke(Batch.join(taken.bodies), lane.pace.left(partial(self._done, lane, taken)))
+            done = lane.pace.left(partial(self._framed_done, lane, taken))
+            self._invoke(Batch.join(taken.bodies), done)
         if lane.waiting:
             lane.pace.wanted()
 

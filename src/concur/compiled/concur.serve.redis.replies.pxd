@@ -1,0 +1,2 @@
+cdef bytes _NONE
+cdef list _SHORT_HEADS
