@@ -15,16 +15,18 @@ import immutables
 
 Trie = immutables.Map[Any, Any]
 
+_ABSENT = object()
+
 
 class Draft:
-    """Stands in for an `immutables.Map` without None for a value, inside a `concur.values.Map`."""
+    """Stands in for an `immutables.Map` inside a `concur.values.Map`."""
 
     __slots__ = ("_newer", "_nodes", "_overwritten")
 
     def __init__(self, nodes: Any) -> None:
         self._nodes = nodes  # a mutation; a trie once it is settled; None while a newer one has it
         self._newer: Draft | None = None
-        self._overwritten: tuple[tuple[Any, ...], list[Any]] = (), []
+        self._overwritten: tuple[tuple[Any, ...], list[Any]] = (), []  # keys, their values
 
     @staticmethod
     def exchange(items: "Trie | Draft", pairs: dict[Any, Any]) -> "tuple[Draft, list[Any]]":
@@ -36,7 +38,8 @@ class Draft:
             after = Draft(nodes.mutate())
         else:
             after = Draft(nodes)
-            before._nodes, before._newer, before._overwritten = None, after, (tuple(pairs), old[:])
+            kept = [nodes.get(key, _ABSENT) for key in pairs] if None in old else old[:]
+            before._nodes, before._newer, before._overwritten = None, after, (tuple(pairs), kept)
         after._nodes.update(pairs)
         return after, old
 
@@ -52,7 +55,7 @@ class Draft:
             nodes = newest._nodes.mutate()
             for keys, values in reversed(changes):
                 for key, value in zip(keys, values, strict=True):
-                    if value is None:
+                    if value is _ABSENT:
                         del nodes[key]
                     else:
                         nodes[key] = value
@@ -78,6 +81,11 @@ class Draft:
 
     def __len__(self) -> int:
         return len(self._readable())
+
+    def set(self, key: object, value: object) -> "Trie | Draft":
+        trie = self.settled()
+        after = trie.set(key, value)
+        return self if after is trie else after
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.settled(), name)

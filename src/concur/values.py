@@ -153,8 +153,8 @@ class Map(Generic[K, V]):
         return _map(self._items.update(bound), _link(self._recent, tuple(bound))) if bound else self
 
     def exchange(self, pairs: dict[K, V]) -> "tuple[Map[K, V], list[V | None]]":
-        """As `update`, and the values that those keys had before, None for none: so no value may be
-        None. Twice as fast for a large map that goes from one exchange to the next.
+        """As `update`, and the values that those keys had before, None for none. Faster for a
+        large map that goes from one exchange to the next (`concur.drafts`).
 
         The result keeps what later exchanges overwrite, so `settle` one that is kept for long.
         """

@@ -14,7 +14,7 @@ from concur.messages import encode
 from concur.values import Map
 
 keys = st.integers(0, 70)  # more than a node of the trie has room for
-pairs = st.dictionaries(keys, st.integers(0, 3), max_size=40)
+pairs = st.dictionaries(keys, st.none() | st.integers(0, 3), max_size=40)
 verbs = st.sampled_from(["exchange"] * 4 + ["put", "discard", "update", "get", "delta", "settle"])
 back = st.sampled_from([0, 0, 0, 1, 2, 5])
 
@@ -22,9 +22,9 @@ back = st.sampled_from([0, 0, 0, 1, 2, 5])
 @settings(deadline=None, max_examples=300)
 @given(st.lists(st.tuples(verbs, back, keys, pairs), max_size=25), st.booleans())
 def test_every_version_stays_what_it_was_whatever_is_done_to_any_other(
-    steps: list[tuple[str, int, int, dict[int, int]]], oldest_first: bool
+    steps: list[tuple[str, int, int, dict[int, Any]]], oldest_first: bool
 ) -> None:
-    versions: list[tuple[Map[int, int], dict[int, int]]] = [(Map(), {})]
+    versions: list[tuple[Map[int, Any], dict[int, Any]]] = [(Map(), {})]
     for verb, ago, key, bound in steps:
         map_, model = versions[max(len(versions) - 1 - ago, 0)]
         if verb == "exchange":
@@ -51,6 +51,11 @@ def test_every_version_stays_what_it_was_whatever_is_done_to_any_other(
         assert (map_, plain) == (plain, map_)
         assert (hash(map_), encode(map_), list(map_)) == (hash(plain), encode(plain), list(plain))
         assert pickle.loads(pickle.dumps(map_)) == plain
+
+
+def test_to_put_what_is_there_gives_the_map_itself() -> None:
+    map_, _ = Map[int, int]().exchange({0: 1})
+    assert map_.put(0, 1) is map_
 
 
 def test_a_version_very_many_exchanges_ago_is_found_again_and_let_go() -> None:

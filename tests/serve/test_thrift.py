@@ -1,13 +1,17 @@
 """Thrifty leaders: who is sent a proposal at once, and that all get everything, in order."""
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
+from concur.base import Protocol
 from concur.effects import Effect, Ok, Persist, Send
 from concur.machines import machine
 from concur.machines.kv import Put
+from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
+from concur.serve.local import make
 from concur.serve.thrift import Thrift
 from tests.serve.memory import GENEROUS_S, Cluster
 from tests.serve.test_host import Told
@@ -86,3 +90,13 @@ def test_a_heartbeat_takes_along_what_waits_and_a_follower_that_is_gone_holds_no
         cluster.stop()
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+
+
+def test_a_local_cluster_is_thrifty_only_where_any_majority_is_a_quorum(tmp_path: Path) -> None:
+    def thrifty(folder: str, protocol: Protocol, spares: int = 0) -> bool:
+        return make(tmp_path / folder, protocol, 3, "kv", 0, spares)[0].thrifty_s > 0
+
+    assert thrifty("plain", MultiPaxos())
+    assert not thrifty("all must vote", MultiPaxos(phase2_quorum=3))
+    assert not thrifty("so they must here", MultiPaxos(phase1_quorum=1))
+    assert not thrifty("learners", Raft(), spares=1)

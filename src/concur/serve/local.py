@@ -63,6 +63,9 @@ same time and on the same cores, so they take few: one for 100,000 small puts, a
 THRIFTY_S = 0.05
 """Its nodes share cores and a disk (`concur.serve.thrift`). A heartbeat takes along what waits,
 so to wait for longer would spare nothing."""
+QUORUMS = {"phase1_quorum", "phase2_quorum"}
+"""With one of these parameters a majority may be no quorum, nor with spares, which may become
+learners. Then every write would wait for the spared."""
 
 
 def make(
@@ -115,7 +118,7 @@ def make(
             "machine": machine,
             "directory": "storage",
             "members": members,
-            "thrifty_s": THRIFTY_S,
+            "thrifty_s": 0.0 if spares or meant.keys() & QUORUMS else THRIFTY_S,
             "parameters": _nearby(protocol, meant, members),
             "nodes": {n: f"127.0.0.1:{ports[j]}" for j, n in enumerate(names)},
             "listen": {
