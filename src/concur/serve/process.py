@@ -8,12 +8,12 @@ import sys
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from concur.collector import YOUNG_MAX
 from concur.errors import BadInput, ConcurError
 from concur.serve import layers
 from concur.serve.config import NodeConfig
 from concur.serve.files import raise_files_max
 from concur.serve.server import Server
+from concur.serve.sweeping import sweep
 
 log = logging.getLogger("concur.serve")
 
@@ -75,7 +75,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
     # What was made so far stays: there is no need to look at it in every collection.
     gc.collect()
     gc.freeze()
-    gc.set_threshold(YOUNG_MAX)  # more than a batch makes, most of which is gone with it
+    sweeping = asyncio.create_task(sweep())
     with layers.watched():
         try:
             either: list[asyncio.Future[Any]] = [asked, *server.failures]
@@ -90,4 +90,5 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
             await server.retire()
             return 0
         finally:
+            sweeping.cancel()
             await server.stop()

@@ -136,6 +136,7 @@ class RespConnection:
         self.closing = True
         self.bodies, self.keys, self.replies, self.transaction = [], [], [], None
         self.bytes = self.ready = self.taken = 0
+        self._parser = Parser(STRANGER)  # the other one refers to this: a cycle (sweeping.py)
         self._gateway.forget(self)
 
     # --- requests --------------------------------------------------------------------------------

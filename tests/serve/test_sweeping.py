@@ -1,0 +1,112 @@
+"""A node's collector looks at what is new and no further, so connections must leave no cycles."""
+
+import asyncio
+import gc
+import ssl
+import weakref
+from collections import Counter
+from pathlib import Path
+
+import pytest
+import trustme
+
+from concur.collector import resting
+from concur.serve import sweeping
+from concur.serve.addresses import split_address
+from concur.serve.redis.server import RedisServer
+from tests.serve.servers import nodes
+from tests.serve.sites import Play, Site, on_each_loop, playing_on, until
+
+
+class Cycle:
+    def __init__(self) -> None:
+        self.itself = self
+
+
+@on_each_loop
+def test_young_cycles_go_at_once_and_old_ones_in_the_end(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        old = Cycle()
+        gc.collect()
+        long_lived, short_lived = weakref.ref(old), weakref.ref(Cycle())
+        del old
+        task = asyncio.create_task(sweeping.sweep())
+        await until(lambda: short_lived() is None)
+        assert long_lived() is not None
+        assert not gc.isenabled()
+        task.cancel()
+        await until(gc.isenabled)
+        monkeypatch.setattr(sweeping, "ALL_S", 0.01)
+        task = asyncio.create_task(sweeping.sweep())
+        await until(lambda: long_lived() is None)
+        task.cancel()
+        await until(gc.isenabled)
+
+    play(story)
+
+
+def garbage() -> "Counter[str]":
+    """What only the collector can free, by type."""
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    try:
+        gc.collect()
+        return Counter(type(each).__name__ for each in gc.garbage)
+    finally:
+        gc.set_debug(0)
+        gc.garbage.clear()
+        gc.collect()
+
+
+async def visit(address: str, words: bytes, tls: ssl.SSLContext | None = None) -> None:
+    """Say it, and wait to be hung up on."""
+    reader, writer = await asyncio.open_connection(*split_address(address, "door"), ssl=tls)
+    writer.write(words)
+    await reader.read()
+    writer.close()
+    await writer.wait_closed()
+
+
+def test_connections_that_end_leave_nothing_to_the_collector(tmp_path: Path) -> None:
+    """On uvloop: the transports of asyncio's own loop are cycles before Python 3.12."""
+    authority = trustme.CA()
+    theirs, ours = (ssl.create_default_context(purpose) for purpose in ssl.Purpose)
+    authority.configure_trust(theirs)
+    authority.issue_cert("127.0.0.1").configure_cert(ours)
+
+    async def story() -> None:
+        async with nodes(tmp_path, machine="redis") as cluster:
+            server = cluster.servers[await cluster.leader()]
+            assert server.redis is not None
+            doors, guarded = server.addresses, RedisServer(server.redis.gateway)
+            port = await guarded.listen("127.0.0.1", 0, ours)
+            request = b"GET /%b HTTP/1.1\r\nHost: localhost\r\n\r\n"
+            with resting():
+                for _ in range(2):  # what is made once and for all is made the first time
+                    gc.collect()
+                    await visit(doors["redis"], b"SET a b\r\nMULTI\r\nGET a\r\nNO\r\nQUIT\r\n")
+                    await visit(doors["redis"], b"*1\r\n$x\r\n")
+                    await visit(f"127.0.0.1:{port}", b"GET a\r\nQUIT\r\n", theirs)
+                    await visit(doors["peers"], b"nonsense")
+                    for path in (b"status", b"metrics", b"ready", b"nothing"):
+                        await visit(doors["admin"], request % path)
+                    await until(lambda: not guarded.gateway.connections)
+                assert garbage() == {}
+            await guarded.close()
+
+    playing_on("uvloop")(story)
+
+
+def test_nor_does_the_link_of_a_python_client() -> None:
+    async def story() -> None:
+        node, client = await Site("r1").listen(), Site("c9")
+        with resting():
+            client.dial(node)
+            await until(lambda: node.reaches("c9"))
+            (link,) = map(weakref.ref, node.transport._connections)
+            await client.close()
+            await until(lambda: link() is None)
+        await node.close()
+
+    playing_on("uvloop")(story)
