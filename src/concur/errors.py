@@ -13,6 +13,13 @@ class BadInput(ConcurError, ValueError):
     """
 
 
+class InputWarning(UserWarning):
+    """Part of an input was ignored or completed with a default, as an unknown column is.
+
+    The command line prints the message on stderr as a note, and `compare` keeps it in its result.
+    """
+
+
 def whole(name: str, value: int, least: int, most: int) -> None:
     """Raise BadInput unless `value` is a whole number between the bounds."""
     if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
