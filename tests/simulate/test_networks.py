@@ -200,6 +200,17 @@ def test_an_unknown_region_is_refused_with_the_known_ones() -> None:
         network("wan-3").delays("virginia", "mars")
 
 
+def test_a_region_is_found_however_it_is_spelled() -> None:
+    wan = network("wan-5")
+    assert {wan.region(name) for name in ("São Paulo", "SAO-PAULO", " sao_paulo")} == {"sao_paulo"}
+    with pytest.raises(BadInput, match="no region 'Mars': expected one of virginia, ireland"):
+        wan.region("Mars")
+    twins = Network(name="n", regions=("a b", "A-B"), one_way_ns=((1, 1), (1, 1)))
+    assert twins.region("A-B") == "A-B"
+    with pytest.raises(BadInput, match="no region 'a_b': expected one of a b, A-B"):
+        twins.region("a_b")
+
+
 @pytest.mark.parametrize("name", PRESETS)
 def test_describe_names_every_region_and_fits_a_wide_terminal(name: str) -> None:
     text = network(name).describe()
@@ -339,7 +350,10 @@ BAD_TOML = {
     "one region as text": ('regions = "a"\nrtt_ms = [[1]]', "regions: 'a', expected a list"),
     "region number": ("regions = [1]\nrtt_ms = [[1]]", "regions: [1], expected a list"),
     "region twice": ('regions = ["a", "a"]\n' + T, "region 'a' twice"),
-    "region name": ('regions = ["a b", "c"]\n' + T, "region name 'a b', expected 1 to 64 letters"),
+    "region name": (
+        'regions = ["a\\tb", "c"]\n' + T,
+        "region name 'a\\tb', expected 1 to 64 print",
+    ),
     "not square": (N + "rtt_ms = [[1, 2]]", "rtt_ms: 1 rows, expected 2 rows"),
     "ragged": (N + "rtt_ms = [[1, 2], [2]]", "rtt_ms, row 'b': 1 round trips, expected 2"),
     "row no list": (N + "rtt_ms = [1, 2]", "rtt_ms, row 'a': 1, expected 2 round trips"),

@@ -167,6 +167,32 @@ def test_speed_makes_times_shorter_and_closed_ignores_them(write: Any) -> None:
     assert [time for time, _ in ask(closed)] == [250_000_000, 500_000_000, 750_000_000]
 
 
+def test_a_trace_knows_its_length(write: Any) -> None:
+    path = write("f,key,time_s\nget,k,5\nget,k,6\nget,k,8\n")
+    load = workload(f"{path}:speed=2")
+    assert isinstance(load, Recorded)
+    assert (load.operations(), load.duration_s()) == (3, 1.5)
+    assert load.client_regions(3) is load.clients_recorded() is None
+    assert workload(f"{path}:closed=true").duration_s() is workload("zipf").duration_s() is None
+
+
+def test_requests_go_to_clients_of_their_region(write: Any) -> None:
+    rows = "get,a,1,São Paulo\nget,b,1,Oslo\nget,c,2,sao-paulo\nget,d,1,São Paulo\n"
+    load = workload(write("f,key,client,region\n" + rows))
+    assert load.clients_recorded() == 3
+    assert load.client_regions(3) == ("São Paulo", "Oslo", "São Paulo")
+    assert [[c.key for c in commands(load, i, 3)] for i in range(3)] == [["a", "d"], ["b"], ["c"]]
+    assert [[c.key for c in commands(load, i, 2)] for i in range(2)] == [["a", "c", "d"], ["b"]]
+    with pytest.raises(BadInput, match="2 regions, expected at least one client for each"):
+        load.client_regions(1)
+
+
+def test_without_clients_a_region_gets_clients_by_its_share_of_requests(write: Any) -> None:
+    load = workload(write("f,key,region\nget,x,b\n" + "".join(f"get,{n},a\n" for n in range(4))))
+    assert load.client_regions(3) == ("b", "a", "a")
+    assert [[c.key for c in commands(load, i, 3)] for i in (1, 2)] == [["0", "2"], ["1", "3"]]
+
+
 def test_what_is_overdue_is_asked_at_once(write: Any) -> None:
     script = workload(write("f,key,time_s\nget,k,0\nget,k,1\n")).client(0, 1, 1)
     assert [script.next_command(5_000_000_000, None) for _ in range(3)] == [
@@ -364,7 +390,8 @@ def test_wrong_lines_of_json_are_one_clear_line(write: Any, content: str, messag
         ("first=0", "first=0, expected 1 to 1000000"),
         ("rate=5", "rate=5.0, expected none: a file has its own times"),
         ("think_s=1", "think_s=1.0, expected 0 where times are given"),
-        ("keys=5", "unknown parameter 'keys', expected one of think_s, rate, speed, closed, first"),
+        ("rate_total=5", "rate_total=5.0, expected none: a file has its own times"),
+        ("keys=5", "unknown parameter 'keys', expected one of think_s, rate, .*speed, closed, fir"),
         ("speed", "'speed', expected parameter=value"),
     ],
 )

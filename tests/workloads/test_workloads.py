@@ -347,6 +347,26 @@ def test_an_open_loop_is_a_poisson_process_of_its_rate() -> None:
     assert sorted(gaps)[20_000] == pytest.approx(6_931_472, rel=0.03)
 
 
+def test_a_total_rate_is_shared_by_the_clients() -> None:
+    total, each = workload("ycsb-a:rate_total=200"), workload("ycsb-a:rate=50")
+    assert total.open_loop
+    assert total.describe().endswith("open loop, 200 commands/s in total")
+    one, other = total.client(1, 4, 1), each.client(1, 4, 1)
+    assert all(one.next_command(0, None) == other.next_command(0, None) for _ in range(50))
+
+
+def test_presets_say_how_they_differ_from_their_source() -> None:
+    (note,) = workload("ycsb-a").notes()
+    assert "one value of 16 bytes (value_bytes=1000 " in note
+    assert workload("ycsb-c:value_bytes=1000").notes() == workload("zipf").notes() == ()
+    assert "here there are 1000 " in workload("twitter-hot").notes()[0]
+
+
+def test_records_that_clients_write_first_are_not_preloaded() -> None:
+    assert list(workload("twitter-mixed").preload()) == []
+    assert len(list(workload("twitter-mixed:written_first=false").preload())) == 1000
+
+
 def test_the_rate_does_not_change_what_is_asked_for() -> None:
     closed, open_ = workload("hot-key"), workload("hot-key", rate=5.0)
     assert commands(closed, 100) == commands(open_, 100)
@@ -403,6 +423,11 @@ def test_parameters_come_from_a_name_a_file_or_keywords(tmp_path: Path) -> None:
         ("ycsb-a:rate=5,think_s=1", "think_s=1.0, expected 0 in an open loop"),
         ("ycsb-e:scan_limit_max=1001", "scan_limit_max=1001, expected 1 to 1000"),
         ("ycsb-f:rate=5", "rate=5.0, expected none"),
+        ("ycsb-f:rate_total=5", "rate_total=5.0, expected none"),
+        ("lock:rate_total=5", "rate_total=5.0, expected none"),
+        ("zipf:rate_total=0", "rate_total=0.0, expected commands/s above 0"),
+        ("zipf:rate_total=5,think_s=1", "think_s=1.0, expected 0 in an open loop"),
+        ("zipf:rate=1,rate_total=5", "expected either rate .* or rate_total .*, not both"),
         ("lock:rate=5", "rate=5.0, expected none"),
         ("hot-key:conflict=1.5", "conflict=1.5, expected a share from 0 to 1"),
         ("counter:amount_max=0", "amount_max=0, expected 1 or more"),

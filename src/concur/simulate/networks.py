@@ -41,6 +41,7 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.simulate.quantiles import NORMAL_MILLIONTHS
+from concur.tables.cells import fold
 
 TABLE_SIZE = 1024
 """Entries of a delay table: quantiles (i + 1/2) / 1024, so beyond 99.9 % a tail has one entry."""
@@ -181,6 +182,15 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         if n < 0:
             raise BadInput(f"network {self.name}: cannot place {n} clients, expected 0 or more")
         return _round_robin(self.client_regions or self.regions, n)
+
+    def region(self, name: str) -> str:
+        """Return this network's spelling of a region: "São Paulo" finds `sao_paulo`.
+
+        Letter case and accents do not count, and spaces match `_` and `-`. Raises BadInput that
+        lists the regions if none matches, or several do.
+        """
+        alike = [region for region in self.regions if fold(region) == fold(name)]
+        return self.regions[self._index(alike[0] if len(alike) == 1 else name)]
 
     def within(self, regions: tuple[str, ...], name: str) -> "Network":
         """The same network with some of its regions only, in the given order."""
@@ -482,8 +492,8 @@ def _region_names(where: str, names: object) -> tuple[str, ...]:
     if not 0 < len(regions) <= REGIONS_MAX:
         _bad(where, f"{len(regions)} regions", f"1 to {REGIONS_MAX}")
     for region in regions:
-        if not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", region):
-            _bad(where, f"region name {_shown(region)}", "1 to 64 letters, digits, '_', '-', '.'")
+        if not (0 < len(region) <= NAME_LENGTH_MAX and region.isprintable() and region.strip()):
+            _bad(where, f"region name {_shown(region)}", "1 to 64 printable characters")
         if regions.count(region) > 1:
             _bad(where, f"region {region!r} twice", "each region once")
     return regions

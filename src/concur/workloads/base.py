@@ -1,16 +1,15 @@
-"""`Workload`: what clients do. Parameters only; `client` makes the script of one client.
+"""`Workload` describes the load of a run; `Workload.client` makes the script of one client.
 
-A script is asked for one command at a time and depends on nothing but (workload, seed, client
-index, number of clients) and the results of its own commands: adding a fault or a client leaves
-what the others ask for as it was.
+A script yields one command at a time. It depends only on the workload, the seed, the client's
+index, the number of clients and the results of its own commands, so a fault does not change what
+the other clients send.
 
-* **Closed loop** (`rate` None): the driver asks again when a command has completed, and the next
-  is due `think_s` later. Load follows what the system can do.
-* **Open loop** (`rate` commands a second of each client): commands are due at the points of a
-  Poisson process, whether or not earlier ones have completed. The driver asks again as soon as a
-  command was *due*, and measures latency from then on; otherwise a slow system would be asked less
-  and look better than it is (coordinated omission). Commands may overlap, so a driver records
-  them as processes of their own.
+* **Closed loop** (no rate): the driver takes the next command when the last has completed, and it
+  is due `think_s` later. The load follows what the system can do.
+* **Open loop** (`rate` for each client, or `rate_total` for all together): commands are due at the
+  points of a Poisson process, whether or not earlier ones have completed. The driver measures
+  latency from the time a command was due. Otherwise a slow system would get less load and look
+  better than it is (coordinated omission).
 """
 
 import re
@@ -30,6 +29,8 @@ KEYS_MAX = 100_000
 """Keys of one workload: a Zipf table of so many takes a few seconds to compute, once."""
 
 RATE_MAX = 1e6
+RATE_TOTAL_MAX = 1e9
+_RATE_MIN = 1e-9  # one command in 30 years; a lower rate could overflow the gap
 DURATION_S_MAX = 1e6
 
 
@@ -41,9 +42,10 @@ class ClientScript:
     def __init__(self, workload: "Workload", index: int, clients: int, seed: int) -> None:
         self._think_ns = round(workload.think_s * SECOND_NS)
         self._gap: Callable[[], int] | None = None
-        if workload.rate is not None:
+        rate = workload.rate if workload.rate_total is None else workload.rate_total / clients
+        if rate is not None:
             stream = Stream(seed, "workload", "arrivals", index)
-            self._gap = exponential_gaps(stream, round(SECOND_NS / workload.rate))
+            self._gap = exponential_gaps(stream, round(SECOND_NS / max(rate, _RATE_MIN)))
 
     def next_command(self, now_ns: int, result: bytes | None) -> tuple[int, Any] | None:
         """The delay from `now_ns` (int nanoseconds) and the command that is due then.
@@ -71,15 +73,25 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     think_s: float = 0.0
     rate: float | None = None
+    """Commands per second of each client, in an open loop."""
+    rate_total: float | None = None
+    """Commands per second of all clients together, in an open loop. Excludes `rate`."""
 
     def __post_init__(self) -> None:
         self.require("think_s", 0 <= self.think_s <= DURATION_S_MAX, "0 or more seconds")
-        if self.rate is not None:
-            self.require(
-                "rate", 0 < self.rate <= RATE_MAX, f"commands/s above 0, at most {RATE_MAX:g}"
-            )
-            self.require("rate", not self.needs_results, "none: its commands wait for results")
-            self.require("think_s", self.think_s == 0, "0 in an open loop, which `rate` makes")
+        self.require(
+            "rate_total",
+            self.rate is None or self.rate_total is None,
+            "either rate (for each client) or rate_total (for all clients), not both",
+        )
+        for parameter, most in (("rate", RATE_MAX), ("rate_total", RATE_TOTAL_MAX)):
+            if (rate := getattr(self, parameter)) is not None:
+                self.require(parameter, 0 < rate <= most, f"commands/s above 0, at most {most:g}")
+                self.require(
+                    "think_s", self.think_s == 0, f"0 in an open loop, which `{parameter}` makes"
+                )
+        if self.needs_results:
+            self.require_no_rate("its commands wait for results")
         self.check()
 
     def check(self) -> None:
@@ -93,6 +105,11 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
                 f"expected {expected}"
             )
 
+    def require_no_rate(self, why: str) -> None:
+        """Raise BadInput if `rate` or `rate_total` is given."""
+        for parameter in ("rate", "rate_total"):
+            self.require(parameter, getattr(self, parameter) is None, f"none: {why}")
+
     def client(self, index: int, clients: int, seed: int) -> ClientScript:
         """The script of client `index`, from 0, of `clients`. Raises BadInput."""
         if not 0 <= index < clients:
@@ -102,7 +119,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def open_loop(self) -> bool:
         """Commands come when they are due, whether or not earlier ones have completed."""
-        return self.rate is not None
+        return self.rate is not None or self.rate_total is not None
 
     def machine(self) -> Machine[Any, Any]:
         """The machine that the commands are for."""
@@ -113,15 +130,33 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         return self
 
     def preload(self) -> Iterator[Any]:
-        """Commands that create the initial records, for a driver that wants them there first.
-
-        Nothing needs them: without, reads of absent keys give None and the first writes create.
-        """
+        """Return the load phase: commands that create the records before the run starts."""
         return iter(())
+
+    def notes(self) -> tuple[str, ...]:
+        """Return one sentence for each way in which a preset differs from its source."""
+        return ()
+
+    def duration_s(self) -> float | None:
+        """Return when the last request of an open-loop trace is due; None for other workloads."""
+        return None
+
+    def client_regions(self, clients: int) -> tuple[str, ...] | None:
+        """Return the region of each of `clients` simulated clients, as a trace spells it.
+
+        None if the workload has no regions. Raises BadInput for fewer clients than regions.
+        """
+        return None
+
+    def clients_recorded(self) -> int | None:
+        """Return the number of (region, client) pairs of a trace that names clients, else None."""
+        return None
 
     def describe(self) -> str:
         """One line for people: what is done, and with which parameters."""
-        if self.rate is None:
+        if self.rate_total is not None:
+            loop = f"open loop, {self.rate_total:g} commands/s in total"
+        elif self.rate is None:
             loop = f"closed loop, think time {self.think_s:g} s" if self.think_s else "closed loop"
         else:
             loop = f"open loop, {self.rate:g} commands/s for each client"
@@ -132,7 +167,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         given = [
             f"{field}={getattr(self, field)}"
             for field in self.__struct_fields__
-            if field not in ("name", "think_s", "rate")
+            if field not in Workload.__struct_fields__
         ]
         return f"{self.summary} ({', '.join(given)})" if given else self.summary
 

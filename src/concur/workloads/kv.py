@@ -28,7 +28,14 @@ from concur.machines.kv import (
     Put,
     Scan,
 )
-from concur.workloads.base import ClientScript, Values, Written, decimal_exponent, threshold
+from concur.workloads.base import (
+    KEYS_MAX,
+    ClientScript,
+    Values,
+    Written,
+    decimal_exponent,
+    threshold,
+)
 from concur.workloads.tables import zipf
 
 _decode_result = KeyValue().decode_result
@@ -131,6 +138,9 @@ class MixScript(ClientScript):
 
 SHARES = "reads", "updates", "inserts", "scans", "deletes", "modifies"
 
+YCSB_RECORD_BYTES = 1000
+_YCSB = tuple(f"ycsb-{letter}" for letter in "abcdef")
+
 
 class Mix(Written, frozen=True, kw_only=True):
     """Shares of reads, updates, inserts, scans, deletes, read-modify-writes; they add up to 1.
@@ -184,11 +194,8 @@ class Mix(Written, frozen=True, kw_only=True):
             abs(total - 1) < 1e-9,
             f"{', '.join(SHARES[:-1])} and {SHARES[-1]} that add up to 1, not {total:g}",
         )
-        self.require(
-            "rate",
-            self.rate is None or not self.modifies,
-            "none: a read-modify-write waits for its read",
-        )
+        if self.modifies:
+            self.require_no_rate("a read-modify-write waits for its read")
 
     def what(self) -> str:
         shares = [
@@ -204,8 +211,32 @@ class Mix(Written, frozen=True, kw_only=True):
         return f"{text}; all written first" if self.written_first else text
 
     def preload(self) -> Iterator[Any]:
+        if self.written_first:
+            return iter(())
         values = Values("preload", self.value_bytes)
         return (Put(key_name(number, self.key_bytes), values.next()) for number in range(self.keys))
+
+    def notes(self) -> tuple[str, ...]:
+        notes = []
+        if self.name in _YCSB:
+            if self.value_bytes != YCSB_RECORD_BYTES:
+                notes.append(
+                    f"YCSB's records are 10 fields of 100 bytes; here a record is one value of "
+                    f"{self.value_bytes} bytes (value_bytes={YCSB_RECORD_BYTES} matches the size)."
+                )
+            elif self.updates or self.modifies:
+                notes.append("YCSB updates one field of a record; here an update writes all of it.")
+        elif self.name.startswith("twitter-") and "." not in self.name:
+            notes.append(
+                f"Twitter's caches hold millions of keys; here there are {self.keys} "
+                f"(keys={KEYS_MAX} is the most)."
+            )
+            notes.append("Keys and values all have the trace's mean size, and none expires.")
+        else:
+            return ()
+        if self.modifies:
+            notes.append("A read-modify-write is a get and a compare-and-set: two commands.")
+        return tuple(notes)
 
 
 class HotKeyScript(ClientScript):

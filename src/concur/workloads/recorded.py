@@ -38,11 +38,13 @@ trace with another file is told so.
 
 import csv
 import hashlib
+import heapq
 import os
 import re
 import stat
 from array import array
 from collections.abc import Iterator
+from fractions import Fraction
 from functools import lru_cache
 from typing import IO, Any
 
@@ -51,6 +53,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines, machine
 from concur.machines.kv import KEY_LENGTH_MAX, VALUE_LENGTH_MAX
+from concur.tables.cells import fold
 from concur.workloads.base import ClientScript, Workload, one_line
 
 OPERATIONS_MAX = 1_000_000
@@ -68,7 +71,7 @@ ENDINGS = (".csv", ".jsonl", ".ndjson")
 
 UNITS = {"time_s": 1_000_000_000, "time_ms": 1_000_000, "time_us": 1_000, "time_ns": 1}
 CLIENTS = ("client", "process")
-COLUMNS = ("f", "key", "value", "value_bytes", *UNITS, *CLIENTS)
+COLUMNS = ("f", "key", "value", "value_bytes", *UNITS, *CLIENTS, "region")
 HISTORY_COLUMNS = ("type", "time", "index", "error")
 """What events of a history have beside those."""
 
@@ -110,18 +113,47 @@ class Recording:
         self.rows: list[Row] = []
         self.times: array[int] = array("q")
         self.clients: array[int] = array("L")
+        """Of each row: the number of its client within its region, or else of the row itself."""
+        self.places: array[int] = array("L")
+        """Of each row: its index in `regions`."""
+        self.regions: list[str] = []
+        self.senders: list[int] = []
+        """Of each region: how many recorded clients it has, or else how many rows."""
         self.timed = False
         self.named = False  # clients have names
         self.digest = ""
         self.machine = ""
         self._shares: list[array[int]] = []
 
+    def placement(self, clients: int) -> list[int]:
+        """Return the index in `regions` of each of `clients` simulated clients.
+
+        Every region gets one, and each further one goes to the region with the most recorded
+        clients (or rows) per simulated client. So as many as were recorded match one to one.
+        """
+        if clients < len(self.regions):
+            raise BadInput(
+                f"{clients} clients for a trace with {len(self.regions)} regions, "
+                f"expected at least one client for each region"
+            )
+        places = list(range(len(self.senders)))
+        heap = [(-Fraction(count), place, 1) for place, count in enumerate(self.senders)]
+        heapq.heapify(heap)
+        while len(places) < clients:
+            _, place, given = heap[0]
+            places.append(place)
+            heapq.heapreplace(heap, (-Fraction(self.senders[place], given + 1), place, given + 1))
+        return places
+
     def split(self, clients: int) -> list["array[int]"]:
         """The positions of each client's operations."""
         if len(self._shares) != clients:
             shares: list[array[int]] = [array("L") for _ in range(clients)]
-            for position, client in enumerate(self.clients):
-                shares[(client if self.named else position) % clients].append(position)
+            local: list[list[array[int]]] = [[] for _ in self.senders]
+            for share, place in zip(shares, self.placement(clients), strict=True):
+                local[place].append(share)
+            for position, (place, client) in enumerate(zip(self.places, self.clients, strict=True)):
+                local[place][client % len(local[place])].append(position)
             self._shares = shares
         return self._shares
 
@@ -176,7 +208,7 @@ class Recorded(Workload, frozen=True, kw_only=True):
     """Of what was read. If it is given, the file must be that one."""
 
     def check(self) -> None:
-        self.require("rate", self.rate is None, "none: a file has its own times, see `speed`")
+        self.require_no_rate("a file has its own times, see `speed`")
         self.require(
             "speed", 0 < self.speed <= SPEED_MAX, f"a factor above 0, at most {SPEED_MAX:g}"
         )
@@ -225,6 +257,23 @@ class Recorded(Workload, frozen=True, kw_only=True):
             )
         return found
 
+    def operations(self) -> int:
+        """Return how many requests the trace has."""
+        return len(self.recording().rows)
+
+    def duration_s(self) -> float | None:
+        return self.recording().times[-1] / self.speed / 1e9 if self.open_loop else None
+
+    def client_regions(self, clients: int) -> tuple[str, ...] | None:
+        found = self.recording()
+        if not found.regions:
+            return None
+        return tuple(found.regions[place] for place in found.placement(clients))
+
+    def clients_recorded(self) -> int | None:
+        found = self.recording()
+        return sum(found.senders) if found.named else None
+
     def describe(self) -> str:
         found = self.recording()
         span_s = found.times[-1] / self.speed / 1e9 if found.timed and found.rows else 0.0
@@ -268,6 +317,7 @@ class _Reader:
         self.lines: array[int] = array("L")
         self.start_ns = 0
         self.names: dict[Any, int] = {}
+        self.places: dict[str, int] = {}
         self.strings: dict[str, str] = {}
         self.bytes = 0
         self.second: tuple[int, int] = (-1, 0)  # of a Twitter trace, and where its rows begin
@@ -406,12 +456,22 @@ class _Reader:
         if bool(names) != found.named:
             one = "a client" if names else "no client"
             raise _Wrong(f"{one}, unlike the operations before, expected it everywhere or nowhere")
-        number = 0
+        region = str(row.get("region", "")).strip()
+        if found.rows and bool(region) != bool(found.regions):
+            one = "a region" if region else "no region"
+            raise _Wrong(f"{one}, unlike the operations before, expected it everywhere or nowhere")
+        place = self.places.setdefault(fold(region) if region else "", len(self.places))
+        if place == len(found.senders):
+            found.senders.append(0)
+            found.regions += [region] if region else []
+        number = found.senders[place]
         if names:
             name = row[names[0]]
             if not isinstance(name, str | int):
                 raise _Wrong(f"{names[0]} {name!r}, expected text or a whole number")
-            number = self.names.setdefault((type(name), name), len(self.names))
+            number = self.names.setdefault((place, type(name), name), number)
+        found.senders[place] += number == found.senders[place]
+        found.places.append(place)
         found.clients.append(number)
 
     def _time(self, row: dict[str, Any]) -> None:
