@@ -318,3 +318,23 @@ def test_what_was_never_committed_does_not_outlive_its_epoch(on: str) -> None:
     table.run(1, cut=apart("r2", "r4", "c2"))
     table.crash("r2")
     assert table.read(client="c2") == "kept"
+
+
+@pytest.mark.parametrize("on", ["memory", "disk"])
+@pytest.mark.parametrize("primary_fails", [False, True])
+def test_a_change_that_reached_only_replicas_that_leave_is_completed(on, primary_fails):
+    """Replaced replicas hand over their state until the new group has started (7.1.2)."""
+    table = group(3, spares=2, on=on)
+    order(table, "r3", "r4", "r5")
+    while not state(table, "r1").ending:
+        if table.wires:
+            table.hand(table.wires.pop(0))
+        else:
+            table.ring("r1", "warm-up")
+    table.run(3, cut=apart("r1", "r2"))
+    assert [state(table, f"r{n}").epoch for n in range(1, 6)] == [1, 1, 0, 0, 0]
+    if primary_fails:
+        table.crash("r1")
+    table.run(3)
+    assert [state(table, n).epoch for n in ("r3", "r4", "r5")] == [1, 1, 1]
+    assert table.read() == "first"

@@ -58,8 +58,8 @@ of the log, and two entries.
   until CheckQuorum makes the leader step down: an election timeout, not for ever.
 * *One-way partitions.* A server that hears nobody but is heard asks for pre-votes without end, and
   gets none while the leader lives. A leader that is heard but hears nobody steps down.
-* *Removed servers* that have not heard of C_new ask without end as well; each request costs a
-  message, and no more.
+* *Removed servers* that do not know that C_new is committed keep asking for votes too; each request
+  costs one message. They must: if C_new reached only them, no other server can win (4.2.2).
 * *Leases* are as good as the bound on drift; a leader whose clock stands still reads the past.
   `reads.py` states the bound.
 * *The log is full, or the disk.* At `log_entries_max` no commands are taken; a failing disk is a

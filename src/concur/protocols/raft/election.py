@@ -49,6 +49,7 @@ class Elector(Logged):
     votes: tuple[Name, ...] = ()
     invited: bool = False  # the leader asked for this campaign
     quiet_until: int = 0  # of uptime: until then a leader counts as alive
+    blocks_candidate: bool = False  # not a voter, but a candidate with an older log needs its vote
 
     # --- what mutants break ----------------------------------------------------------------------
 
@@ -95,7 +96,7 @@ class Elector(Logged):
         """`leader` was elected in `term`, which is not below ours."""
         assert term > self.term or self.role != LEADER, f"two leaders in term {term}"
         self.step_down(term)
-        self.leader = leader
+        self.leader, self.blocks_candidate = leader, False
         self.wait_for_leader()
 
     def wait_for_leader(self) -> None:
@@ -105,7 +106,40 @@ class Elector(Logged):
     def may_campaign(self) -> bool:
         full = len(self.log) >= self.params.log_entries_max + EMPTY_MAX
         hindered = self.recovering or self.installing or full
-        return self.configuration.votes(self.name) and not hindered
+        return self.is_eligible() and not hindered
+
+    def is_eligible(self) -> bool:
+        """Return whether this server's place in the configuration lets it start an election.
+
+        Liveness: a server rejects candidates with older logs, so one whose vote is needed must be
+        able to run itself. Besides the voters, that is a server removed by a C_new that it does not
+        know to be committed (dissertation 4.2.2), and one that is a voter only in a candidate's
+        configuration (`note_stale_candidate`).
+
+        Safety does not depend on who runs. Every candidate needs a quorum of the latest
+        configuration in its log, and a quorum ignores the vote of a non-member, the candidate's own
+        included. That quorum intersects every quorum that can elect or commit (membership.py), so a
+        term still has one leader, and that leader has every committed entry. A leader outside its
+        configuration does not count itself for commits or reads, and steps down once the
+        configuration is committed.
+        """
+        # `configurations` starts at the last one known to be committed. A leader appends one only
+        # after its predecessor is committed, so all but the last two are obsolete.
+        recent = self.configurations[-2:]
+        return self.blocks_candidate or any(c.votes(self.name) for _, c in recent)
+
+    def note_stale_candidate(self, m: RequestPreVote | RequestVote) -> None:
+        """Schedule one election if this non-voter's newer log blocks the sender of `m`.
+
+        The sender has a C_old,new that adds this server, which has since received entries from a
+        later leader without that configuration. If that leader is gone, only this server may be
+        able to win.
+        """
+        if self.is_eligible() or self.recovering or self.hears_leader():
+            return
+        if not self.is_up_to_date(m.last_index, m.last_term):
+            self.blocks_candidate = True
+            self.wait_for_leader()
 
     # --- candidates ------------------------------------------------------------------------------
 
@@ -118,10 +152,12 @@ class Elector(Logged):
             self.set_timer("election", left)
             return
         self.leader = ""  # one who was removed, too: clients must not be sent there for ever
-        if not self.configuration.votes(self.name):
+        if not self.is_eligible():
+            self.step_down(self.term)  # ends a campaign that `blocks_candidate` started
             return
         self.wait_for_leader()
-        if not self.may_campaign():
+        may_campaign, self.blocks_candidate = self.may_campaign(), False
+        if not may_campaign:
             return
         if not self.params.pre_vote:
             self.campaign()
@@ -202,6 +238,8 @@ class Elector(Logged):
         free = m.term > self.term or (m.term == self.term and self.voted_for in ("", m.name))
         granted = free and not self.hears_leader() and self.is_up_to_date(m.last_index, m.last_term)
         self.send(source, PreVote(self.term, m.term, granted, self.name))
+        if source in self.servers:
+            self.note_stale_candidate(m)
 
     @on(RequestVote, paper="5.2, 5.4.1; dissertation 4.2.3")
     def vote(self, source: str, m: RequestVote) -> None:
@@ -222,6 +260,7 @@ class Elector(Logged):
             self.step_down(m.term)  # as a pre-candidate it would only disturb
             self.wait_for_leader()
         self.send(source, Vote(self.term, m.name, granted, self.name))
+        self.note_stale_candidate(m)
 
     @on(TimeoutNow, paper="dissertation 3.10")
     def take_the_lead(self, source: str, m: TimeoutNow) -> None:
