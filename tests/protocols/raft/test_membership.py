@@ -476,3 +476,75 @@ def test_d_3_10_a_leader_that_has_invited_holds_no_lease_any_more() -> None:
     table.settle(cut=lambda source, to: False)
     node: Any = state(table, "r1")
     assert node.role != "leader" or not node.holds_lease()
+
+
+# --- D 4.2.2: servers outside their configuration campaign when they are needed -------------------
+
+
+def deliver_until(table, condition):
+    while not condition():
+        table.hand(table.wires.pop(0))
+
+
+@pytest.mark.parametrize("pre_vote", [True, False])
+@pytest.mark.parametrize("restart", [False, True])
+def test_d_4_2_2_a_leader_is_elected_when_c_new_reached_only_servers_that_leave(pre_vote, restart):
+    table = cluster(3, spares=2, pre_vote=pre_vote)
+    new = Configuration(("r3", "r4", "r5"))
+    order(table, *new.voters)
+    deliver_until(table, lambda: state(table, "r1").configuration == new)
+    table.run(2.5, cut=apart("r1", "r2"))
+    assert [n for n in table.config.universe if state(table, n).configuration == new] == [
+        "r1",
+        "r2",
+    ]
+    assert leader(table) == "", "the votes of r1 and r2 do not count in C_new"
+    if restart:
+        table.restart("r1")
+        table.restart("r2")
+    table.run(5)
+    assert leader(table) in new.voters
+    assert configurations(table, leader(table)) == [new]
+    assert table.read() == "first"
+
+
+def test_d_4_2_2_a_server_that_knows_its_removal_is_committed_does_not_campaign():
+    table = cluster(3, spares=1, pre_vote=False, check_quorum=False)
+    changed(table, "r1", "r2", "r4")
+    table.run(5)
+    assert not table.saw("campaign", "r3")
+
+
+def test_a_removed_server_that_restarts_does_not_depose_the_leader():
+    table = cluster(3, spares=1)
+    changed(table, "r1", "r2", "r4")
+    table.restart("r3")  # it forgets that C_new is committed
+    table.run(5)
+    assert (leader(table), state(table, "r1").term) == ("r1", 1)
+
+
+@pytest.mark.parametrize("pre_vote", [True, False])
+def test_a_newcomer_campaigns_when_its_newer_log_blocks_the_only_other_candidate(pre_vote):
+    """Only r1 has C_old,new. r2 leads term 2 without it, replicates only to r4, and is gone. Now r3
+    needs the vote of r1, and r1 needs that of r4, which is no voter in its own log."""
+    table = cluster(3, spares=1, pre_vote=pre_vote)
+    order(table, "r4")
+    deliver_until(table, lambda: state(table, "r1").configuration.old)
+    table.wires.clear()
+    table.crash("o1")
+    table.restart("r1")
+    table.crash("r2")
+    append(table, "r2", "r4", 2, (state(table, "r4").log.last_index, 1), 2)
+    table.run(10)
+    assert table.saw("leader", "r4")
+    assert leader(table) in ("r1", "r3")
+    assert table.read() == "first"
+
+
+def test_d_4_2_1_a_slow_newcomer_joins_an_idle_cluster_as_soon_as_it_has_the_log():
+    table = cluster(3, spares=1)
+    op = order(table, "r1", "r2", "r4")
+    table.deliver(ChangeMembers)
+    table.time_ns += 600_000_000  # its first round takes longer than an election timeout
+    table.settle()
+    assert obeyed(table, op)

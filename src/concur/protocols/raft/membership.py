@@ -23,14 +23,16 @@ and then found (D. Ongaro, raft-dev, July 2015: bug R1, tests/mutants). We do jo
 which replacing a server that lost its disk is one change, and keep the rule all the same.
 
 **Catching up.** A newcomer is replicated to before it is in any configuration, in rounds (4.2.1): a
-round ends when it has what the leader had when the round began. Once a round took less than an
-election timeout it may join, and commits are not held up by it. One that keeps silent, or is too
-slow for ROUNDS_MAX rounds, is given up, and the operator told.
+round ends when it has what the leader had when the round began. It joins once a round took less
+than an election timeout or left nothing to send, so it does not delay commits. If it is silent, or
+too slow for ROUNDS_MAX rounds, the leader abandons the change and tells the operator.
 
 **Leaving.** A leader that is no member of C_new manages the cluster until C_new is committed, and
 does not count itself meanwhile; then it lets the best of the others campaign and steps down.
-Servers that leave are sent C_new and that it is committed, once. One that does not hear so goes on
-asking for votes, and is not listened to (election.py).
+The leader tells the servers that leave, once, that C_new is committed. Until a server knows that
+(a restart forgets it), it still campaigns, without counting its own vote: C_new may have reached
+only servers that leave, and then no other log can win (4.2.2). Servers that hear a leader ignore it
+(election.py).
 
 **Being done.** An operator is told so when a heartbeat round has confirmed the leader, as for a
 read: one that was deposed may take for the members those of before.
@@ -230,7 +232,7 @@ class Changer(Reader, Pledges["Raft"]):
         self.append(Entry(self.term, (), self.next_configuration(wanted)))
 
     def follow_up(self, newcomers: list[Name]) -> None:
-        """4.2.1: rounds of replication, until one is short."""
+        """Advance each newcomer's catch-up rounds, until one is short or it has the log (4.2.1)."""
         shortest = seconds(self.params.election_timeout_s[0])
         last, known = self.log.last_index, {c.name: c for c in self.catching_up}
         found = []
@@ -238,7 +240,8 @@ class Changer(Reader, Pledges["Raft"]):
             c = known.get(name) or CatchUp(name, last, self.uptime, 1)
             p = self.progress_of(name)
             if p is not None and p.match >= c.goal and not c.done:
-                if self.uptime - c.since_ns < shortest:
+                # A round with nothing to send would never end: no acknowledgement would come.
+                if p.match == last or self.uptime - c.since_ns < shortest:
                     c = msgspec.structs.replace(c, done=True)
                 else:
                     c = CatchUp(name, last, self.uptime, c.round + 1)
