@@ -31,7 +31,7 @@ BUILDING_BLOCKS = (
     "concur.values",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base"}
-CATALOGUE = {"importlib", "inspect", "pkgutil"}  # what all_protocols() finds protocols with
+CATALOGUE = {"importlib", "inspect", "pkgutil", "re", "concur.user_files"}  # to find protocols
 # A machine's apply has no inputs but state and command; check_machine, which looks for others, may.
 IMPURE = {"asyncio", "datetime", "random", "secrets", "socket", "time", "uuid"}
 CHECKS_MACHINES = {"concur.machines.check", "concur.machines.probe"}
@@ -68,7 +68,7 @@ def offences(source: str, module: str) -> Iterator[str]:
                 or any(within(imported, block) for block in BUILDING_BLOCKS)
                 or imported in PURE
                 or top in PURE - {"collections.abc"}
-                or (module == "concur.protocols" and top in CATALOGUE)
+                or (module == "concur.protocols" and any(within(imported, m) for m in CATALOGUE))
             )
             if not allowed:
                 yield f"{here}: not pure, or not a building block of protocols"

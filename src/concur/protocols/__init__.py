@@ -1,17 +1,20 @@
 """The protocols, one file each (a small package where the paper has parts).
 
 `all_protocols()` gives the classes, Concur's own and those that other packages bring under the
-entry-point group `concur.protocols`; `protocol(name)` gives one, by name or `package.module:Class`.
+entry-point group `concur.protocols`; `protocol(name)` gives one, by name, `package.module:Class`
+or `file.py:Class`, and `as_protocol` also reads parameters, as in `raft:reads=lease`.
 Exhibits, known to be wrong (`Tags.exhibit`), are found by name too, and `exhibits()` has them.
 """
 
 import importlib
 import pkgutil
+import re
 from importlib.metadata import entry_points
-from typing import TypeGuard
+from typing import Any, TypeGuard
 
-from concur.base import Protocol
+from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput
+from concur.user_files import import_file, pickle_by_path
 
 GROUP = "concur.protocols"
 
@@ -49,28 +52,66 @@ def _installed() -> tuple[type[Protocol], ...]:
 
 
 def protocol(name: str) -> type[Protocol]:
-    """The protocol class of that name, or at `package.module:Class`.
+    """Return the protocol class of that name, or at `package.module:Class` or `file.py:Class`.
 
     Raises BadInput, listing the names, if there is none.
     """
+    if name.endswith(".py"):
+        raise BadInput(f"protocol {name!r}: no class is named, expected {name}:ClassName")
     if ":" in name:
         return _load(name, f"protocol {name!r}")
     known = {each.name: each for each in _installed()}
     if name not in known:
         names = ", ".join(known)
         raise BadInput(
-            f"protocol {name!r}: unknown, expected one of {names}, or package.module:Class"
+            f"protocol {name!r}: unknown, expected one of {names}, or package.module:Class, "
+            "or file.py:Class"
         )
     return known[name]
 
 
+def as_protocol(given: "Protocol | type[Protocol] | str") -> Protocol:
+    """Return a protocol for an instance, a class, or a name with optional parameters.
+
+    >>> as_protocol("raft:reads=lease,batch_max=16")
+    Raft(batch_max=16, reads='lease')
+
+    Raises BadInput for an unknown protocol or parameter.
+    """
+    if isinstance(given, Protocol):
+        return given
+    if _is_protocol(given):
+        return given()
+    if not isinstance(given, str):
+        raise BadInput(f"protocol {given!r}: expected a Protocol, its class, or a name like 'raft'")
+    name, settings = split_settings(given)
+    kind = protocol(name)
+    values: dict[str, Any] = dict(parse_parameter(kind, "=".join(one)) for one in settings.items())
+    return kind().set_params(**values)
+
+
+def split_settings(text: str) -> tuple[str, dict[str, str]]:
+    """Split `name:key=value,...` into the name and the unparsed values. Raises BadInput."""
+    match = re.fullmatch(r"(.*?):(\w+=.*)", text, re.DOTALL)
+    if match is None:
+        return text, {}
+    settings: dict[str, str] = {}
+    for part in re.split(r"[,:] ?(?=\w+=)", match[2]):  # not the comma in x=[0.1,0.2]
+        key, _, value = part.partition("=")
+        if key in settings:
+            raise BadInput(f"protocol {text!r}: {key} is given twice, expected once")
+        settings[key] = value
+    return match[1], settings
+
+
 def _load(path: str, where: str) -> type[Protocol]:
-    module, _, attribute = path.partition(":")
+    module, _, attribute = path.rpartition(":")
+    is_file = module.endswith(".py")
     if not module or not attribute:
         raise BadInput(f"{where}: {path!r} is no import path, expected package.module:Class")
     try:
-        found: object = importlib.import_module(module)
-    except Exception as error:  # somebody else's module may raise anything while it is imported
+        found: object = import_file(module) if is_file else importlib.import_module(module)
+    except Exception as error:  # a user's module may raise anything while it is imported
         reason = " ".join(str(error).split())
         raise BadInput(
             f"{where}: cannot import {module}: {type(error).__name__}: {reason}"
@@ -82,8 +123,10 @@ def _load(path: str, where: str) -> type[Protocol]:
             f"{where}: {module} has no protocol {attribute}, "
             "expected a subclass of concur.base.Protocol"
         )
-    if not found.name:  # a protocol in somebody's file may do without; it needs one in reports
+    if not found.name:  # a user's protocol may have no name, but reports need one
         found.name = found.__name__
+    if is_file:
+        pickle_by_path(found, module, attribute)
     return found
 
 
