@@ -180,7 +180,7 @@ def _check(case: "Case") -> None:
     from concur.score.setting import find_network
     from concur.score.story import impossible, story
 
-    find_network(case.network)
+    network = find_network(case.network)
     whole("clients", case.clients, 1, 100_000)
     if case.spares is not None:
         whole("spares", case.spares, 0, REPLICAS_MAX)
@@ -197,6 +197,7 @@ def _check(case: "Case") -> None:
         clients=case.clients,
         seconds=case.seconds,
         spares=case.spares,
+        network=network,
     )
     wrong = impossible(
         case.faults,

@@ -4,7 +4,7 @@ from concur.simulate.world cimport World
 
 @cython.final
 cdef class _Client:
-    cdef public object id, script, asked_ns, ops, life
+    cdef public object id, index, script, asked_ns, ops, life, queue
     cdef public dict outstanding
     cdef public list idle
 
@@ -12,8 +12,8 @@ cdef class _Client:
 cdef class Load:
     cdef dict __dict__
     cdef public World world
-    cdef public object machine, history, samples, until_ns, bound_ns
-    cdef public long long scheduled
+    cdef public object machine, history, samples, liveness, origin_ns, until_ns, bound_ns
+    cdef public long long pending
     cdef long long _contended
     cdef public bint open_loop
     cdef dict _ended, _busy, _clients
@@ -21,6 +21,8 @@ cdef class Load:
     cdef _next(self, _Client client, now, result)
     @cython.locals(client=_Client)
     cpdef _ask(self, tuple argument)
+    cdef _has_room(self, _Client client)
+    cdef _send(self, _Client client, command, due_ns)
     @cython.locals(client=_Client)
     cpdef completed(self, id, op, outcome, time)
     cdef _close(self, _Client client, tuple known, outcome, result, time)

@@ -29,6 +29,8 @@ class Stage(typing.Protocol):
 
     def is_up(self, host: str) -> bool: ...
 
+    def region_of(self, host: str) -> str: ...
+
     def may_lose(self, host: str, *, disk: bool) -> bool:
         """Whether what this host remembers, and its disk if `disk`, may be lost now.
 

@@ -132,6 +132,39 @@ class Blackout(Fault, frozen=True):
         return "blackout of all replicas"
 
 
+class RegionDown(Fault, frozen=True):
+    """All servers in a region stop, and later restart from their disks.
+
+    The region's clients go on, as users do when their data center fails, so the offered load stays
+    the same. A server whose memory must not be lost now (`Stage.may_lose`) is cut off instead.
+    """
+
+    region: str
+
+    def begin(self, stage: Stage) -> object:
+        crashed: list[str] = []
+        cut: Pairs = ()
+        for host in stage.replica_hosts:
+            if stage.region_of(host) != self.region:
+                continue
+            if not stage.may_lose(host, disk=False):
+                cut += _both_ways(host, stage.all_hosts())
+            elif stage.crash(host):
+                crashed.append(host)
+        stage.block(cut)
+        return (tuple(crashed), cut) if crashed or cut else None
+
+    def end(self, stage: Stage, begun: object) -> None:
+        assert isinstance(begun, tuple)
+        crashed, cut = begun
+        stage.unblock(cut)
+        for host in crashed:
+            stage.restart(host)
+
+    def __str__(self) -> str:
+        return f"region {self.region} down"
+
+
 class Pause(Fault, frozen=True):
     """The CPU of a host stops for a while, as in a long collection of garbage or a migration."""
 
@@ -450,6 +483,7 @@ AnyFault = (
     | Wipe
     | Amnesia
     | Blackout
+    | RegionDown
     | Pause
     | SlowNode
     | SlowDisk
@@ -472,6 +506,8 @@ AnyFault = (
 
 def hosts_of(fault: Fault) -> tuple[str, ...]:
     """The hosts that a fault names, `leader` among them."""
+    if isinstance(fault, RegionDown):
+        return ()
     found: list[str] = []
     for field in fault.__struct_fields__:
         value = getattr(fault, field)

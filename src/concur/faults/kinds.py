@@ -28,6 +28,7 @@ from concur.faults.catalogue import (
     OneWayPartition,
     Partition,
     Pause,
+    RegionDown,
     Reordering,
     SlowDisk,
     SlowLink,
@@ -384,3 +385,17 @@ KINDS: dict[str, Kind] = {
     )
 }  # fmt: skip
 """Every kind by its name."""
+
+REGION_DOWN = "region-down"
+
+
+def kind_named(name: str) -> Kind:
+    """Return one of `KINDS`, or the kind `region-down:REGION`. Raises KeyError."""
+    prefix, _, region = name.partition(":")
+    if prefix != REGION_DOWN or not region.strip():
+        return KINDS[name]
+
+    def draw(stream: Stream, cast: Cast, window: Window) -> Fault:
+        return RegionDown(at_s=window.at_s, for_s=window.for_s, region=region.strip())
+
+    return Kind(name, "all servers in a region stop", 1, "crashes", _always, draw)

@@ -1,7 +1,7 @@
 """Schedules of faults: drawn from a seed, asked for by kind, or written by hand.
 
 `none`; `all`, a random schedule; `kind[=count],...`, spread over the middle of the run; or a
-`.json` file that holds a schedule.
+`.json` file that holds a schedule (docs/faults.md).
 
 **What may be lost.** Crashes may hit any number of replicas at once: the disks survive, so nothing
 that was promised or accepted is forgotten. A *lost disk* (for protocols that keep nothing on disk,
@@ -28,7 +28,7 @@ lost, counted among all replicas, and for those that stay down for ever.
 import math
 import os
 import typing
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
@@ -37,8 +37,8 @@ from concur.base import Protocol, Tags
 from concur.chance import Stream
 from concur.errors import BadInput
 from concur.faults.base import LEADER, Fault
-from concur.faults.catalogue import AnyFault, MembershipChange, Partition, hosts_of
-from concur.faults.kinds import KINDS, Cast, Kind, Window
+from concur.faults.catalogue import AnyFault, MembershipChange, Partition, RegionDown, hosts_of
+from concur.faults.kinds import KINDS, REGION_DOWN, Cast, Kind, Window, kind_named
 
 COUNT_MAX = 100
 """Faults of one kind that can be asked for."""
@@ -72,6 +72,13 @@ class Schedule(msgspec.Struct, frozen=True):
         """How many replicas may be without their memory at a time, of `members` at the start."""
         sizes = [len(f.members) for f in self.faults if isinstance(f, MembershipChange)]
         return min(map(protocol.crash_tolerance, (members, *sizes)))
+
+    def delayed(self, by_s: float) -> "Schedule":
+        """Return the same schedule for a load that starts `by_s` seconds into the run."""
+        if not by_s:
+            return self
+        faults = tuple(msgspec.structs.replace(f, at_s=f.at_s + by_s) for f in self.faults)
+        return msgspec.structs.replace(self, faults=faults, heal_at_s=self.heal_at_s + by_s)
 
     def lines(self) -> list[str]:
         """The schedule for people: one line a fault, in order of time."""
@@ -110,12 +117,32 @@ class Scene(typing.Protocol):
 
 
 def schedule(
-    spec: "str | Schedule", *, seed: int, world: Scene, seconds: float, tags: Tags
+    spec: "str | Schedule",
+    *,
+    seed: int,
+    world: Scene,
+    seconds: float,
+    tags: Tags,
+    region: Callable[[str], str] = str,
 ) -> Schedule:
     """The schedule that `spec` asks for, in a world and for a run of so many seconds.
 
-    `spec` is as the module says; a Schedule is only checked. Raises BadInput.
+    `spec` is as the module says; a Schedule is only checked. `region` returns the network's
+    spelling of a region. Raises BadInput.
     """
+    found = _schedule(spec, seed, world, seconds, tags)
+    faults = tuple(
+        msgspec.structs.replace(fault, region=region(fault.region))
+        if isinstance(fault, RegionDown)
+        else fault
+        for fault in found.faults
+    )
+    return found if faults == found.faults else msgspec.structs.replace(found, faults=faults)
+
+
+def _schedule(
+    spec: "str | Schedule", seed: int, world: Scene, seconds: float, tags: Tags
+) -> Schedule:
     cast = cast_of(world, tags)
     if isinstance(spec, Schedule):
         return _checked(spec, cast, "schedule")
@@ -181,10 +208,12 @@ def parse(spec: str) -> dict[str, int]:
         name, equals, number = part.strip().partition("=")
         if name in ("none", "all") and spec.strip() != name:
             raise BadInput(f"faults {spec!r}: {name} stands alone, expected {_EXPECTED}")
-        if name not in KINDS:
+        if name.rstrip(": ") == REGION_DOWN:
+            raise BadInput(f"faults {spec!r}: no region is named, expected {REGION_DOWN}:REGION")
+        if name not in KINDS and not name.startswith(f"{REGION_DOWN}:"):
             raise BadInput(
                 f"faults {spec!r}: unknown kind {name!r}, expected {_EXPECTED}, with kinds among "
-                f"{', '.join(KINDS)}"
+                f"{', '.join(KINDS)}, {REGION_DOWN}:REGION"
             )
         if name in counts:
             raise BadInput(f"faults {spec!r}: {name} is named twice, expected {name}=COUNT")
@@ -208,7 +237,7 @@ def obstacles(spec: "str | Schedule", cast: Cast) -> dict[str, str]:
     text = spec.strip() if isinstance(spec, str) else "none"
     if text in ("none", "all") or text.startswith("@") or text.endswith(".json"):
         return {}
-    return {name: why for name in parse(text) if (why := KINDS[name].obstacle(cast))}
+    return {name: why for name in parse(text) if (why := kind_named(name).obstacle(cast))}
 
 
 def read_schedule(path: str | os.PathLike[str]) -> Schedule:
@@ -271,20 +300,21 @@ def spread_schedule(counts: dict[str, int], seed: int, cast: Cast, seconds: floa
     Each has a slot of its own, in the order asked for; several of a kind take turns with the
     others. A slot's fault is over before the next begins, so that a timeline tells a story.
     """
-    left_out = tuple(f"{name}: {why}" for name in counts if (why := KINDS[name].obstacle(cast)))
+    kinds = {name: kind_named(name) for name in counts}
+    left_out = tuple(f"{name}: {why}" for name in counts if (why := kinds[name].obstacle(cast)))
     rounds = [
         (name, index)
         for index in range(max(counts.values()))
         for name, count in counts.items()
-        if index < count and not KINDS[name].obstacle(cast)
+        if index < count and not kinds[name].obstacle(cast)
     ]
     slot = (LAST - FIRST) * seconds / max(len(rounds), 1)
     lasts = min(0.6 * slot, 0.15 * seconds)
     faults = []
     for place, (name, index) in enumerate(rounds):
-        stream = Stream(seed, "fault", name, index)
+        stream = Stream(seed, "fault", name.partition(":")[0], index)
         at = FIRST * seconds + slot * (place + stream.uniform(0.0, 0.3))
-        faults.append(KINDS[name].draw(stream, cast, Window(_ms(at), _ms(lasts, least=0.001))))
+        faults.append(kinds[name].draw(stream, cast, Window(_ms(at), _ms(lasts, least=0.001))))
     heal = _ms(HEAL * seconds) if faults else 0.0
     return Schedule(tuple(faults), heal, (), left_out)
 

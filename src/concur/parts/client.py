@@ -40,6 +40,10 @@ RATE_MAX = 8 * (HOPS_MAX + 1)
 """Transmissions of one command for each `retry_s` up to its deadline: as many as there is time for
 during an election. So the deadline comes first, unless clocks stand still."""
 
+OVERLOADED = "overloaded"
+DEADLINE_PASSED = "deadline passed"
+"""The errors of requests that a limit ended begin with these words; drivers count them."""
+
 _OPENING = -1  # the operation by which the client itself opens a session
 
 
@@ -143,8 +147,8 @@ class Client(Node[C]):
     def invoke(self, op: int, body: bytes) -> None:
         read = self.reads_bypass_log() and self._read_only(body)
         operations = self.operations
-        if operations and self._too_many():
-            self.complete(op, Definite(f"overloaded: {IN_FLIGHT_MAX} commands outstanding"))
+        if operations and self.is_full():
+            self.complete(op, Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding"))
             return
         until_ns = self.uptime + seconds(self.params.deadline_s)
         if read:
@@ -165,9 +169,12 @@ class Client(Node[C]):
         except BadInput:
             return False  # the machine's own answer to it is an error, given through the log
 
-    def _too_many(self) -> bool:
-        """A session remembers IN_FLIGHT_MAX results, counted back from the newest seq. So a seq may
-        be used only while every command still outstanding stays inside that window."""
+    def is_full(self) -> bool:
+        """Return whether another command would be rejected now.
+
+        A session remembers IN_FLIGHT_MAX results, counted back from the newest seq. So a seq may
+        be used only while every command still outstanding stays inside that window.
+        """
         oldest = self.last_seq + 1 - IN_FLIGHT_MAX
         asked = [o for o in self.operations if o.op != _OPENING]
         return len(asked) >= IN_FLIGHT_MAX or any(
@@ -221,7 +228,8 @@ class Client(Node[C]):
         late = self.uptime >= operation.until_ns
         if operation.seq == 0 and op != _OPENING:
             # Never sent, because no session could be opened: it cannot have happened.
-            self._finish(operation, Definite("deadline passed before a session could be opened"))
+            error = f"{DEADLINE_PASSED} before a session could be opened"
+            self._finish(operation, Definite(error))
             return
         if late or operation.attempts * self.params.retry_s > RATE_MAX * self.params.deadline_s:
             if op == _OPENING:
@@ -230,7 +238,7 @@ class Client(Node[C]):
                     self._open_session()
                 return
             seen = f"no answer to {operation.attempts} requests"
-            self._finish(operation, Indefinite(f"deadline passed: {seen}"))
+            self._finish(operation, Indefinite(f"{DEADLINE_PASSED}: {seen}"))
             return
         # Not the one behind `to`: an old hint would lead back to one that is gone, for ever.
         replicas = self.replicas
@@ -287,7 +295,7 @@ class Client(Node[C]):
         if operation is None or operation.to != source:
             return
         if operation.read:
-            self._finish(operation, Definite("overloaded: the replica refused the read"))
+            self._finish(operation, Definite(f"{OVERLOADED}: the replica refused the read"))
         else:
             self._wait(operation, self.jitter(self.params.retry_s / 2, self.params.retry_s))
 

@@ -358,9 +358,13 @@ class PaxosClient(Node["Paxos"]):
         """No earlier life of this client used it, so late answers to that one are not ours."""
         return f"{self.id}-{self.incarnation}"
 
+    def is_full(self) -> bool:
+        """Return whether another command would be rejected now."""
+        return len(self.operations) >= self.params.in_flight_max
+
     @on(Invoke)
     def invoke(self, op: int, body: bytes) -> None:
-        if len(self.operations) >= self.params.in_flight_max:
+        if self.is_full():
             self.complete(op, Definite(f"{len(self.operations)} commands outstanding, not sent"))
             return
         command = None if self.is_read(body) else Command(self.session, op, body)

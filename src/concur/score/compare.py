@@ -232,6 +232,7 @@ def prepare(
             clients=where.clients,
             seconds=where.seconds,
             spares=where.spares,
+            network=where.network,
         )
         for seed in numbers
     )

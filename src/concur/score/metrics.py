@@ -1,4 +1,4 @@
-"""Metrics by name: what each figure of a run means, its unit, and which way is better."""
+"""Metrics by name: the meaning, the unit, and whether higher or lower is better."""
 
 from typing import Literal
 
@@ -8,7 +8,7 @@ from concur.errors import BadInput
 
 
 class Metric(msgspec.Struct, frozen=True):
-    """One figure of a run. `label` is its short name in a table, `unit` what it counts."""
+    """One metric of a run. `label` is its short name in a table, `unit` what it counts."""
 
     name: str
     label: str
@@ -27,7 +27,11 @@ METRICS: dict[str, Metric] = {
         ),
         Metric(
             "unanswered", "unanswered", "commands", "lower",
-            "commands that ended without a result; they count in latencies with the time waited", 0,
+            "commands that ended without a result; timeouts count in latencies", 0,
+        ),
+        Metric(
+            "rejected", "rejected", "commands", "lower",
+            "unanswered commands that a limit ended: a full queue, or the deadline", 0,
         ),
         Metric(
             "throughput", "cmd/s", "commands/s", "higher",
@@ -43,21 +47,23 @@ METRICS: dict[str, Metric] = {
             "latency_ms_p999", "p99.9 ms", "ms", "lower",
             "latency that 99.9 % of the commands stayed within",
         ),
+        Metric("read_latency_ms_p50", "read ms", "ms", "lower", "median latency of reads"),
+        Metric("write_latency_ms_p50", "write ms", "ms", "lower", "median latency of writes"),
         Metric(
             "messages_per_command", "msg/cmd", "messages", "lower",
-            "messages sent by all nodes, clients among them, for each answered command",
+            "messages sent by all nodes, clients included, for each answered command",
         ),
         Metric(
             "bytes_per_command", "B/cmd", "bytes", "lower",
-            "bytes sent by all nodes, clients among them, for each answered command", 0,
+            "bytes sent by all nodes, clients included, for each answered command", 0,
         ),
         Metric(
             "cpu_us_per_command", "CPU µs/cmd", "µs", "lower",
-            "CPU time of all nodes but the clients, summed, for each answered command",
+            "modelled CPU time of all servers together, for each answered command",
         ),
         Metric(
             "unavailable_s", "down s", "s", "lower",
-            "the gaps of half a second and more in which no command was answered, added up",
+            "time in which requests waited and none was answered, in gaps of at least 0.5 s",
         ),
     )
 }  # fmt: skip

@@ -16,6 +16,7 @@ from concur.faults.catalogue import Partition, without_hosts
 from concur.faults.kinds import Cast
 from concur.faults.schedule import SPARES, Schedule, cast_of, obstacles, schedule, spares_for
 from concur.node import Config
+from concur.simulate.networks import Network
 
 
 class _Scene:
@@ -40,6 +41,7 @@ def story(
     clients: int,
     seconds: float,
     spares: int | None = None,
+    network: Network | None = None,
 ) -> Schedule:
     """The schedule that all of `protocols` go through. Raises BadInput.
 
@@ -49,7 +51,8 @@ def story(
     able = _able(protocols)
     tags = _common(able)
     scene = _scene(able, tags, faults, replicas, clients, spares)
-    return schedule(faults, seed=seed, world=scene, seconds=seconds, tags=tags)
+    region = str if network is None else network.region
+    return schedule(faults, seed=seed, world=scene, seconds=seconds, tags=tags, region=region)
 
 
 def _able(protocols: Sequence[Protocol]) -> list[Protocol]:

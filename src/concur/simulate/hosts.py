@@ -47,6 +47,8 @@ CLOCK_ERROR_NS = 1_000_000
 """By how much a healthy clock may be wrong, as its owner knows: a millisecond, as with NTP."""
 DELTAS_MAX = 512
 """Journal records after which a place takes a new base for re-checking that they add up."""
+MEASURED_BYTES_MAX = 1 << 17
+"""Up to this size, every snapshot is encoded to find its size."""
 
 
 class Place:
@@ -71,6 +73,7 @@ class Place:
         self.deltas: list[Persist] = []
         self.saved: dict[str, Snapshot] = {}
         self.saved_at = 0  # when the last save under way will be durable
+        self.measured = (0, 0)  # the index and the size of the last snapshot that was measured
         self.timers: dict[tuple[str, TimerName], list[int]] = {}
         self.unsafe = role.node.unsafe_
         self.special = self.memory or bool(self.unsafe)
@@ -147,6 +150,18 @@ class Place:
             for field, value in self.newest:
                 self.image["", field] = value
             self.newest = None
+
+    def snapshot_bytes(self, machine: Any, snapshot: Snapshot) -> int:
+        """Return the size of a snapshot, which decides how long it takes to save.
+
+        A large state is measured again only when the log index has grown by half. Encoding it for
+        every snapshot would make a run whose state grows take quadratic time.
+        """
+        index, size = self.measured
+        if size <= MEASURED_BYTES_MAX or not index <= snapshot.index < index + index // 2:
+            size = len(machine.snapshot(machine.release(snapshot.machine)))
+            self.measured = snapshot.index, size
+        return size
 
     def envelope(self, event: Event, timer: list[int] | None = None) -> Envelope:
         """An event other than a message, on its way here."""
@@ -548,8 +563,7 @@ class Host:
         world.count["snapshots"] += 1
         size = 0
         if place.node is not None and place.node.machine is not None:
-            machine = place.node.machine
-            size = len(machine.snapshot(machine.release(effect.snapshot.machine)))
+            size = place.snapshot_bytes(place.node.machine, effect.snapshot)
         # In order, or an older snapshot would take the place of a newer one.
         place.saved_at = max(world.now, place.saved_at) + self._writing_ns(size)
         world.at(place.saved_at, self._saved, (place, effect, self.epoch))

@@ -1,101 +1,165 @@
-"""The load of a run: clients that ask for what a workload says, and note what they are told."""
+"""Drive the clients of a simulated run: issue the workload's requests and record the outcomes.
 
+In an open loop a request is due at its arrival time, whatever became of earlier ones. While the
+client is down or has as many requests in flight as it can, the request waits in the client's
+queue, and that wait is part of its latency. So a slow system does not get less load (coordinated
+omission). The queue rejects a request when it is full, or when the request's deadline has passed.
+"""
+
+from collections import deque
 from typing import Any
 
 from concur.chance import Stream
-from concur.effects import Definite, Ok, Outcome
+from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.histories import History
 from concur.machines import Machine
+from concur.simulate.liveness import Liveness, is_overload, is_timeout
 from concur.simulate.metrics import Samples
 from concur.simulate.world import World
 from concur.workloads import ClientScript, Workload
 
-_Open = tuple[Any, Any, int, int, int]
-"""An operation that has not ended: (command, key, process, its number in the history, asked ns)."""
+CLIENT_QUEUE_MAX = 100_000
+"""Requests that wait at one client."""
+
+_InFlight = tuple[Any, Any, int, int, int, int]
+"""(command, key, process, number in the history, due ns, sent ns)"""
+
+_CRASHED = Indefinite("the client crashed")
 
 
 class _Client:
-    """One client application. In an open loop it has several operations outstanding, and each of
-    those is a process of its own in the history."""
+    """One client application. Each of its concurrent requests is a process in the history."""
 
-    __slots__ = ("asked_ns", "id", "idle", "life", "ops", "outstanding", "script")
+    __slots__ = ("asked_ns", "id", "idle", "index", "life", "ops", "outstanding", "queue", "script")
 
-    def __init__(self, id: str, script: ClientScript) -> None:
+    def __init__(self, id: str, index: int, script: ClientScript) -> None:
         self.id = id
+        self.index = index
         self.script = script
         self.ops = 0
         self.life = 0
         self.asked_ns = -1
-        self.outstanding: dict[int, _Open] = {}
+        self.outstanding: dict[int, _InFlight] = {}
+        self.queue: deque[tuple[Any, int]] = deque()
         self.idle: list[int] = []
 
 
 class Load:
-    """Drives all clients of a world until `until_ns`; see `Workload` for the arrivals."""
+    """Drives all clients of a world from now until `until_ns`."""
 
     def __init__(
         self,
+        world: World,
         workload: Workload,
         machine: "Machine[Any, Any]",
-        clients: int,
-        seed: int,
         *,
         until_ns: int,
         history: History | None,
         samples: Samples,
+        liveness: Liveness,
     ) -> None:
-        self.world: World
+        self.world = world
         self.workload = workload
         self.open_loop = workload.open_loop
         self.machine = machine
-        self.count = clients
-        self.seed = seed
+        self.origin_ns = world.now
         self.until_ns = until_ns
         self.history = history
         self.samples = samples
+        self.liveness = liveness
+        self.bound_ns = liveness.bound_ns
         self.processes = 0
-        self.scheduled = 0
-        self.late: tuple[str, str] | None = None
-        self.refusals_count = False  # whether a definite error is as good an answer as a result
-        self.healed_ns = 0
-        self.bound_ns = 0
+        self.pending = 0
+        """Requests that are scheduled, queued or in flight."""
         self._contended = 0
-        self._ended = {"ok": 0, "fail": 0, "info": 0}
+        self._ended = {"ok": 0, "fail": 0, "info": 0, "rejected by the client's queue": 0}
         self._busy: dict[Any, int] = {}
         self._clients: dict[str, _Client] = {}
 
     def start(self) -> None:
-        """Let every client begin, each at a moment of its own within the first millisecond."""
+        """Start every client at a random time within the first millisecond."""
         world = self.world
+        world.completions = self.completed
         world.on_client = self.changed
-        world.at(self.samples.from_ns, self.samples.begin, world)
-        world.at(self.until_ns, self.samples.end, world)
-        for index, id in enumerate(world.config.role("client")):
-            script = self.workload.client(index, self.count, self.seed)
-            client = self._clients[id] = _Client(id, script)
-            offset = Stream(self.seed, "client start", index).below(1_000_000)
-            self._next(client, offset, None)
+        ids = world.config.role("client")
+        for index, id in enumerate(ids):
+            script = self.workload.client(index, len(ids), world.seed)
+            client = self._clients[id] = _Client(id, index, script)
+            offset = Stream(world.seed, "client start", index).below(1_000_000)
+            self._next(client, self.origin_ns + offset, None)
 
     def _next(self, client: _Client, now: int, result: bytes | None) -> None:
-        due = client.script.next_command(now, result)
+        """Schedule the client's next request."""
+        due = client.script.next_command(now - self.origin_ns, result)
         if due is None:
             return
         at = now + due[0]
         if at >= self.until_ns:
-            if client.asked_ns >= self.healed_ns:
-                return
             # The load is over, but every client must be served once after the faults have healed.
-            at = max(at, self.healed_ns)
-        self.scheduled += 1
+            liveness = self.liveness
+            if self.open_loop:
+                if client.asked_ns >= liveness.healed_ns:
+                    return
+                at = max(self.until_ns + 1, now)
+            elif client.asked_ns >= liveness.healed_ns and not liveness.needs_more_requests():
+                return
+            at = max(at, liveness.healed_ns)
+        self.pending += 1
         self.world.at(at, self._ask, (client, due[1], client.life))
 
     def _ask(self, argument: tuple[_Client, Any, int]) -> None:
+        """Send or queue a request that is due now."""
         client, command, life = argument
-        self.scheduled -= 1
-        if life != client.life:
+        if life != client.life and not self.open_loop:
+            self.pending -= 1
             return
+        now = client.asked_ns = self.world.now
+        self.samples.add_due(now)
+        if not self.open_loop:
+            self._send(client, command, now)
+            return
+        if not client.queue and self._has_room(client):
+            self._send(client, command, now)
+        elif len(client.queue) < CLIENT_QUEUE_MAX:
+            client.queue.append((command, now))
+        else:
+            self._reject(client, command, now, waited=False)
+        self._next(client, now, None)
+
+    def _has_room(self, client: _Client) -> bool:
+        node = self.world.places[client.id].node
+        if node is None:
+            return False
+        is_full = getattr(node, "is_full", None)  # a protocol's own client may have no limit
+        return is_full is None or not is_full()
+
+    def _drain(self, client: _Client) -> None:
+        """Send queued requests while the client has room; reject those past their deadline."""
+        queue, now = client.queue, self.world.now
+        while queue:
+            command, due_ns = queue[0]
+            expired = now - due_ns >= self.liveness.deadline_ns
+            if not expired and not self._has_room(client):
+                return
+            queue.popleft()
+            self.samples.add_queued(due_ns, now)
+            if expired:
+                self._reject(client, command, due_ns, waited=True)
+            else:
+                self._send(client, command, due_ns)
+
+    def _reject(self, client: _Client, command: Any, due_ns: int, *, waited: bool) -> None:
+        """End a request that was never sent, and so is not in the history."""
+        read = self.machine.read_only(command)
+        self.samples.add_unanswered(
+            due_ns, self.world.now, client.index, read, rejected=True, waited=waited
+        )
+        self._ended["rejected by the client's queue"] += 1
+        self.pending -= 1
+
+    def _send(self, client: _Client, command: Any, due_ns: int) -> None:
         world = self.world
-        now = client.asked_ns = world.now
+        now = world.now
         machine = self.machine
         client.ops += 1
         op = client.ops
@@ -111,39 +175,45 @@ class Load:
         if others:
             self._contended += 1
         self._busy[key] = others + 1
-        client.outstanding[op] = command, key, process, recorded, now
+        client.outstanding[op] = command, key, process, recorded, due_ns, now
         world.invoke(client.id, op, machine.encode(command))
-        if self.open_loop:
-            self._next(client, now, None)
 
     def completed(self, id: str, op: int, outcome: Outcome, time: int) -> None:
-        """A client operation has ended (`World.completions`)."""
+        """Record the outcome of a request (`World.completions`)."""
         client = self._clients[id]
         known = client.outstanding.pop(op, None)
         if known is None:
             self.world.violate("every_operation_ends_once", f"operation {op} ended again", id)
             return
-        call_ns = known[4]
+        command, _, _, _, due_ns, sent_ns = known
+        read = self.machine.read_only(command)
         encoded: bytes | None = None
         result: Any = None
         if type(outcome) is Ok:
             encoded = outcome.result
             result = self.machine.decode_result(encoded)
-            self.samples.add(call_ns, time)
-            answered = True
+            self.samples.add(due_ns, time, client.index, read)
+            if time - sent_ns > self.bound_ns:
+                self.liveness.ended(id, command, sent_ns, outcome, time)
+            self.liveness.answered_ns = time
         else:
-            self.samples.add_unanswered(call_ns, time)
-            answered = self.refusals_count and type(outcome) is Definite
+            full = is_overload(outcome)
+            rejected = full or is_timeout(outcome)
+            self.samples.add_unanswered(
+                due_ns, time, client.index, read, rejected=rejected, waited=not full
+            )
+            self.liveness.ended(id, command, sent_ns, outcome, time)
         self._close(client, known, outcome, result, time)
-        if time - call_ns > self.bound_ns or not answered:
-            self._note_late(known, outcome, time, id)
         if not self.open_loop:
             self._next(client, time, encoded)
+        elif client.queue:  # not at once: the client node's effects are still being carried out
+            self.world.at(time, self._drain, client)
+        self.pending -= 1
 
     def _close(
-        self, client: _Client, known: _Open, outcome: Outcome, result: Any, time: int
+        self, client: _Client, known: _InFlight, outcome: Outcome, result: Any, time: int
     ) -> None:
-        command, key, process, recorded, _ = known
+        command, key, process, recorded, _, _ = known
         others = self._busy.pop(key) - 1
         if others:
             self._busy[key] = others
@@ -161,50 +231,37 @@ class Load:
             client.idle.append(process)
 
     def changed(self, id: str, up: bool) -> None:
-        """A client's host crashed or came back: what it had asked for, nobody will ever know."""
+        """Handle the crash or restart of a client's host (`World.on_client`)."""
         client = self._clients.get(id)
         if client is None:
             return
         client.life += 1
         now = self.world.now
-        if up:
+        if not up:
+            for known in client.outstanding.values():
+                read = self.machine.read_only(known[0])
+                self.samples.add_unanswered(known[4], now, client.index, read, waited=False)
+                self._close(client, known, _CRASHED, None, now)
+            self.pending -= len(client.outstanding)
+            client.outstanding.clear()
+        elif self.open_loop:
+            self._drain(client)
+        else:
             self._next(client, now, None)
-            return
-        for known in client.outstanding.values():
-            self._close(client, known, _CRASHED, None, now)
-        client.outstanding.clear()
-
-    # --- liveness ---------------------------------------------------------------------------------
 
     def busy(self) -> bool:
-        """Whether some operation has not ended, or is still to be asked."""
-        return self.scheduled > 0 or any(c.outstanding for c in self._clients.values())
-
-    def _note_late(self, known: _Open, outcome: Outcome, time: int, id: str) -> None:
-        command, _, _, _, call_ns = known
-        if self.bound_ns and self.late is None and call_ns >= self.healed_ns:
-            took = (time - call_ns) / 1e9
-            why = "in " + type(outcome).__name__
-            self.late = (f"{command} asked {call_ns} ns ended {why} after {took} s", id)
+        """Return whether a request is scheduled, queued or in flight."""
+        return self.pending > 0
 
     def not_answered(self) -> tuple[str, str] | None:
-        """An operation that did not complete in time after healing: (why, client), or None."""
-        if self.late is not None:
-            return self.late
+        """Return the reason and the client of a liveness violation, if there is one."""
         for client in self._clients.values():
-            for command, _, _, _, call_ns in client.outstanding.values():
-                waited = (self.world.now - call_ns) / 1e9
-                return f"{command} has waited for {waited} s", client.id
-        return None
+            for command, _, _, _, _, sent_ns in client.outstanding.values():
+                self.liveness.still_waiting(client.id, command, sent_ns)
+        return self.liveness.violation
 
     def coverage(self) -> dict[str, int]:
+        """Return how many requests ended in each way."""
         counts = {f"operations: {kind}": count for kind, count in self._ended.items()}
         counts["contended operations"] = self._contended
         return {name: count for name, count in counts.items() if count}
-
-
-class _Crashed:
-    error = "the client crashed"
-
-
-_CRASHED: Any = _Crashed()

@@ -1,52 +1,131 @@
-"""What a run measures: latencies, throughput, messages, bytes and CPU for each command."""
+"""Record the requests of a run, and compute latency, throughput, downtime and cost from them."""
 
-import itertools
 from array import array
+from collections import Counter
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from concur.simulate.world import World
 
 OUTAGE_NS = 500_000_000
-"""Time without any completed command counts as unavailable from this length on."""
+"""The shortest time that counts as an outage, unless the network is too slow for it."""
 
 
 class Samples:
-    """What happened to operations in the window from `from_ns` to `to_ns`.
+    """The requests of a run in the measurement window from `from_ns` to `to_ns`.
 
-    Completions count by when they came. Latencies are those of operations that were asked for in
-    the window; one that got no answer counts with the time that its client waited.
+    Throughput counts the answers that arrive in the window. Latency covers the requests that were
+    due in the window, from the time they were due. A request that timed out counts with the time
+    it waited; one that a full queue rejected has no latency.
+
+    An outage is a period of at least `outage_ns` in which a request is waiting and none is
+    answered. Idle time is not an outage.
     """
 
-    def __init__(self, from_ns: int, to_ns: int) -> None:
-        self.from_ns, self.to_ns = from_ns, to_ns
-        self.latencies = array("q")
+    def __init__(self, from_ns: int, to_ns: int, outage_ns: int = OUTAGE_NS) -> None:
+        self.from_ns, self.to_ns, self.outage_ns = from_ns, to_ns, outage_ns
+        self.due = array("q")
+        """When each request was due, ascending."""
         self.ends = array("q")
+        """When each answer arrived."""
+        self.latencies = array("q")
+        self.clients = array("I")
+        """For each latency, the index of the client."""
+        self.reads = array("B")
+        """For each latency, whether the command was read-only."""
+        self.outages: list[tuple[int, int]] = []
+        self.writes_answered = 0
         self.unanswered = 0
+        self.rejected = 0
+        self.queued = 0
+        self.queued_ns = 0
+        """How many requests waited in a client's queue, and for how long in total."""
+        self.observed: Counter[str] = Counter()
+        """How often each event that the world counts happened in the window."""
+        self._waiting = 0
+        self._stalled_from_ns = 0
+        self._idle_from_ns = -1
         self._first = self._last = (0, 0, 0)
 
-    def add(self, call_ns: int, return_ns: int) -> None:
+    def add_due(self, due_ns: int) -> None:
+        """Record that a request starts to wait for its answer."""
+        if not self._waiting and due_ns > self._idle_from_ns:
+            self._end_stall(self._idle_from_ns)
+            self._stalled_from_ns = due_ns
+        self._waiting += 1
+        if self.from_ns <= due_ns <= self.to_ns:
+            self.due.append(due_ns)
+
+    def add_queued(self, due_ns: int, sent_ns: int) -> None:
+        """Record that a request left its client's queue."""
+        if self.from_ns <= due_ns <= self.to_ns:
+            self.queued += 1
+            self.queued_ns += sent_ns - due_ns
+
+    def add(self, due_ns: int, return_ns: int, client: int = 0, read: bool = False) -> None:
+        """Record an answer."""
+        if return_ns - self._stalled_from_ns >= self.outage_ns:
+            self._end_stall(return_ns)
+        self._stalled_from_ns = self._idle_from_ns = return_ns
+        self._waiting -= 1
         if self.from_ns <= return_ns <= self.to_ns:
             self.ends.append(return_ns)
-        if self.from_ns <= call_ns <= self.to_ns:
-            self.latencies.append(return_ns - call_ns)
+            if not read:
+                self.writes_answered += 1
+        if self.from_ns <= due_ns <= self.to_ns:
+            self._add_latency(return_ns - due_ns, client, read)
 
-    def add_unanswered(self, call_ns: int, return_ns: int) -> None:
-        if self.from_ns <= call_ns <= self.to_ns:
+    def add_unanswered(
+        self,
+        due_ns: int,
+        return_ns: int,
+        client: int = 0,
+        read: bool = False,
+        *,
+        rejected: bool = False,
+        waited: bool = True,
+    ) -> None:
+        """Record a request that ended without a result.
+
+        `rejected`: a limit ended it. `waited`: its time counts as a latency.
+        """
+        self._waiting -= 1
+        self._idle_from_ns = return_ns
+        if self.from_ns <= due_ns <= self.to_ns:
             self.unanswered += 1
-            self.latencies.append(return_ns - call_ns)
+            self.rejected += rejected
+            if waited:
+                self._add_latency(return_ns - due_ns, client, read)
+
+    def _add_latency(self, latency_ns: int, client: int, read: bool) -> None:
+        self.latencies.append(latency_ns)
+        self.clients.append(client)
+        self.reads.append(read)
+
+    def _end_stall(self, end_ns: int) -> None:
+        start_ns, self._stalled_from_ns = self._stalled_from_ns, end_ns
+        if end_ns - start_ns >= self.outage_ns:
+            start_ns, end_ns = max(start_ns, self.from_ns), min(end_ns, self.to_ns)
+            if start_ns < end_ns:
+                self.outages.append((start_ns, end_ns))
 
     def begin(self, world: "World") -> None:
+        """Read the world's counters at the start of the window."""
         self._first = (world.messages_sent, world.bytes_sent, world.cpu_ns())
+        self.observed = world.count.copy()
 
     def end(self, world: "World") -> None:
+        """Read the world's counters at the end of the window."""
         self._last = (world.messages_sent, world.bytes_sent, world.cpu_ns())
+        self.observed = world.count - self.observed
+
+    def finish(self, now_ns: int) -> None:
+        """Close the outage that is still open when the run stops."""
+        self._end_stall(now_ns if self._waiting else self._idle_from_ns)
 
     def metrics(self) -> dict[str, float]:
-        """The figures by name; latencies are 0 if nothing was asked for.
-
-        `unavailable_s` adds up the gaps of half a second and more in which no command completed.
-        """
+        """Return the metrics of `concur.score.metrics` by name; a latency is 0 without samples."""
         ordered = sorted(self.latencies)
         count = len(self.ends)
         span_s = (self.to_ns - self.from_ns) / 1e9
@@ -57,25 +136,30 @@ class Samples:
         return {
             "commands": count,
             "unanswered": self.unanswered,
+            "rejected": self.rejected,
             "throughput": count / span_s if span_s else 0.0,
             "latency_ms_mean": sum(ordered) / max(len(ordered), 1) / 1e6,
             "latency_ms_p50": percentile_ns(ordered, 0.5) / 1e6,
             "latency_ms_p99": percentile_ns(ordered, 0.99) / 1e6,
             "latency_ms_p999": percentile_ns(ordered, 0.999) / 1e6,
+            "read_latency_ms_p50": percentile_ns(sorted(self._latencies_of(True)), 0.5) / 1e6,
+            "write_latency_ms_p50": percentile_ns(sorted(self._latencies_of(False)), 0.5) / 1e6,
             "messages_per_command": messages / each,
             "bytes_per_command": size / each,
             "cpu_us_per_command": cpu_ns / each / 1e3,
             "unavailable_s": self.unavailable_ns() / 1e9,
         }
 
+    def _latencies_of(self, read: bool) -> Iterable[int]:
+        return [ns for ns, kind in zip(self.latencies, self.reads, strict=True) if kind == read]
+
     def unavailable_ns(self) -> int:
-        moments = [self.from_ns, *sorted(self.ends), self.to_ns]
-        gaps = (b - a for a, b in itertools.pairwise(moments))
-        return sum(gap for gap in gaps if gap >= OUTAGE_NS)
+        """Return the total length of the outages."""
+        return sum([end - start for start, end in self.outages])
 
 
 def percentile_ns(ordered: "list[int]", share: float) -> int:
-    """The nearest-rank percentile of sorted values; 0 if there are none."""
+    """Return the nearest-rank percentile of sorted values; 0 if there are none."""
     if not ordered:
         return 0
     rank = -(-int(share * 1000) * len(ordered) // 1000)

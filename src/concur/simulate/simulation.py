@@ -1,4 +1,4 @@
-"""`Simulation`: one run of one protocol in the simulated world, and what came of it.
+"""`Simulation`: one run of one protocol in the simulated world, and its results.
 
     run = Simulation(MultiPaxos(), replicas=5, network="wan-5", seed=7).run("ycsb-a", faults="all")
     run.verdict_.valid, run.metrics_["latency_ms_p99"], run.history_.operations()
@@ -17,11 +17,14 @@ from concur.histories import History, Verdict, check
 from concur.machines import Machine, MachineError, machine
 from concur.node import SECOND, seconds
 from concur.properties import STANDARD, Property, Violation
+from concur.protocols import as_protocol
 from concur.score.metrics import metric
 from concur.simulate.costs import Costs
+from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
-from concur.simulate.metrics import Samples
+from concur.simulate.metrics import OUTAGE_NS, Samples
 from concur.simulate.networks import Network, network
+from concur.simulate.preload import preloaded
 from concur.simulate.world import World
 from concur.workloads import Workload, default_workload, workload
 
@@ -33,6 +36,9 @@ CLIENTS = 10
 SECONDS = 10.0
 CLIENTS_MAX = 100_000
 SECONDS_MAX = 1_000_000.0
+LIVENESS_S = 15.0
+OUTAGE_ROUND_TRIPS = 3
+"""An outage lasts at least so many round trips, so that a distant client's wait is not one."""
 
 
 class Failed(ConcurError):
@@ -49,7 +55,7 @@ class Simulation:
 
     Parameters
     ----------
-    protocol: the description to run; nothing of it is changed.
+    protocol: a `Protocol`, its class, or its name, such as "raft" or "raft:reads=lease".
     replicas, clients: how many. Clients stand where the network puts them.
     spares: replicas beside those, which may become members. None: two if members are to change.
     network: a preset's name, a file, or a `Network`.
@@ -70,7 +76,7 @@ class Simulation:
 
     def __init__(
         self,
-        protocol: Protocol,
+        protocol: "Protocol | type[Protocol] | str",
         *,
         replicas: int = REPLICAS,
         clients: int = CLIENTS,
@@ -80,12 +86,12 @@ class Simulation:
         seed: int = 0,
         costs: Costs = Costs(),  # noqa: B008 - frozen
         properties: tuple[Property, ...] = STANDARD,
-        liveness_s: float = 15.0,
+        liveness_s: float = LIVENESS_S,
         check_s_max: float = 60.0,
         check_every: int = 1,
         record: bool = True,
     ) -> None:
-        self.protocol = protocol
+        self.protocol = as_protocol(protocol)
         self.replicas = replicas
         self.clients = clients
         self.spares = spares
@@ -111,11 +117,13 @@ class Simulation:
         warmup_s: float = 0.0,
         recorder: "Recorder | None" = None,
         check: bool = True,
+        preload: bool = True,
     ) -> Self:
-        """Run the load for `seconds` of virtual time, inflict the faults, and check everything.
+        """Run the load for `seconds` of virtual time, inject the faults, and check everything.
 
-        Clients stop asking at the end; what they asked is waited for. Figures count what was asked
-        after `warmup_s`. Raises BadInput if something asked for cannot be.
+        Clients stop sending at the end, and the run waits for their outstanding requests. Metrics
+        cover the time after `warmup_s`. With `preload`, replicas start with the workload's records
+        (YCSB's load phase). Raises BadInput for invalid arguments.
         """
         where, specification = self._resolve()
         load_of = _workload(workload, specification)
@@ -123,36 +131,43 @@ class Simulation:
         between("warmup_s", warmup_s, 0.0, seconds)
         whole("clients", self.clients, 1, CLIENTS_MAX)
         self.history_ = History(specification.name)
-        self.samples_ = Samples(round(warmup_s * SECOND), round(seconds * SECOND))
-        load = Load(
-            load_of,
-            specification,
-            self.clients,
-            self.seed,
-            until_ns=round(seconds * SECOND),
-            history=self.history_ if self.record else None,
-            samples=self.samples_,
-        )
+        history = self.history_ if self.record else None
         spares = self.spares
         if spares is None:
             spares = spares_for(faults, self.protocol.tags)
-        world = self._world(where, specification, recorder, spares)
-        self.world_ = load.world = world
-        world.completions = load.completed
+        replicated = preloaded(specification, load_of, history) if preload else specification
+        self.preloaded_ = replicated is not specification
+        world = self.world_ = self._world(where, replicated, recorder, spares)
         self.schedule_ = schedule(
-            faults, seed=self.seed, world=world, seconds=seconds, tags=self.protocol.tags
+            faults,
+            seed=self.seed,
+            world=world,
+            seconds=seconds,
+            tags=self.protocol.tags,
+            region=where.region,
         )
         if recorder is not None:
             recorder.begin(self, load_of, self.schedule_, seconds, warmup_s)
-        load.healed_ns = round(self.schedule_.heal_at_s * SECOND)
-        load.bound_ns = round(self.liveness_s * SECOND)
-        # Where single values are decided, most commands lose, definitely.
-        load.refusals_count = not self.protocol.tags.log
         world.crashes = bool(self.schedule_.faults or self.schedule_.core)
-        world.start()
-        world.apply(self.schedule_)
-        load.start()
-        self._drive(world, load, round(seconds * SECOND))
+        self._start(world)
+        origin_ns, round_trip_ns = world.now, world.round_trip_max_ns()
+        end_ns = origin_ns + round(seconds * SECOND)
+        faults = self.schedule_.delayed(origin_ns / SECOND)
+        world.apply(faults)
+        outage_ns = max(OUTAGE_NS, OUTAGE_ROUND_TRIPS * round_trip_ns)
+        self.samples_ = Samples(origin_ns + round(warmup_s * SECOND), end_ns, outage_ns)
+        healed_ns, bound_ns = round(faults.heal_at_s * SECOND), round(self.liveness_s * SECOND)
+        load = Load(
+            world,
+            load_of,
+            specification,
+            until_ns=end_ns,
+            history=history,
+            samples=self.samples_,
+            liveness=Liveness(world, healed_ns, bound_ns, round_trip_ns),
+        )
+        self._measure(world, load)
+        self.samples_.finish(world.now)
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
         self.verdict_ = self._judge(specification, check)
         self.coverage_ = load.coverage() | dict(world.count)
@@ -161,18 +176,30 @@ class Simulation:
             recorder.end(self)
         return self
 
+    def _start(self, world: World) -> None:
+        """Start the nodes. The load and the fault schedule begin when this returns."""
+        world.start()
+
+    def _measure(self, world: World, load: Load) -> None:
+        """Run the load, and read the world's counters at both ends of the measurement window."""
+        samples = self.samples_
+        world.at(samples.from_ns, samples.begin, world)
+        world.at(samples.to_ns, samples.end, world)
+        load.start()
+        self._drive(world, load, load.until_ns)
+
     def _drive(self, world: World, load: Load, end_ns: int) -> None:
-        """Until the load is over and answered; a command that takes too long is a violation."""
+        """Run until the load is over and answered, then check liveness."""
         world.run(end_ns)
-        # Twice the bound: what was asked before healing may end late, and indefinitely; its client
-        # then asks once more, and that has to be answered in time.
-        deadline = max(end_ns, load.healed_ns) + 2 * load.bound_ns
+        # Twice the bound: a request sent before healing may fail late. Its client then sends one
+        # more, which has to be answered in time.
+        deadline = max(end_ns, load.liveness.healed_ns) + 2 * load.bound_ns
         while not world.violations and load.busy() and world.now < deadline:
             world.run(min(deadline, world.now + SECOND // 10))
         if not world.violations:
             late = load.not_answered()
             if late is not None:
-                world.violate("every_command_completes_after_healing", *late)
+                world.violate(PROPERTY, *late)
 
     def _judge(self, specification: "Machine[Any, Any]", wanted: bool) -> Verdict:
         if not (wanted and self.record):

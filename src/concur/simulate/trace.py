@@ -88,6 +88,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     costs: Costs
     liveness_s: float
     check_every: int
+    preload: bool = False
 
 
 class Footer(msgspec.Struct, frozen=True):
@@ -188,6 +189,7 @@ def header(
         costs=simulation.costs,
         liveness_s=simulation.liveness_s,
         check_every=simulation.check_every,
+        preload=simulation.preloaded_,
     )
 
 
@@ -450,6 +452,7 @@ def replay(
             warmup_s=found.warmup_s,
             recorder=recorder(compare),
             check=False,
+            preload=found.preload,
         )
         if not divergence and next(recorded, None) is not None:
             divergence = f"after step {steps}: the trace goes on, this run has ended"

@@ -130,6 +130,8 @@ class World:
         self._stray_ns: Counter[str] = Counter()
         self.lost: set[str] = set()
         self.leader: str = ""
+        self.overloaded_ns = -1
+        """When a replica last reported a full queue."""
         self.places: dict[str, Place] = {}
         self.hosts: dict[str, Host] = {}
         self._orders: list[Order] = []
@@ -472,6 +474,18 @@ class World:
     def all_hosts(self) -> tuple[str, ...]:
         return tuple(self.hosts)
 
+    def region_of(self, host: str) -> str:
+        return self.hosts[host].region
+
+    def round_trip_max_ns(self) -> int:
+        """Return the longest mean round trip between a server and any host, with one disk sync."""
+        index = {region: i for i, region in enumerate(self.network.regions)}
+        servers = {index[self.region_of(host)] for host in self.replica_hosts}
+        everyone = {index[host.region] for host in self.hosts.values()}
+        delay = self.network.one_way_ns
+        longest = max([delay[a][b] + delay[b][a] for a in servers for b in everyone])
+        return longest + self.costs.disk.sync_ns
+
     def apply(self, schedule: "Schedule") -> None:
         """Let every fault of a schedule begin and end at its time, and heal at the last."""
         heal = seconds(schedule.heal_at_s)
@@ -526,6 +540,8 @@ class World:
             self.count[effect.name] += 1
             if effect.name == "leader":
                 self.leader = place.host.name
+            elif effect.name == "overloaded":
+                self.overloaded_ns = at
             elif effect.name == "recovered" and place.host.name in self.lost:
                 self.lost.discard(place.host.name)
                 self.count["wiped replicas recovered"] += 1

@@ -1,0 +1,102 @@
+"""Decide whether a slow or failed request shows that a protocol is stuck.
+
+The property is `every_command_completes_after_healing`: once all faults are over, a request is
+answered within the liveness bound. Two things explain a failure without blaming the protocol.
+
+* **Overload.** A request that a full queue rejects is no violation. Neither is one that times out
+  while queues are full and other requests are answered.
+* **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
+  is then in violation only if no request at all is answered for the whole bound. Even that is
+  not judged if the deadline leaves no time to retry at another replica.
+"""
+
+from typing import Any
+
+from concur.effects import Definite, Ok, Outcome
+from concur.node import seconds
+from concur.parts.client import DEADLINE_PASSED, OVERLOADED
+from concur.parts.parameters import LogProtocol
+from concur.parts.sessions import SESSIONS_MAX
+from concur.simulate.world import World
+
+PROPERTY = "every_command_completes_after_healing"
+
+ROUND_TRIPS_TO_RETRY = 10
+"""Round trips that a deadline must allow, beyond two retries, for timeouts to mean anything."""
+
+
+def is_overload(outcome: Outcome) -> bool:
+    """Return whether a full queue rejected the request."""
+    return isinstance(outcome, Definite) and outcome.error.startswith(OVERLOADED)
+
+
+def is_timeout(outcome: Outcome) -> bool:
+    """Return whether the client gave up at its deadline."""
+    return not isinstance(outcome, Ok) and outcome.error.startswith(DEADLINE_PASSED)
+
+
+class Liveness:
+    """Watches the requests that are sent after `healed_ns`.
+
+    The load sets `answered_ns` at each answer.
+    """
+
+    def __init__(self, world: World, healed_ns: int, bound_ns: int, round_trip_ns: int) -> None:
+        self.world = world
+        self.healed_ns, self.bound_ns = healed_ns, bound_ns
+        self.answered_ns = -1
+        self.violation: tuple[str, str] | None = None
+        """The reason and the client of the first violation."""
+        protocol = world.protocol
+        self.deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
+        self._impatient = self.deadline_ns < min(bound_ns, seconds(LogProtocol.deadline_s))
+        retries_ns = 2 * seconds(getattr(protocol, "retry_s", 0.0))
+        self._can_retry = self.deadline_ns >= retries_ns + ROUND_TRIPS_TO_RETRY * round_trip_ns
+        self._silent_from_ns: int | None = None
+
+    def needs_more_requests(self) -> bool:
+        """Return whether all requests time out, and it is too early to call that a violation."""
+        silent = self._silent_from_ns is not None and self._silent_from_ns > self.answered_ns
+        return silent and self.violation is None
+
+    def ended(self, client: str, command: Any, sent_ns: int, outcome: Outcome, time: int) -> None:
+        """Judge a request that failed, or that was answered later than the bound allows."""
+        if not self.bound_ns or sent_ns < self.healed_ns or is_overload(outcome):
+            return
+        if is_timeout(outcome) and self._impatient:
+            self._timed_out_early(client, sent_ns, time)
+        elif isinstance(outcome, Ok):
+            self._blame(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")
+        elif not isinstance(outcome, Definite) or self.world.protocol.tags.log:
+            # Where a single value is decided, a definite "another one won" is an answer.
+            what = f"failed after {_s(time - sent_ns)}: {outcome.error}"
+            self._blame(client, command, sent_ns, what)
+
+    def still_waiting(self, client: str, command: Any, sent_ns: int) -> None:
+        """Judge a request that has not ended when the run stops."""
+        what = f"has no answer after {_s(self.world.now - sent_ns)}"
+        self._blame(client, command, sent_ns, what)
+
+    def _timed_out_early(self, client: str, sent_ns: int, time: int) -> None:
+        if not self._can_retry or sent_ns <= self.answered_ns or self.violation is not None:
+            return
+        if self._silent_from_ns is None or self._silent_from_ns <= self.answered_ns:
+            self._silent_from_ns = sent_ns
+        if time - self._silent_from_ns >= self.bound_ns:
+            self.violation = (
+                f"every request timed out from {_s(self._silent_from_ns)} to {_s(time)}",
+                client,
+            )
+
+    def _blame(self, client: str, command: Any, sent_ns: int, what: str) -> None:
+        if self.violation is None and not (self.answered_ns > sent_ns and self._full(sent_ns)):
+            self.violation = f"{command}, sent at {_s(sent_ns)}, {what}", client
+
+    def _full(self, since_ns: int) -> bool:
+        """Return whether a replica's queue or the session table has been full."""
+        world = self.world
+        return world.overloaded_ns >= since_ns or len(world.config.role("client")) > SESSIONS_MAX
+
+
+def _s(time_ns: int) -> str:
+    return f"{time_ns / 1e9:.3f} s"

@@ -1,0 +1,36 @@
+"""A workload's load phase: create its records in the initial state, at no simulated cost."""
+
+import copy
+from typing import Any
+
+from concur.histories import History
+from concur.machines import Machine
+from concur.workloads import Workload
+
+
+def preloaded(
+    machine: "Machine[Any, Any]", workload: Workload, history: History | None
+) -> "Machine[Any, Any]":
+    """Return a copy of `machine` whose initial state holds the workload's records.
+
+    Replicas then start as if restored from one backup. The commands of the load phase go into
+    `history` as completed at time 0, so that the history can be checked on its own.
+    """
+    commands = tuple(workload.preload())
+    if not commands:
+        return machine
+
+    def load(record: History | None = None) -> Any:
+        state = machine.initial()
+        for command in commands:
+            state, result = machine.apply(state, command)
+            if record is not None:
+                kind, value, error = machine.completion(command, result)
+                op = record.invoke(0, *machine.event(command), 0)
+                record.complete(op, kind, value, 0, error)  # type: ignore[arg-type]
+        return state
+
+    loaded, state = copy.copy(machine), load(history)
+    # A state that changes in place cannot be shared between replicas.
+    loaded.initial = (lambda: state) if machine.pure else load  # type: ignore[method-assign]
+    return loaded
