@@ -296,3 +296,19 @@ def test_json_is_plain(raft: Running) -> None:
     done = concur("status", raft.addresses[0], "--json")
     assert json.loads(done.stdout)["ready"] is True
     assert done.stderr == ""
+
+
+def test_admin_without_a_subcommand_prints_help_and_no_error():
+    done = concur("admin")
+    assert (done.exit_code, done.stderr) == (0, "")
+    assert all(word in done.stdout for word in ("Usage", "leader", "members", "snapshot"))
+
+
+def test_what_a_node_says_stays_text(monkeypatch):
+    text = "[/bold]\x1b[2J"
+    said = {"node": text, "cluster": text, "leader": text, "why_not_ready": text}
+    monkeypatch.setattr("concur.cli.doors.Door.ask", lambda *_: (200, dict(said)))
+    done = concur("status", "127.0.0.1:1")
+    assert "\x1b" not in done.stdout + done.stderr
+    assert done.stdout.count(r"[/bold]\x1b[2J") == 3
+    assert done.stderr.count(r"[/bold]\x1b[2J") == 2

@@ -46,3 +46,35 @@ def test_a_wrong_field_is_refused_with_those_that_there_are(
         read(path)
     assert str(refused.value).startswith(f"{path}: {words}")
     assert "\n" not in str(refused.value)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_byte_order_mark_is_read(tmp_path, encoding):
+    (tmp_path / "r1.toml").write_text(RIGHT, encoding)
+    (tmp_path / "token").write_text("secret\n", "utf-8-sig")
+    config = read(tmp_path / "r1.toml")
+    assert (config.cluster, config.secret("token")) == ("orders", "secret")
+
+
+def test_deep_nesting_is_bad_input(tmp_path):
+    (tmp_path / "r1.toml").write_text("a = " + "[" * 5000)
+    with pytest.raises(BadInput, match="nested too deeply"):
+        read(tmp_path / "r1.toml")
+
+
+def test_paths_are_expanded_as_in_a_shell(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("STATE", "/var/lib")
+    monkeypatch.delenv("UNSET", raising=False)
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc" / "r1.toml").write_text(RIGHT)
+    config = read("~/etc/r1.toml")
+    assert config.path("data") == tmp_path / "etc" / "data"
+    assert config.path("~/data") == tmp_path / "data"
+    assert config.path("$STATE/r1") == config.path("${STATE}/r1") == Path("/var/lib/r1")
+    for wrong, words in (("$UNSET/r1", "UNSET is not set"), ("~no-user/x", "home"), ("\0", "NUL")):
+        with pytest.raises(BadInput, match=words):
+            config.path(wrong)
+    unexpanded = tmp_path / "etc" / "~" / "data"  # storage that an earlier version created
+    unexpanded.mkdir(parents=True)
+    assert config.path("~/data") == unexpanded

@@ -67,6 +67,12 @@ Node = Annotated[
 ]
 
 
+def show_help(context: typer.Context) -> None:
+    """Print the help if no subcommand was given."""
+    if context.invoked_subcommand is None:
+        print(context.get_help())
+
+
 def snapshot(
     addresses: Addresses = None,
     directory: Directory = None,
@@ -134,6 +140,8 @@ def act_somewhere(doors: list[Door], target: str) -> dict[str, Any]:
 
 def act(door: Door, target: str) -> dict[str, Any]:
     """What became of it: `outcome` is ok, definite (it did not happen), indefinite or down."""
+    from concur.histories.formats import plain
+
     row: dict[str, Any] = {"node": door.node, "address": door.address}
     if not door.token:
         raise BadInput(f"{door.address}: needs its token, expected --token-file FILE or --dir DIR")
@@ -142,7 +150,7 @@ def act(door: Door, target: str) -> dict[str, Any]:
     except Unreachable as error:
         return row | {"outcome": "down", "error": str(error)}
     if code in BAD_INPUT:
-        raise BadInput(f"{door.address}: {said.get('error', code)}")
+        raise BadInput(plain(f"{door.address}: {said.get('error', code)}"))
     if code != 200 and "outcome" not in said:
         said = {"outcome": "indefinite" if code == UNDECIDED else "definite"} | said
     return row | said
@@ -150,6 +158,7 @@ def act(door: Door, target: str) -> dict[str, Any]:
 
 def _report(rows: list[dict[str, Any]], json: bool, done: Any) -> int:
     from concur.cli.terminal import err, out, print_json
+    from concur.histories.formats import plain
 
     if json:
         print_json({"done": all(row["outcome"] == "ok" for row in rows), "nodes": rows})
@@ -157,10 +166,10 @@ def _report(rows: list[dict[str, Any]], json: bool, done: Any) -> int:
         for row in rows:
             name = row["node"] or row["address"]
             if row["outcome"] == "ok":
-                out().print(f"{name}: {done(row)}", soft_wrap=True)
+                out().print(plain(f"{name}: {done(row)}"), soft_wrap=True)
             else:
                 why = row.get("error", "no reason given")
-                err().print(f"concur: {name}: {row['outcome']}: {why}", soft_wrap=True)
+                err().print(plain(f"concur: {name}: {row['outcome']}: {why}"), soft_wrap=True)
     outcomes = {row["outcome"] for row in rows}
     if outcomes & {"definite", "down"}:
         return 1

@@ -105,7 +105,8 @@ app.command("bench", epilog=bench.EXAMPLES)(bench.bench)
 admins = typer.Typer(
     help="Have nodes of a real cluster do something.",
     epilog=admin.EXAMPLES,
-    no_args_is_help=True,
+    callback=admin.show_help,
+    invoke_without_command=True,
     rich_markup_mode="rich",
     context_settings={"help_option_names": ["-h", "--help"]},
 )

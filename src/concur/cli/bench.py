@@ -79,8 +79,10 @@ def bench(
         Path | None,
         typer.Option(
             "--ca",
+            "--authority",
             metavar="FILE",
-            help="For rediss://, who signs the servers' certificates. Default: the system's.",
+            help="For rediss://, the authority that signed the servers' certificates; host names "
+            "are not compared then. Default: the system's authorities.",
             rich_help_panel=LOAD,
             show_default=False,
         ),
@@ -232,8 +234,8 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
 
     console = out()
     console.print(
-        f"{found.protocol} at {', '.join(each.url for each in plan.targets)}: "
-        f"{plan.connections} connections, {plan.reads:.0%} reads, {plan.keys:,} keys, values of "
+        plain(f"{found.protocol} at {', '.join(each.url for each in plan.targets)}: ")
+        + f"{plan.connections} connections, {plan.reads:.0%} reads, {plan.keys:,} keys, values of "
         f"{plan.value_bytes} bytes, {found.figures.get('measured_s', 0.0):.3g} s"
     )
     console.print()
@@ -247,7 +249,7 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
     console.print(table)
     console.print()
     if verdict is None:
-        console.print(found.mangled or "the history was not checked", soft_wrap=True)
+        console.print(plain(found.mangled) or "the history was not checked", soft_wrap=True)
     else:
         colours = {True: "bold green", False: "bold red", "unknown": "bold yellow"}
         console.print(plain(verdict.headline), style=colours[verdict.valid], soft_wrap=True)

@@ -1,7 +1,7 @@
 """The admin doors of nodes that run: where they are, and how to ask there."""
 
+import codecs
 import http.client
-import ssl
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -9,6 +9,7 @@ import msgspec
 import typer
 
 from concur.errors import BadInput, ConcurError
+from concur.inputs import parse_json
 
 ANSWER_S_MAX = 5.0
 ACTION_S_MAX = 120.0
@@ -30,8 +31,8 @@ Directory = Annotated[
     Path | None,
     typer.Option(
         "--dir",
-        help="The folder of a cluster that concur up runs, or of one node: addresses and tokens "
-        "are read there.",
+        help="The folder of a cluster that concur up runs, or of one node, or a node's "
+        "configuration file: addresses and tokens are read there.",
         rich_help_panel=NODES,
         show_default=False,
     ),
@@ -82,10 +83,13 @@ class Door(msgspec.Struct, frozen=True):
         self, method: str, target: str, patience_s: float = ANSWER_S_MAX
     ) -> tuple[int, dict[str, Any]]:
         """Status and JSON of the answer. Raises Unreachable; BadInput for a wrong authority."""
+        from concur.serve.tls import verifying_context
+
         line: http.client.HTTPConnection
         if self.https:
+            context = verifying_context(self.authority, "--authority")
             line = http.client.HTTPSConnection(
-                self.host, self.port, timeout=patience_s, context=self._context()
+                self.host, self.port, timeout=patience_s, context=context
             )
         else:
             line = http.client.HTTPConnection(self.host, self.port, timeout=patience_s)
@@ -104,21 +108,9 @@ class Door(msgspec.Struct, frozen=True):
         finally:
             line.close()
         try:
-            return answer.status, msgspec.json.decode(body, type=dict[str, Any])
-        except msgspec.DecodeError:
+            return answer.status, parse_json(body, self.address, dict[str, Any])
+        except BadInput:
             raise Unreachable(f"{self.address}: no admin door of Concur answers") from None
-
-    def _context(self) -> ssl.SSLContext:
-        if self.authority is None:
-            return ssl.create_default_context()
-        try:
-            context = ssl.create_default_context(cafile=str(self.authority))
-        except (OSError, ssl.SSLError):
-            raise BadInput(
-                f"--authority {self.authority}: cannot be read, expected certificates in PEM"
-            ) from None
-        context.check_hostname = False  # they name nodes, wherever those run
-        return context
 
 
 def doors_of(
@@ -128,11 +120,14 @@ def doors_of(
     authority: Path | None,
 ) -> list[Door]:
     """The doors that were named. Raises BadInput."""
+    from concur.serve.paths import expand
+
     if bool(addresses) == (directory is not None):
         raise BadInput("expected the ADDRESS of an admin door, or --dir with a cluster's folder")
-    token = "" if token_file is None else read_token(token_file)
+    token = "" if token_file is None else read_token(expand(token_file))
     if directory is not None:
-        return [_configured(path, token, authority) for path in _configurations(directory)]
+        paths = _configurations(expand(directory))
+        return [_configured(path, token, authority) for path in paths]
     return [_typed(address, token, authority) for address in addresses or ()]
 
 
@@ -140,7 +135,7 @@ def read_token(path: Path) -> str:
     try:
         with path.open("rb") as file:
             lines = file.read(TOKEN_BYTES_MAX).split(b"\n", 1)
-        token = lines[0].strip().decode("ascii")
+        token = lines[0].removeprefix(codecs.BOM_UTF8).strip().decode("ascii")
     except (OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or "not ASCII"
         raise BadInput(f"token file {path}: {reason}, expected a token in a line") from None
@@ -165,6 +160,8 @@ def _typed(text: str, token: str, authority: Path | None) -> Door:
 
 
 def _configurations(directory: Path) -> list[Path]:
+    if directory.is_file():
+        return [directory]
     if (directory / "node.toml").is_file():
         return [directory / "node.toml"]
     found = sorted(directory.glob("*/node.toml"), key=lambda p: (len(p.parent.name), p.parent.name))

@@ -30,6 +30,7 @@ def status(
     from concurrent.futures import ThreadPoolExecutor
 
     from concur.cli.terminal import err, out, print_json
+    from concur.histories.formats import plain
 
     doors = doors_of(addresses, directory, token_file, authority)
     with ThreadPoolExecutor(ASKED_AT_A_TIME) as pool:
@@ -40,12 +41,13 @@ def status(
         return 0 if ready else 1
     first = next((node for node in nodes if "cluster" in node), None)
     if first is not None:
-        out().print("{cluster}: {protocol}, machine {machine}".format_map(first))
+        cluster, protocol, machine = map(first.get, ("cluster", "protocol", "machine"))
+        out().print(plain(f"{cluster}: {protocol}, machine {machine}"))
     _print_table(nodes)
     for node in nodes:
         if node["why"]:
             who = node["node"] or node["address"]
-            err().print(f"concur: {who} is {node['state']}: {node['why']}", soft_wrap=True)
+            err().print(plain(f"concur: {who} is {node['state']}: {node['why']}"), soft_wrap=True)
     return 0 if ready else 1
 
 
@@ -68,12 +70,13 @@ def _print_table(nodes: list[dict[str, Any]]) -> None:
     from rich.table import Table
 
     from concur.cli.terminal import out
+    from concur.histories.formats import plain
 
     table = Table(box=None, pad_edge=False, header_style="bold")
     for at, name in enumerate(COLUMNS):
         table.add_column(name, justify="left" if at < 4 else "right", no_wrap=True)
     for node in nodes:
-        table.add_row(*_cells(node))
+        table.add_row(*(plain(str(cell)) for cell in _cells(node)))
     out().print(table)
 
 

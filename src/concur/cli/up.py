@@ -76,7 +76,7 @@ def up(
     whole("--port", port, 0, PORT_MAX)
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
     try:
-        from concur.serve import local
+        from concur.serve import local, paths
     except ImportError as error:
         raise BadInput(
             f"concur up: {error.name} is not installed, expected: pip install "
@@ -84,7 +84,9 @@ def up(
         ) from None
 
     named = [text.partition("=")[0].rpartition(".")[2] for text in settings or ()]
-    folder = Path(tempfile.mkdtemp(prefix="concur-")) if directory is None else directory
+    folder = (
+        Path(tempfile.mkdtemp(prefix="concur-")) if directory is None else paths.expand(directory)
+    )
     try:
         with local.locked(folder):
             configs = local.make(folder, made, replicas, "redis", port, spares, named)
@@ -95,13 +97,14 @@ def up(
 
 
 async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
+    from concur.histories.formats import plain
     from concur.serve.local import Cluster
     from concur.serve.server import only_in_memory
 
     console = err()
 
     def say(line: str) -> None:
-        console.print(f"concur: {line}", soft_wrap=True)
+        console.print(plain(f"concur: {line}"), soft_wrap=True)
 
     protocol = configs[0].make_protocol()
     if not protocol.tags.durable:
@@ -129,7 +132,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
             for config in configs:
                 doors = f"redis://{config.listen.redis}, admin http://{config.listen.admin}"
                 console.print(f"concur: {config.node} at {doors}")
-            console.print(f"concur: data and logs in {folder}")
+            say(f"data and logs in {folder}")
             print(f"ready redis://{configs[0].listen.redis}", flush=True)
             either = [asked, cluster.failed]
             await asyncio.wait(either, return_when=first)

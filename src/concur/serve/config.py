@@ -37,7 +37,7 @@ redis = "127.0.0.1:6380"
 admin = "127.0.0.1:8002"
 """
 
-import tomllib
+import codecs
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -45,9 +45,11 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.inputs import read_toml
 from concur.node import Config
 from concur.protocols import protocol as protocol_named
 from concur.serve.addresses import split_address
+from concur.serve.paths import expand
 
 FILE_BYTES_MAX = 1 << 20
 NODES_MAX = 100
@@ -121,7 +123,8 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         )  # fmt: skip
 
     def path(self, name: str) -> Path:
-        return Path(self.base) / name
+        """Return a configured path, expanded as a shell would. Raises BadInput."""
+        return expand(name, self.base)
 
     def secret(self, name: str) -> str:
         """The first line of a file, "" for no file. Raises BadInput."""
@@ -133,7 +136,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
                 data = file.read(SECRET_BYTES_MAX + 1)
         except OSError as error:
             raise BadInput(f"{path}: {error.strerror}, expected a readable file") from None
-        first = data.split(b"\n", 1)[0].strip()
+        first = data.removeprefix(codecs.BOM_UTF8).split(b"\n", 1)[0].strip()
         if not first or len(data) > SECRET_BYTES_MAX:
             raise BadInput(f"{path}: expected a secret of 1 to {SECRET_BYTES_MAX} bytes")
         return first.decode("utf-8", "surrogateescape")
@@ -194,16 +197,8 @@ def universe(protocol: Protocol, nodes: int, members: int | None = None) -> Conf
 
 def read(path: str | Path) -> NodeConfig:
     """Read a configuration. Raises BadInput: which file, which key, what was expected."""
-    try:
-        with Path(path).open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
-        if len(data) > FILE_BYTES_MAX:
-            raise BadInput(f"{path}: over {FILE_BYTES_MAX} bytes, expected a configuration")
-        plain = tomllib.loads(data.decode("utf-8"))
-    except OSError as error:
-        raise BadInput(f"{path}: {error.strerror}, expected a readable TOML file") from None
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise BadInput(f"{path}: {error}, expected TOML") from None
+    path = expand(path)
+    plain = read_toml(path, str(path), FILE_BYTES_MAX)
     refuse_unknown(plain, str(path))
     try:
         made = msgspec.convert(plain, NodeConfig)

@@ -10,8 +10,10 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.inputs import parse_json
 from concur.serve.config import NodeConfig, read
-from concur.serve.tls import client_context
+from concur.serve.paths import expand
+from concur.serve.tls import client_context, verifying_context
 
 TlsFiles = tuple[str | Path, str | Path, str | Path]
 
@@ -72,14 +74,16 @@ def describe(
         asked = urllib.request.Request(f"{text.rstrip('/')}/status")
         if token:  # for this address, and for none that it may redirect to
             asked.add_unredirected_header("Authorization", f"Bearer {token.strip()}")
-        context = client_context(*tls) if tls and text.startswith("https://") else None
+        context = None
+        if text.startswith("https://"):
+            context = client_context(*tls) if tls else verifying_context(None)
         try:
             with urllib.request.urlopen(asked, timeout=STATUS_S_MAX, context=context) as answer:
                 return decode_status(answer.read(STATUS_BYTES_MAX), text)
         except (OSError, ValueError) as error:  # of a token that is no header
             reason = getattr(error, "reason", error)
             raise BadInput(f"{text}: {reason}, expected the admin address of a node") from None
-    path = Path(where)
+    path = expand(where)
     files = (path, path / "node.toml", path / "r1" / "node.toml")
     found = next((file for file in files if text and file.is_file()), None)
     if found is None:
@@ -91,7 +95,5 @@ def describe(
 
 
 def decode_status(data: bytes, where: str) -> Description:
-    try:
-        return msgspec.json.decode(data, type=Description)
-    except msgspec.DecodeError as error:
-        raise BadInput(f"{where}: {error}, expected the status of a node") from None
+    description: Description = parse_json(data, where, Description, expected="the status of a node")
+    return description

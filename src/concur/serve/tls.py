@@ -1,9 +1,12 @@
-"""TLS between processes: contexts from files, the names in a certificate, and who needs them.
+"""All TLS contexts are built here, so that every part of Concur accepts the same certificates.
 
-Mutual TLS always: each side shows a certificate that the cluster's own authority signed. Addresses
-change, so what a certificate must name is not a host but the ids that its owner claims in the
-handshake (`concur.serve.handshake`): all of them, as DNS names or URIs of the subject alternative
-name, or as the common name.
+Peers use mutual TLS: each shows a certificate that the cluster's authority signed. Addresses
+change, so a certificate names no host. It names every id that its owner claims in the handshake
+(`concur.serve.handshake`), as a DNS name or URI in the subject alternative name, or as the common
+name. The Redis and admin endpoints show the node's certificate and ask for a password or token.
+
+`ssl.create_default_context` is not used with a cluster's authority: it compares host names, and
+from Python 3.13 on it rejects an authority made by plain `openssl req -x509`.
 """
 
 import ssl
@@ -12,6 +15,7 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.serve.addresses import is_loopback, split_address
+from concur.serve.paths import expand
 
 
 def server_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
@@ -20,10 +24,32 @@ def server_context(certificate: str | Path, key: str | Path, authority: str | Pa
 
 
 def door_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
-    """For a door to clients, who say a password or a token instead of showing a certificate.
-    Raises BadInput, naming the file that is wrong."""
-    context = _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
-    context.verify_mode = ssl.CERT_NONE
+    """Return `listener_context`, after checking that `authority` is usable. Raises BadInput."""
+    context = listener_context(certificate, key)
+    _load_authority(context, authority)
+    return context
+
+
+def listener_context(certificate: str | Path, key: str | Path) -> ssl.SSLContext:
+    """Return the context of an endpoint whose clients show no certificate. Raises BadInput."""
+    context = _new_context(ssl.PROTOCOL_TLS_SERVER)
+    _load_certificate(context, certificate, key)
+    return context
+
+
+def verifying_context(
+    authority: str | Path | None, option: str = "TLS authority"
+) -> ssl.SSLContext:
+    """Return the context of a client that verifies the server and shows no certificate.
+
+    With an `authority`, every certificate that it signed is accepted at any address. With None,
+    the system's authorities are trusted and the host name must match. `option` names the file in
+    errors. Raises BadInput.
+    """
+    if authority is None:
+        return ssl.create_default_context()
+    context = _new_context(ssl.PROTOCOL_TLS_CLIENT)
+    _load_authority(context, authority, option)
     return context
 
 
@@ -77,29 +103,51 @@ def refuse_exposed(
 def _context(
     protocol: int, certificate: str | Path, key: str | Path, authority: str | Path
 ) -> ssl.SSLContext:
-    for what, path in (("certificate", certificate), ("key", key), ("authority", authority)):
-        try:
-            Path(path).open("rb").close()
-        except OSError as error:
-            raise BadInput(f"TLS {what} {path}: {error.strerror}, expected a PEM file") from None
+    context = _new_context(protocol)
+    context.verify_mode = ssl.CERT_REQUIRED
+    _load_certificate(context, certificate, key)
+    _load_authority(context, authority)
+    return context
+
+
+def _new_context(protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.check_hostname = False  # ids are what is checked, after the handshake
-    context.verify_mode = ssl.CERT_REQUIRED
+    context.check_hostname = False  # certificates name ids, not hosts
+    return context
+
+
+def _readable(path: str | Path, what: str) -> Path:
+    expanded = expand(path)
     try:
-        # A password would be asked for on the terminal of whoever started the server.
-        context.load_cert_chain(certificate, key, password=lambda: "")
+        expanded.open("rb").close()
+    except OSError as error:
+        raise BadInput(
+            f"{what} {path}: cannot be read: {error.strerror}, expected a PEM file"
+        ) from None
+    return expanded
+
+
+def _load_certificate(context: ssl.SSLContext, certificate: str | Path, key: str | Path) -> None:
+    files = _readable(certificate, "TLS certificate"), _readable(key, "TLS key")
+    try:
+        # Without the callback, OpenSSL would prompt for a password on the terminal.
+        context.load_cert_chain(*files, password=lambda: "")
     except (ssl.SSLError, ValueError) as error:
         reason = getattr(error, "reason", None) or error
         raise BadInput(
             f"TLS certificate {certificate} with key {key}: {reason}, expected PEM files of a "
             "certificate and its unencrypted key"
         ) from None
+
+
+def _load_authority(
+    context: ssl.SSLContext, authority: str | Path, what: str = "TLS authority"
+) -> None:
     try:
-        context.load_verify_locations(authority)
+        context.load_verify_locations(_readable(authority, what))
     except ssl.SSLError as error:
         reason = error.reason or error
         raise BadInput(
-            f"TLS authority {authority}: {reason}, expected a PEM file of certificates"
+            f"{what} {authority}: {reason}, expected a PEM file of certificates"
         ) from None
-    return context

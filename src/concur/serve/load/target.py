@@ -10,6 +10,7 @@ from concur.errors import BadInput
 from concur.serve.load.drive import CONNECT_S_MAX, Address, Asker, Load, Unreachable
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.wire import Answer, Wire
+from concur.serve.tls import verifying_context
 
 PORT = 6379
 
@@ -46,15 +47,12 @@ def target(url: str) -> Target:
 
 
 def tls_for(targets: Sequence[Target], authority: str = "") -> ssl.SSLContext | None:
-    """What TLS takes, if the targets want it. Raises BadInput for a file that is no authority."""
+    """Return the TLS context for `targets`, or None if they use none. Raises BadInput."""
     if len({(each.tls, each.user, each.password) for each in targets}) > 1:
         raise BadInput("targets: expected the same user, password and TLS for all")
     if not targets[0].tls:
         return None
-    try:
-        return ssl.create_default_context(cafile=authority or None)
-    except (OSError, ssl.SSLError) as error:
-        raise BadInput(f"--ca {authority}: {error}, expected a certificate authority") from None
+    return verifying_context(authority or None, "--ca")
 
 
 class _Once(Asker):
