@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from concur.errors import BadInput, ConcurError
+from concur.serve import layout
 
 SECTOR_BYTES = 512
 """What even old disks write whole or not at all."""
@@ -38,7 +39,7 @@ WRITE_BYTES_MAX = 64 << 10
 """Of one system call. Linux may cache what one call wrote as one large folio, and goes through all
 blocks of that whenever a sector of it is written or synced again, as those of a segment are."""
 
-LOCK = "lock"
+LOCK = layout.LOCK
 LOCK_WAIT_S = 5.0
 """For the lock of a dead process: its child, which saves a snapshot, has it a moment longer."""
 
@@ -91,21 +92,21 @@ class Disk:
         return str(self.directory)
 
     def prepare(self, create: bool) -> None:
-        """See that the directory is one that can be written, and lock it.
+        """Check that the directory is writable and is not someone else's, and lock it.
 
-        Raises Missing if it is not there and shall not be created, Locked, and BadInput.
+        Raises Missing if it does not exist and `create` is false, Locked, and BadInput.
         """
         folder = self.directory
         try:
-            if create and not folder.exists():
-                folder.mkdir(parents=True)
-                _sync_folder(folder.parent)
+            if create:
+                make_directories(folder)
             if not folder.exists():
                 raise Missing(f"{folder}: no such directory, expected the storage of a node")
             if not folder.is_dir():
                 raise BadInput(f"{folder}: no directory, expected one for the storage of a node")
             if not os.access(folder, os.R_OK | os.W_OK | os.X_OK):
                 raise BadInput(f"{folder}: not writable, expected a directory of the node's own")
+            layout.check_directory(folder)
             lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
             raise BadInput(f"{folder}: {error.strerror}, expected a writable directory") from None
@@ -145,8 +146,8 @@ class Disk:
         return os.open(path, flags, 0o600)
 
     def names(self) -> list[str]:
-        """What is in the directory, in order, without the lock."""
-        return sorted(name for name in os.listdir(self.directory) if name != LOCK)
+        """Return the sorted names in the directory, without the lock and the system's own."""
+        return sorted(set(os.listdir(self.directory)) - {LOCK, *layout.SYSTEM})
 
     def size(self, name: str) -> int:
         return os.stat(self.directory / name).st_size
@@ -226,6 +227,14 @@ def replace(disk: Disk, name: str, data: bytes) -> None:
         disk.close(file)
     disk.rename(scratch, name)
     disk.sync_names()
+
+
+def make_directories(folder: Path) -> None:
+    """Create `folder` and its missing parents, so that each survives a power loss."""
+    for path in reversed((folder, *folder.parents)):
+        if not path.exists():
+            path.mkdir(exist_ok=True)  # another node may create a shared parent at the same time
+            _sync_folder(path.parent)
 
 
 def _lock(lock: int) -> str:

@@ -21,11 +21,14 @@ from zlib import crc32
 
 import msgspec
 
+from concur.errors import BadInput
+from concur.inputs import BYTES_MAX, parse_json
+from concur.serve import layout
 from concur.serve.disk import Damaged, Disk, Mismatch, replace
 
 FORMAT = 2
 """Of the whole directory. In 1, which is still read, the room in segments was zeros."""
-FILE = "identity.json"
+FILE = layout.IDENTITY
 INITIALISING, WIPING, READY = "initialising", "wiping", "ready"
 
 ADVICE = (
@@ -88,11 +91,11 @@ def read(disk: Disk, identity: Identity) -> Record | None:
     """
     if FILE not in disk.names():
         return None
-    data = disk.read(FILE)
+    data = disk.read(FILE) if disk.size(FILE) <= BYTES_MAX else b""
     try:
-        found = msgspec.json.decode(data, type=_Format).format
-        record = msgspec.json.decode(data, type=Record) if found <= FORMAT else None
-    except (ValueError, RecursionError):
+        found = parse_json(data, FILE, _Format).format
+        record: Record | None = parse_json(data, FILE, Record) if found <= FORMAT else None
+    except BadInput:
         raise Damaged(f"{disk}: {FILE} is damaged; {ADVICE}") from None
     if record is None:
         raise Mismatch(

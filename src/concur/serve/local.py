@@ -15,24 +15,25 @@ gone, its configuration is written again, and it recovers from the others.
 
 import asyncio
 import fcntl
-import os
 import re
 import secrets
 import shutil
 import socket
 import sys
-import tomllib
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.inputs import read_toml
+from concur.serve import layout
 from concur.serve.addresses import cannot_listen
-from concur.serve.config import NodeConfig, read, universe
+from concur.serve.config import NODES_MAX, NodeConfig, read, universe
+from concur.serve.disk import Disk, make_directories, replace
 from concur.serve.server import Server
 
 RESTART_AFTER_S = 0.5
@@ -66,6 +67,15 @@ so to wait for longer would spare nothing."""
 QUORUMS = {"phase1_quorum", "phase2_quorum"}
 """With one of these parameters a majority may be no quorum, nor with spares, which may become
 learners. Then every write would wait for the spared."""
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """The fields of the file PLAN that a restart reads."""
+
+    machine: str
+    replicas: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)]
+    spares: Annotated[int, msgspec.Meta(ge=0, le=NODES_MAX)]
+    ports: tuple[int, ...] = ()
 
 
 def make(
@@ -103,6 +113,8 @@ def make(
     names = [f"r{i + 1}" for i in range(replicas)]
     refuse_strange(directory)
     for name in names:
+        _check_unused(directory / name)
+    for name in names:
         shutil.rmtree(directory / name, ignore_errors=True)
     ports = free_ports(2 * replicas if port else 3 * replicas)
     clients = list(range(port, port + replicas)) if port else ports[2 * replicas :]
@@ -110,7 +122,7 @@ def make(
     configs = []
     for i, name in enumerate(names):
         folder = directory / name
-        folder.mkdir(parents=True)
+        make_directories(folder)
         listing: dict[str, Any] = {
             "cluster": cluster,
             "node": name,
@@ -126,16 +138,52 @@ def make(
                 "admin": f"127.0.0.1:{ports[replicas + i]}",
             },
         }
-        (folder / "node.toml").write_text(toml(listing), "utf-8")
+        _write_toml(folder / "node.toml", listing)
         config = read(folder / "node.toml")
         Server(config).make_store()
         configs.append(config)
-    scratch = directory / f".{PLAN}.part"
-    scratch.write_text(toml({"cluster": cluster, "protocol": configs[0].protocol,
-                             "machine": machine, "replicas": members,
-                             "spares": spares, "ports": clients}), "utf-8")  # fmt: skip
-    os.replace(scratch, plan)
+    _write_toml(plan, {"cluster": cluster, "protocol": configs[0].protocol, "machine": machine,
+                       "replicas": members, "spares": spares, "ports": clients})  # fmt: skip
     return configs
+
+
+def _check_unused(folder: Path) -> None:
+    """Raise BadInput unless `folder` is missing, or holds only what an interrupted `make` left."""
+    if not folder.exists():
+        return
+    storage, config = folder / "storage", folder / "node.toml"
+    try:
+        names = {path.name for path in folder.iterdir()} - {"node.toml.part"}
+        if config.is_file() and str(read_toml(config, str(config)).get("cluster")).startswith(
+            "local-"
+        ):
+            names.discard(config.name)
+            if storage.is_dir() and not layout.foreign_file(storage):
+                names.discard(storage.name)
+    except OSError as error:
+        raise BadInput(f"{folder}: {error.strerror}, expected a new or empty --dir") from None
+    if names:
+        raise BadInput(
+            f"--dir {folder.parent}: holds {folder.name}/{min(names)} and no {PLAN}, expected a "
+            "new or empty folder"
+        )
+
+
+def _write_toml(path: Path, values: dict[str, Any]) -> None:
+    """Write a file atomically and durably: a cluster cannot restart without it."""
+    replace(Disk(path.parent), path.name, toml(values).encode())
+
+
+def _read_plan(directory: Path) -> Plan:
+    """Raises BadInput."""
+    path = directory / PLAN
+    try:
+        plan = msgspec.convert(read_toml(path, str(path)), Plan)
+    except msgspec.ValidationError as error:
+        raise BadInput(f"{path}: {error}, expected the file that concur up wrote") from None
+    if len(plan.ports) not in (0, plan.replicas + plan.spares):
+        raise BadInput(f"{path}: {len(plan.ports)} ports, expected one for each node")
+    return plan
 
 
 def _nearby(protocol: Protocol, meant: dict[str, Any], members: int) -> dict[str, Any]:
@@ -155,7 +203,8 @@ def refuse_strange(directory: Path) -> None:
     if directory.exists() and not directory.is_dir():
         raise BadInput(f"--dir {directory}: is a file, expected a folder")
     for path in directory.glob("*"):
-        if not re.fullmatch(rf"r[0-9]+|{LOCK}|{PLAN}", path.name):
+        known = path.name in (LOCK, PLAN, f"{PLAN}.part", *layout.SYSTEM)
+        if not known and not re.fullmatch(r"r[0-9]+", path.name):
             raise BadInput(f"--dir {directory}: holds {path.name}, expected a new or empty folder")
 
 
@@ -164,7 +213,7 @@ def locked(directory: Path) -> Iterator[None]:
     """Have `directory` for this process alone. Raises BadInput if another one has it."""
     refuse_strange(directory)
     try:
-        directory.mkdir(parents=True, exist_ok=True)
+        make_directories(directory)
         file = (directory / LOCK).open("a")
     except OSError as error:
         raise BadInput(f"--dir {directory}: {error.strerror}, expected a folder to use") from None
@@ -185,17 +234,17 @@ def found(
             f"--dir {directory}: its nodes have stopped, and {protocol.label} kept what they knew "
             "in memory only, so nobody is left to recover it from; expected a new or empty folder"
         )
-    plan = tomllib.loads((directory / PLAN).read_text("utf-8"))
-    names = [f"r{i + 1}" for i in range(plan["replicas"] + plan["spares"])]
-    for name, door in zip(names, plan.get("ports") or free_ports(len(names)), strict=True):
+    plan = _read_plan(directory)
+    names = [f"r{i + 1}" for i in range(plan.replicas + plan.spares)]
+    for name, door in zip(names, plan.ports or free_ports(len(names)), strict=True):
         if not (directory / name / "node.toml").exists():
-            redis = f"127.0.0.1:{door}" if plan["machine"] == "redis" else ""
+            redis = f"127.0.0.1:{door}" if plan.machine == "redis" else ""
             rewrite(directory / name, {"redis": redis, "admin": f"127.0.0.1:{free_ports(1)[0]}"})
     configs = [read(directory / name / "node.toml") for name in names]
     first = configs[0]
     for what, there, wanted in (
-        ("replicas", plan["replicas"], replicas),
-        ("spares", plan["spares"], spares),
+        ("replicas", plan.replicas, replicas),
+        ("spares", plan.spares, spares),
         ("machine", first.machine, machine),
         ("protocol", first.protocol, name_of(protocol)),
     ):
@@ -213,10 +262,9 @@ def rewrite(folder: Path, listen: dict[str, str]) -> None:
     others = sorted(folder.parent.glob("r*/node.toml"))
     if not others:
         raise BadInput(f"--dir {folder.parent}: no node is left there, expected a new folder")
-    shared = tomllib.loads(others[0].read_text("utf-8"))
-    folder.mkdir(exist_ok=True)
-    text = toml(shared | {"node": folder.name, "listen": listen})
-    (folder / "node.toml").write_text(text, "utf-8")
+    shared = read_toml(others[0], str(others[0]))
+    make_directories(folder)
+    _write_toml(folder / "node.toml", shared | {"node": folder.name, "listen": listen})
 
 
 def refuse_taken(config: NodeConfig) -> None:

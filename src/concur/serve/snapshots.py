@@ -10,6 +10,8 @@ What a child of this process must not do is act like it, so it
 * writes into a file that the parent made before. If the parent dies, whoever opens the directory
   next removes that file, so that the orphan's rename fails: nothing appears behind anyone's back.
 
+The child loads the snapshot before it writes it, because the log is cut once the file is durable.
+
 A child that dies, or finds the disk full, is told of in the log and tried again after RETRY_S; the
 snapshot before stays until a newer one is durable. Where there is no fork, a thread does the work;
 a disk that is not `concurrent` gets it done at once.
@@ -34,6 +36,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from concur.effects import Snapshot
+from concur.errors import ConcurError
 from concur.machines.base import Machine
 from concur.messages import digest
 from concur.parts.transfer import decode_snapshot, encode_snapshot
@@ -58,6 +61,10 @@ _NAME = re.compile(r"snapshot-(.+)-(\d{12,})")
 _log = logging.getLogger(__name__)
 
 
+class Unloadable(ConcurError):
+    """The machine cannot restore its own snapshot, which therefore must not replace the log."""
+
+
 def name_of(place: str, path: str, index: int) -> str:
     node = f"{place}/{path}" if path else place
     return f"snapshot-{quote(node, safe='')}-{index:012}"
@@ -73,8 +80,20 @@ def owner_of(name: str) -> tuple[str, str, int] | None:
 
 
 def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any]) -> bytes:
-    """What the file `name` holds: a head, and what replicas send each other."""
+    """Return the contents of the file `name`: a header and the encoded snapshot.
+
+    Raises Unloadable if a node could not start from it.
+    """
     data = encode_snapshot(snapshot, machine)
+    try:
+        decode_snapshot(data, machine)
+    except MemoryError:
+        raise
+    except Exception as error:  # a user's machine may raise anything
+        raise Unloadable(
+            f"the machine cannot restore its own snapshot ({error}), so the log is kept; correct "
+            "its restore() or the return annotation of its initial(), and restart the node"
+        ) from None
     return _HEAD.pack(_MAGIC, digest(name.encode()), digest(data), len(data)) + data
 
 
@@ -127,6 +146,8 @@ class Saver:
         self._child = 0
         self._busy = False
         self.retry_at: float | None = None
+        self.error = ""  # of the last attempt that ended
+        self.failures = 0
 
     def save(self, job: Job) -> None:
         self._queue.append(job)
@@ -167,11 +188,12 @@ class Saver:
                 pass
         done = []
         while self._ends:
-            error = self._ends.popleft()
+            error = self.error = self._ends.popleft()
             self._reap()
             self._busy = False
             job = self._queue[0]
             if error:
+                self.failures += 1
                 _log.error(
                     "%s: saving %s failed: %s; next attempt in %g s",
                     self.disk, job.name, error, RETRY_S,

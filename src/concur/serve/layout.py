@@ -1,0 +1,82 @@
+"""The names of the files that Concur creates in a storage directory. It touches no others."""
+
+import os
+import re
+from pathlib import Path
+
+from concur.errors import BadInput
+
+LOCK = "lock"
+IDENTITY = "identity.json"
+CLUSTER_ID = "cluster-id.json"
+TOKEN = "admin-token"
+SET_ASIDE = "set-aside-"
+
+SYSTEM = ("lost+found", ".DS_Store")
+"""Created by the operating system; a directory that holds only these counts as empty."""
+
+_JOURNAL = r"journal-\d{12}\.log"
+_SNAPSHOT = r"snapshot-.+-\d{12,}"
+_OWN = re.compile(
+    rf"(?:{re.escape(IDENTITY)}|{re.escape(CLUSTER_ID)}|{_JOURNAL}|{_SNAPSHOT})(?:\.part)?"
+    rf"|{TOKEN}|\.{TOKEN}\.part"
+)
+_SIGNATURES = (
+    (_JOURNAL, b""),
+    (_SNAPSHOT, b"concur snapshot "),
+    (re.escape(IDENTITY), b'"incarnation"'),
+)
+"""A file with such a name, whose head contains those bytes, marks a directory as storage."""
+_HEAD_BYTES = 4096
+
+
+def is_own(name: str) -> bool:
+    """Return whether Concur creates a file of this name, apart from the lock."""
+    return _OWN.fullmatch(name) is not None
+
+
+def is_set_aside(name: str) -> bool:
+    """Return whether `name` is a directory into which Concur moved damaged storage."""
+    return re.fullmatch(rf"{SET_ASIDE}\d+", name) is not None
+
+
+def foreign_file(directory: Path) -> str:
+    """Return the name of a file in `directory` that Concur did not create, or "". Raises OSError.
+
+    The names of the lock, the identity and snapshots are common, so their contents decide.
+    """
+    for name in sorted(os.listdir(directory)):
+        if name == LOCK:
+            own = re.fullmatch(rb"[\d\0]*", _head(directory / name)) is not None  # a process id
+        elif name == IDENTITY or re.fullmatch(_SNAPSHOT, name):
+            own = _has_signature(directory / name)
+        else:
+            own = name in SYSTEM or is_own(name) or is_set_aside(name)
+        if not own:
+            return name
+    return ""
+
+
+def check_directory(directory: Path) -> None:
+    """Raise BadInput if `directory` holds other files and no storage. Raises OSError."""
+    if any(_has_signature(path) for path in directory.iterdir()):
+        return
+    if name := foreign_file(directory):
+        raise BadInput(
+            f"{directory}: not empty, there is {name} and no storage; expected an empty directory "
+            "or the storage of this node (check `directory` in the configuration)"
+        )
+
+
+def _has_signature(path: Path) -> bool:
+    return any(
+        re.fullmatch(name, path.name) and (not signature or signature in _head(path))
+        for name, signature in _SIGNATURES
+    )
+
+
+def _head(path: Path) -> bytes:
+    if not path.is_file():
+        return b"?"
+    with path.open("rb") as file:
+        return file.read(_HEAD_BYTES)
