@@ -32,6 +32,8 @@ class Store:
     segments = 2
     snapshot_bytes = 1_000_000
     set_aside_bytes = 3_000_000
+    snapshot_error = ""
+    snapshot_failures = 0
 
 
 class Standing:

@@ -34,12 +34,12 @@ from concur.effects import Definite, Ok
 from concur.errors import BadInput
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
-from concur.serve import metrics
+from concur.serve import layout, metrics
 from concur.serve.addresses import is_loopback, split_address
 from concur.serve.config import NodeConfig
 from concur.serve.http import HttpServer, Limits, Request, Response
 from concur.serve.readiness import Readiness
-from concur.serve.tls import refuse_exposed
+from concur.serve.tls import listener_context, refuse_exposed
 from concur.serve.uptime import uptime_ns
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("concur.serve.admin")
 
-TOKEN_FILE = "admin-token"
+TOKEN_FILE = layout.TOKEN
 """In the directory of a node, if no other file was configured."""
 SNAPSHOT_S_MAX = 60.0
 LOOK_S = 0.02
@@ -123,6 +123,7 @@ class Admin:
         response = await handler(request)
         if method == "POST":
             what = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
+            what = what if what.isprintable() else f" {what[1:]!r}"
             log.info("%s%s, asked from %s: %d", request.path, what, request.peer, response.status)
         return response
 
@@ -171,6 +172,7 @@ class Admin:
             "is_leader": place is not None and metrics.leads(place.node),
             "uptime_s": round((uptime_ns() - host.began) * 1e-9, 3),
             "snapshot": 0 if saved is None else saved.index,
+            "snapshot_error": server.store.snapshot_error,
             "syncs": host.counters["syncs"],
             **{
                 f"sync_ms_p{name}": None if value is None else round(value * 1000, 3)
@@ -190,7 +192,10 @@ class Admin:
             return Response.error(501, f"{id} has no replica that takes snapshots")
         if node.executed_mark() is None:
             return Response.error(503, f"{id} can take none now: what it executed is incomplete")
-        wanted = node.executed
+        wanted, store = node.executed, self.server.store
+        failures = store.snapshot_failures
+        if store.snapshot_error:
+            store.retry_snapshot()
         host.receive(id, id, "", TakeSnapshot())
         until = time.monotonic() + SNAPSHOT_S_MAX
         while time.monotonic() < until:
@@ -199,6 +204,9 @@ class Admin:
                 return Response.json(
                     200, {"outcome": "ok", "snapshot": (saved and saved.index) or 0}
                 )
+            if store.snapshot_failures > failures:
+                why = f"the snapshot was not saved: {store.snapshot_error}"
+                return Response.error(503, why)
             if host.failed.done():
                 break
             await asyncio.sleep(LOOK_S)
@@ -256,22 +264,11 @@ class Admin:
 
 
 def tls_of(config: NodeConfig) -> ssl.SSLContext | None:
-    """This side shows its certificate; the other one has the token. Raises BadInput."""
+    """Return the admin endpoint's TLS context, or None without a certificate. Raises BadInput."""
     security = config.security
     if not security.certificate:
         return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    certificate, key = config.path(security.certificate), config.path(security.key)
-    try:
-        # A password would be asked for on the terminal of whoever started the server.
-        context.load_cert_chain(certificate, key, password=lambda: "")
-    except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
-        raise BadInput(
-            f"TLS certificate {certificate} with key {key}: {error.args[-1]}, expected PEM files "
-            "of a certificate and its unencrypted key"
-        ) from None
-    return context
+    return listener_context(config.path(security.certificate), config.path(security.key))
 
 
 def _indefinite(why: str) -> Response:

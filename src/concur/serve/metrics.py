@@ -117,6 +117,8 @@ class NodeCollector(Collector):
         yield _gauge("snapshot_bytes", "The last snapshot on the disk.", store.snapshot_bytes)
         most = "With a larger one no replica that lags comes back."
         yield _gauge("snapshot_bytes_max", most, SNAPSHOT_BYTES_MAX)
+        failures = "Failed attempts to save a snapshot."
+        yield _counter("snapshot_failures", failures, store.snapshot_failures)
         aside = "What was set aside when storage was found damaged."
         yield _gauge("set_aside_bytes", aside, store.set_aside_bytes)
 

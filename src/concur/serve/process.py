@@ -12,6 +12,7 @@ from concur.errors import BadInput, ConcurError
 from concur.serve import layers
 from concur.serve.config import NodeConfig
 from concur.serve.files import raise_files_max
+from concur.serve.peers import WrongCluster
 from concur.serve.server import Server
 from concur.serve.sweeping import sweep
 
@@ -83,6 +84,8 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
             failed = next((failure for failure in server.failures if failure.done()), None)
             if failed is not None:
                 reason = failed.exception()
+                if isinstance(reason, WrongCluster):
+                    raise reason
                 what = str(reason) if isinstance(reason, ConcurError) else repr(reason)
                 print(f"concur: {server.config.node} stopped: {what}", file=sys.stderr, flush=True)
                 return STOPPED

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from concur.effects import Ok, Outcome
 from concur.serve.pace import Done
+from concur.serve.peers import is_recovering
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -39,24 +40,62 @@ class Readiness:
         self._asked_s = 0.0
 
     async def why_not(self) -> str:
-        """In words; "" if the node is ready."""
-        host = self.server.host
-        if host.failed.done():
+        """Return why the node is not ready, or "" if it is."""
+        server = self.server
+        if server.host.failed.done():
             return "it has stopped"
-        node: Any = host.places[self.server.config.node].node
-        if not _recovers(node) and node.id not in self.server.members:
-            return ""  # who recovers does not know yet whether it is one
+        node: Any = server.host.places[server.config.node].node
+        if is_recovering(node):  # before the next test: it may not know the members yet
+            why = "it recovers from the others"
+            if node.began == "wiped" or server.peers.record.origin == "wiped":
+                why = f"it was wiped, and {why}"
+            return "; ".join(filter(None, (why, self._why_no_majority())))
+        if node.id not in server.members:
+            return ""
+        # With quorums of other sizes, a minority may be enough to serve.
+        flexible = getattr(server.protocol, "phase2_quorum", None)
+        if not flexible and (why := self._why_no_majority()):
+            return why
         if not self.caught_up:
             why = await self._catch_up()
             if why:
                 return why
-        if _recovers(node):
-            return "it recovers what its disk has lost"
+            await self._await_cluster_id()
         if getattr(node, "incoming", None) is not None:
             return "it fetches a snapshot"
         if self.server.protocol.tags.leader and getattr(node, "leader", "?") == "":
             return "it knows no leader"
         return ""
+
+    def _why_no_majority(self) -> str:
+        """Name the members that cannot vote with this node, if the rest are no majority."""
+        server, peers = self.server, self.server.peers
+        down = {link.id for link in server.transport.links if link.state == "dialling"}
+        lost = {peer for peer, theirs in peers.announced.items() if theirs.recovering}
+        if is_recovering(server.host.places[server.config.node].node):
+            lost.add(server.config.node)
+        members = server.members or server.everyone.members
+        reasons = []
+        for member in members:
+            if member in down:
+                reasons.append(f"{member} is unreachable")
+            elif member in lost:
+                reasons.append(f"{member} has lost its state")
+            elif member in peers.conflicts:
+                reasons.append(peers.conflicts[member])
+        if 2 * len(reasons) < len(members):
+            return ""
+        why = f"the majority is lost: {', '.join(reasons)}"
+        if lost.issuperset(members):
+            why += "; if the cluster is new, move each node's storage away and start with --init"
+        return why
+
+    async def _await_cluster_id(self) -> None:
+        """Give a new cluster a moment to store its ID. A node is ready without one, too."""
+        peers = self.server.peers
+        until_s = time.monotonic() + ANSWER_S_MAX
+        while peers.expects_id() and time.monotonic() < until_s:
+            await asyncio.sleep(LOOK_S)
 
     async def _catch_up(self) -> str:
         host = self.server.host
@@ -91,7 +130,3 @@ class Readiness:
             done.add_done_callback(lambda _: pace.wanted())
         self.server.host.invoke(self.server.client, NO_COMMAND, tell)
         return done
-
-
-def _recovers(node: Any) -> bool:
-    return getattr(node, "recovering", False) or getattr(node, "status", "") == "recovering"

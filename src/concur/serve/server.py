@@ -26,6 +26,7 @@ from concur.serve.config import NodeConfig, universe
 from concur.serve.files import files_max, gateway_share, peers_share
 from concur.serve.host import Host
 from concur.serve.identity import ADVICE
+from concur.serve.peers import ROUTE, Peers
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits as GatewayLimits
 from concur.serve.redis.server import LOOK_S, RedisServer
@@ -97,6 +98,7 @@ class Server:
         self.store: Store
         self.transport: Transport
         self.host: Host
+        self.peers = Peers(self)
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
         """How to close what is open, the last first."""
@@ -148,7 +150,9 @@ class Server:
             log.error("%s begins as wiped, and recovers from the others", self.config.node)
             if isinstance(error, Missing):
                 folder = self.config.path(self.config.directory)
-                log.warning("if the cluster is new: stop, remove %s, and start with --init", folder)
+                log.warning(
+                    "if the whole cluster is new: stop, move %s away, and start with --init", folder
+                )
             return Store.open(*self._storage, wiped=True)
 
     # --- life -------------------------------------------------------------------------------------
@@ -169,10 +173,11 @@ class Server:
         for server in servers:
             server.store = server.open_store()
             self._opened.callback(server.store.close)
+            server.peers.load()
         transport = Transport(
             cluster=config.cluster,
             hosted=tuple(dict.fromkeys(id for server in servers for id, _ in server.roles)),
-            receive=self._receive,
+            receive=self._admit,
             link=self._link,
             server_tls=server_context(*files) if files else None,
             client_tls=client_context(*files) if files else None,
@@ -214,6 +219,8 @@ class Server:
             place.node.bind(place, parts=store.parts(id))
         store.images.clear()  # what they hold lives on in the nodes, and changes
         store.snapshots.clear()
+        self.peers.start()
+        opened.callback(self.peers.stop)
         if config.listen.redis:
             await self._serve_redis(config, opened, door, clients_max)
         if config.listen.admin:
@@ -333,7 +340,24 @@ class Server:
 
     def _link(self, id: str, up: bool) -> None:
         for server in self.groups.values():
+            if up:
+                server.peers.link_up(id)
             server.host.hear(LinkUp(id) if up else LinkDown(id))
+
+    def _admit(
+        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
+    ) -> None:
+        """Handle announcements, drop the frames of other clusters, and pass on the rest."""
+        server = self.groups.get(group)
+        if server is None:
+            server = self.groups.get(group.removesuffix(ROUTE))
+            if server is not None:
+                server.peers.receive(source, bytes(message))
+                return
+        elif server.peers.blocked and source.partition("/")[0] in server.peers.blocked:
+            self.transport.counters["dropped: other cluster"] += 1
+            return
+        self._receive(group, source, target, path, message)
 
     def _receive(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
@@ -407,6 +431,8 @@ class Server:
         place = self.host.places[self.config.node]
         return {
             "cluster": self.config.cluster,
+            "cluster_id": self.peers.record.id,
+            "ignored_peers": self.peers.conflicts,
             "group": self.config.group,
             "node": self.config.node,
             "protocol": self.protocol.label,

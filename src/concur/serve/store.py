@@ -9,9 +9,12 @@
 | --- | --- | --- |
 | `lock` | the process that has the directory | `disk` |
 | `identity.json` | whose it is, which format, the incarnation | `identity` |
+| `cluster-id.json` | the unique ID of its cluster; the server writes it | `cluster_id` |
 | `journal-N.log` | records, and images to read them from | `journal`, `sectors`, `fields` |
 | `snapshot-NODE-INDEX` | a machine with its sessions | `snapshots` |
 | `set-aside-INCARNATION/` | what was there when it was opened as wiped | here |
+
+Other files in the directory are never moved or removed (`layout`).
 
 **What is kept.** What `sync` returned for is there again at the next opening, exactly; what was
 appended after it may be, but only the first so many records of it. **What cannot be kept** is said:
@@ -36,6 +39,7 @@ from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.node import Node, Parts
 from concur.parts.transfer import SNAPSHOT_BYTES_MAX
+from concur.serve import cluster_id, layout
 from concur.serve import identity as identities
 from concur.serve.disk import Damaged, Disk, Locked, Mismatch, Missing, SyncFailed
 from concur.serve.fields import Fields, Image
@@ -48,13 +52,14 @@ from concur.serve.snapshots import (
     content,
     name_of,
     newest,
+    owner_of,
     read_snapshot,
     refuse_missing,
     remove_older,
 )
 
 SEGMENT_BYTES_MAX = 64 << 20
-SET_ASIDE = "set-aside-"
+SET_ASIDE = layout.SET_ASIDE
 GIB = 1 << 30
 
 log = logging.getLogger("concur.serve.store")
@@ -94,6 +99,7 @@ class Store:
         self._images = Images(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
+        self.cluster: cluster_id.Record | None = None  # as found when it was opened
         self._handed = True
         self._locked = False
         self._closed = False
@@ -117,7 +123,7 @@ class Store:
 
         `kinds` are the classes of the nodes by place id, and by `place/path` those of children with
         durable fields. `initialise` makes that of a new node in an empty or missing directory.
-        `wiped` sets aside whatever is there, and begins anew as a node that lost its disk.
+        `wiped` sets aside the storage that is there, and begins anew as a node that lost its disk.
 
         Raises Damaged (Missing if there is nothing), Locked, Mismatch, BadInput, SyncFailed.
         """
@@ -153,7 +159,7 @@ class Store:
             found = _read_identity(disk, self.identity, wiped)
             self.incarnation = max(now_s, found.incarnation + 1 if found else 1)
             how(found)
-            aside = [name for name in disk.names() if name.startswith(SET_ASIDE)]
+            aside = [name for name in disk.names() if layout.is_set_aside(name)]
             self.set_aside_bytes = sum(map(disk.folder_size, aside))
         except BaseException as error:
             self.close()
@@ -172,17 +178,26 @@ class Store:
         if found is None and names:
             raise BadInput(f"{disk}: not empty, there is {names[0]}; expected an empty directory")
         self._write_identity(INITIALISING, "new")
-        for name in names:
-            if name.startswith("journal-"):  # of an attempt that got not as far as being used
+        for name in self._own_names():
+            if name.startswith("journal-"):  # left by an interrupted attempt, and never used
                 disk.remove(name)
         self._begin("new")
+
+    def _own_names(self) -> list[str]:
+        """Return the files that this node created, which are all that it may move or remove."""
+        names = []
+        for name in filter(layout.is_own, self.disk.names()):
+            owner = owner_of(name.removesuffix(".part"))
+            if owner is None or owner[0] in self._fields.places:
+                names.append(name)
+        return names
 
     def _wipe(self, found: Record | None) -> None:
         """Set aside what is there. At every moment of it the directory says so, or is unreadable,
         so that a rest of the old files is never taken for all of them."""
         disk = self.disk
         folder = f"{SET_ASIDE}{self.incarnation}"
-        names = [name for name in disk.names() if not name.startswith((SET_ASIDE, FILE))]
+        names = [name for name in self._own_names() if not name.startswith(FILE)]
         unreadable = found is None and FILE in disk.names()
         if names or unreadable:
             disk.make_folder(folder)
@@ -216,6 +231,7 @@ class Store:
             raise Missing(f"{disk}: its making was interrupted, expected to be initialised again")
         if found.state != READY:
             raise Damaged(f"{disk}: setting old files aside was interrupted; open it as wiped")
+        self.cluster = cluster_id.read(disk)
         journal.recover(found.format)
         self._read_snapshots()
         self.images = {place: dict(image) for place, image in journal.images.items()}
@@ -223,7 +239,7 @@ class Store:
         empty = not any(self.images.values())
         again = empty if self._fields.durable else not found.handed
         self.kind = found.began if again else "restart"
-        for name in disk.names():
+        for name in self._own_names():
             if name.endswith(".part"):
                 disk.remove(name)
         disk.sync_names()  # the base will rely on the snapshots that were found
@@ -298,6 +314,21 @@ class Store:
 
         name = name_of(place, path, snapshot.index)
         self._saver.save(Job(name, lambda: content(name, snapshot, machine), saved))
+
+    @property
+    def snapshot_error(self) -> str:
+        """Why the last attempt to save a snapshot failed; "" if it succeeded."""
+        return self._saver.error
+
+    def retry_snapshot(self) -> None:
+        """Try a failed snapshot again now, without waiting for its retry interval."""
+        self._saver.retry_at = None
+        self._saver.start()
+
+    @property
+    def snapshot_failures(self) -> int:
+        """The number of failed attempts to save a snapshot."""
+        return self._saver.failures
 
     def _weigh(self, name: str) -> None:
         """Say in time what nobody could put right later."""

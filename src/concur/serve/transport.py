@@ -173,6 +173,10 @@ class Transport:
         for link in dirty:
             link.flush()
 
+    def reaches(self, id: str) -> bool:
+        """Return whether there is a link on which frames to `id` can be sent."""
+        return id in self._out
+
     @property
     def links(self) -> list[LinkStatus]:
         """Those we dial, and then those who can be reached all the same."""

@@ -1,0 +1,109 @@
+"""The unique ID of a cluster: how a node stores it, and which peers it may talk to.
+
+A cluster's name can be reused; its ID is random and drawn once (`concur.serve.peers`). Each group
+of replicas has its own. The ID has a file of its own, so that versions without IDs can still open
+the storage.
+"""
+
+from typing import Annotated, Literal
+from zlib import crc32
+
+import msgspec
+
+from concur.errors import BadInput
+from concur.inputs import BYTES_MAX, parse_json
+from concur.messages import Message
+from concur.serve.config import NODES_MAX
+from concur.serve.disk import Damaged, Disk, Mismatch, replace
+from concur.serve.identity import ADVICE
+from concur.serve.layout import CLUSTER_ID as FILE
+
+FORMAT = 1
+
+Id = Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{32})?\Z")]
+Names = Annotated[tuple[str, ...], msgspec.Meta(max_length=NODES_MAX)]
+
+
+class Record(msgspec.Struct, frozen=True):
+    """What a node stores about the identity of its cluster."""
+
+    origin: Literal["new", "wiped", "legacy"]
+    """How the storage was created: by `--init`, after a loss, or by a version without IDs."""
+    id: Id = ""
+    """Empty until the node adopts one; never changed afterwards."""
+    founded: bool = False
+    """The cluster has had the ID from its start, so no legacy storage can belong to it."""
+    holders: Names = ()
+    """Peers that have announced this ID."""
+
+
+class Announcement(Message, frozen=True):
+    """A node's first message on each link to a peer, repeated whenever it changes."""
+
+    record: Record
+    members: Names
+    recovering: bool
+
+
+def conflict(a: str, of_a: Announcement, b: str, of_b: Announcement) -> str:
+    """Return why nodes `a` and `b` must not exchange messages, or "" if they may.
+
+    The verdict is symmetric, so both nodes reach the same one.
+    """
+    if of_b.record.id and not of_a.record.id:
+        return conflict(b, of_b, a, of_a)
+    first, second = of_a.record, of_b.record
+    if second.id:
+        if first.id != second.id:
+            return f"{a} has cluster ID {first.id}, but {b} has {second.id}"
+    elif first.id:
+        if second.origin != "wiped" and b in first.holders and b in of_a.members:
+            return (
+                f"{b} was a member of {a}'s cluster {first.id}, but has since been initialised "
+                "again or given other storage"
+            )
+        if second.origin == "legacy" and first.founded:
+            return f"the storage of {b} is older than {a}'s cluster {first.id}"
+    elif {first.origin, second.origin} == {"new", "legacy"}:
+        new, old = (a, b) if first.origin == "new" else (b, a)
+        return f"{new} is newly initialised, but {old} has older storage without a cluster ID"
+    return ""
+
+
+class _Version(msgspec.Struct):
+    format: int
+
+
+class _File(_Version):
+    record: Record
+    checksum: str
+
+
+def _checksum(record: Record) -> str:
+    return f"{crc32(msgspec.json.encode(record)):08x}"
+
+
+def write(disk: Disk, record: Record) -> None:
+    """Store `record` atomically and durably. Raises OSError."""
+    data = msgspec.json.encode(_File(FORMAT, record, _checksum(record)))
+    replace(disk, FILE, msgspec.json.format(data, indent=2) + b"\n")
+
+
+def read(disk: Disk) -> Record | None:
+    """Return the stored record, or None if there is none. Raises Damaged, Mismatch or OSError."""
+    if FILE not in disk.names():
+        return None
+    data = disk.read(FILE) if disk.size(FILE) <= BYTES_MAX else b""
+    try:
+        version = parse_json(data, FILE, _Version).format
+        stored: _File | None = parse_json(data, FILE, _File) if version <= FORMAT else None
+    except BadInput:
+        raise Damaged(f"{disk}: {FILE} is damaged; {ADVICE}") from None
+    if stored is None:
+        raise Mismatch(
+            f"{disk}: {FILE} has format {version}, expected {FORMAT} or lower: it was written by "
+            "a later version"
+        )
+    if stored.checksum != _checksum(stored.record):
+        raise Damaged(f"{disk}: {FILE} is damaged: its checksum differs; {ADVICE}")
+    return stored.record

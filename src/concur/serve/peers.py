@@ -1,0 +1,259 @@
+"""Agree on a cluster ID, and keep nodes of other clusters away from the protocol.
+
+**Drawing.** A leader without an ID draws one and commits it as the name of a client session. Every
+protocol with a log orders and snapshots sessions, and versions without IDs execute the command
+like any other. If several leaders draw, the first in the log wins. Without a log, the one decision
+belongs to the application, so only the first member ever draws.
+
+**Adopting.** A node stores the ID when it executes that command or when a peer announces it,
+whichever comes first. So the ID outlives the session, and no holder's message reaches a node that
+could still draw another. A wiped node cannot tell an earlier cluster from its own, so it waits
+until a majority announces one ID; its recovery needs a majority anyway.
+
+**Checking.** An announcement is the first frame on each link, so it precedes the protocol's
+messages. Those of a peer in conflict (`cluster_id.conflict`) are dropped. Clients and versions
+without IDs announce nothing and are admitted. The check is per group, because groups share links.
+"""
+
+import logging
+import re
+import secrets
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from concur.messages import Codec, encode
+from concur.parts.client import Request
+from concur.parts.sessions import Sessions, opening
+from concur.serve import cluster_id
+from concur.serve.cluster_id import Announcement, Record, conflict
+from concur.serve.disk import Mismatch, SyncFailed
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from concur.serve.server import Server
+
+log = logging.getLogger("concur.serve")
+
+ROUTE = "/cluster-id"
+"""Appended to a group's name to route its announcements."""
+POLL_S, POLL_WITH_ID_S = 0.02, 1.0
+PROPOSE_AGAIN_S = 1.0
+
+_CODEC = Codec([Announcement])
+_SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
+"""No client's name contains a slash. The session table appends the position in the log."""
+
+
+class WrongCluster(Mismatch):
+    """A majority of the members belongs to another cluster than this node's storage."""
+
+
+def is_recovering(replica: Any) -> bool:
+    """Return whether a replica has lost its state and may not vote yet."""
+    return getattr(replica, "recovering", False) or getattr(replica, "status", "") == "recovering"
+
+
+def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
+    """Return the first ID in the log and whether it founded the cluster; None if there is none."""
+    matches = filter(None, map(_SESSION.fullmatch, sessions.table))
+    first = min(matches, key=lambda match: int(match[3]), default=None)
+    return None if first is None else (first[1], first[2] == "founded")
+
+
+class Peers:
+    """One group's view of its peers: what they announced, and whose messages are dropped."""
+
+    def __init__(self, server: "Server") -> None:
+        self.server = server
+        self.record = Record("legacy")
+        self.announced: dict[str, Announcement] = {}
+        self.conflicts: dict[str, str] = {}
+        """The reason, for each peer that belongs to another cluster."""
+        self.blocked: frozenset[str] = frozenset()
+        """The ids whose messages are dropped: all roles on such peers."""
+        self._node = server.config.node
+        self._others = [name for name in server.config.nodes if name != self._node]
+        self._sent: dict[str, Announcement] = {}
+        self._propose_at_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def load(self) -> None:
+        """Read the record from the open store, or create it. Raises OSError."""
+        store = self.server.store
+        if store.cluster is not None:
+            self.record = store.cluster
+            return
+        self.record = Record(
+            "new" if store.kind == "new" else "wiped" if store.kind == "wiped" else "legacy"
+        )
+        cluster_id.write(store.disk, self.record)
+
+    def start(self) -> None:
+        """Start polling the replica, which the host must have by now."""
+        self._timer = self.server.host.loop.call_later(POLL_S, self._poll)
+
+    def expects_id(self) -> bool:
+        """Return whether the node has no ID yet, although nothing keeps a leader from drawing."""
+        return self._timer is not None and not self.record.id and self._can_draw()
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    # --- announcements ----------------------------------------------------------------------------
+
+    def link_up(self, peer: str) -> None:
+        """Send the announcement, before anything else uses the new link."""
+        if peer in self._others:
+            self._sent.pop(peer, None)
+            self._announce()
+
+    def receive(self, source: str, data: bytes) -> None:
+        """Handle a peer's announcement. Raises BadInput if it is malformed."""
+        announcement = _CODEC.decode(data)
+        assert isinstance(announcement, Announcement)
+        if source in self._others:
+            self.announced[source] = announcement
+            self._update()
+
+    def _announcement(self) -> Announcement:
+        server = self.server
+        place = server.host.places.get(self._node)
+        if place is None or not place.node.began:
+            return Announcement(self.record, server.everyone.members, server.store.kind == "wiped")
+        return Announcement(self.record, server.members, is_recovering(place.node))
+
+    def _announce(self) -> None:
+        transport, own = self.server.transport, self._announcement()
+        route = self.server.config.group + ROUTE
+        for peer in filter(transport.reaches, self._others):
+            if self._sent.get(peer) != own and transport.send(
+                route, self._node, peer, "", encode(own)
+            ):
+                self._sent[peer] = own
+        transport.flush()
+
+    # --- checking and adopting --------------------------------------------------------------------
+
+    def _update(self) -> None:
+        """Adopt an announced ID if possible, decide whom to block, and announce any change."""
+        if self.server.host.failed.done():
+            return
+        if not self.record.id:
+            self._adopt_announced()
+        if self.record.id:
+            holders = tuple(sorted({*self.record.holders, *self._holders(self.record.id)}))
+            self._store(replace(self.record, holders=holders))
+        before, self.conflicts = self.conflicts, self._find_conflicts()
+        for peer, why in self.conflicts.items():
+            if before.get(peer) != why:
+                log.warning("%s: ignoring %s: %s", self._node, peer, why)
+        blocked = set(self.conflicts)
+        if not self.record.id:
+            blocked |= {peer for peer, theirs in self.announced.items() if theirs.record.id}
+        everyone = self.server.everyone
+        places = [everyone.universe.index(peer) for peer in blocked]
+        self.blocked = frozenset(
+            ids[at] for _, ids in everyone.roles for at in places if at < len(ids)
+        )
+        self._announce()
+        self._stop_if_outvoted()
+
+    def _find_conflicts(self) -> dict[str, str]:
+        own = self._announcement()
+        return {
+            peer: why
+            for peer, theirs in self.announced.items()
+            if (why := conflict(self._node, own, peer, theirs))
+        }
+
+    def _holders(self, id: str) -> set[str]:
+        return {peer for peer, theirs in self.announced.items() if theirs.record.id == id}
+
+    def _adopt_announced(self) -> None:
+        # One holder's objection rules out its ID, whatever the other holders know.
+        rejected = {self.announced[peer].record.id for peer in self._find_conflicts()}
+        for theirs in self.announced.values():
+            id = theirs.record.id
+            if not id or id in rejected:
+                continue
+            if self.record.origin != "wiped" or _is_majority(self._holders(id), theirs.members):
+                self._adopt(id, theirs.record.founded)
+                return
+
+    def _adopt(self, id: str, founded: bool) -> None:
+        if self._store(replace(self.record, id=id, founded=founded)):
+            log.info("%s: cluster ID %s", self._node, id)
+
+    def _store(self, record: Record) -> bool:
+        """Make `record` durable before it is used. On failure, stop the node and return False."""
+        if record != self.record:
+            disk = self.server.store.disk
+            try:
+                cluster_id.write(disk, record)
+            except OSError as error:
+                self.server.host.fail(SyncFailed(f"{disk}: writing the cluster ID failed: {error}"))
+                return False
+            self.record = record
+        return True
+
+    def _stop_if_outvoted(self) -> None:
+        """Stop, so that the data of another cluster is not served even by a local read."""
+        server = self.server
+        for peer, why in self.conflicts.items():
+            id = self.announced[peer].record.id
+            holders = set(filter(server.transport.reaches, self._holders(id)))
+            outvoted = id and _is_majority(holders, self._announcement().members)
+            if outvoted and not server.host.failed.done():
+                server.host.stop()
+                server.host.failed.set_exception(
+                    WrongCluster(
+                        f"{server.store.disk}: not storage of the cluster that "
+                        f"{', '.join(sorted(holders))} run: {why}. To join that cluster, move "
+                        "this storage away and start without --init"
+                    )
+                )
+
+    # --- drawing ----------------------------------------------------------------------------------
+
+    def _poll(self) -> None:
+        host = self.server.host
+        if host.failed.done():
+            return
+        if not self.record.id:
+            # Between turns, everything that the replica has executed is durable.
+            committed = committed_id(host.places[self._node].node.sessions)
+            if committed is not None:
+                self._adopt(*committed)
+            elif self._can_draw():
+                self._draw()
+        self._update()
+        self._timer = host.loop.call_later(POLL_WITH_ID_S if self.record.id else POLL_S, self._poll)
+
+    def _can_draw(self) -> bool:
+        """Return whether every connected peer supports IDs, and none has announced one."""
+        connected = filter(self.server.transport.reaches, self._others)
+        return all(peer in self.announced for peer in connected) and not any(
+            theirs.record.id and peer not in self.conflicts
+            for peer, theirs in self.announced.items()
+        )
+
+    def _draw(self) -> None:
+        server, founded = self.server, self.record.origin == "new"
+        replica = server.host.places[self._node].node
+        if server.protocol.tags.log and server.handles(Request):
+            now_s = server.host.loop.time()
+            if getattr(replica, "leader", self._node) == self._node and now_s >= self._propose_at_s:
+                self._propose_at_s = now_s + PROPOSE_AGAIN_S
+                name = f"cluster/{secrets.token_hex(16)}/{'founded' if founded else 'upgraded'}"
+                server.host.receive(server.client, self._node, "", Request(opening(name, 1)))
+        elif self._node == server.everyone.members[0] and self.record.origin != "wiped":
+            agreeing = {self._node, *self.announced} - self.conflicts.keys()
+            if _is_majority(agreeing, server.everyone.members):
+                self._adopt(secrets.token_hex(16), founded)
+
+
+def _is_majority(nodes: set[str], members: tuple[str, ...]) -> bool:
+    return 2 * len(nodes.intersection(members)) > len(members)
