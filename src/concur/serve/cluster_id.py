@@ -10,12 +10,10 @@ from zlib import crc32
 
 import msgspec
 
-from concur.errors import BadInput
-from concur.inputs import BYTES_MAX, parse_json
 from concur.messages import Message
 from concur.serve.config import NODES_MAX
-from concur.serve.disk import Damaged, Disk, Mismatch, replace
-from concur.serve.identity import ADVICE
+from concur.serve.disk import Damaged, Disk, replace
+from concur.serve.identity import ADVICE, read_versioned
 from concur.serve.layout import CLUSTER_ID as FILE
 
 FORMAT = 1
@@ -70,11 +68,8 @@ def conflict(a: str, of_a: Announcement, b: str, of_b: Announcement) -> str:
     return ""
 
 
-class _Version(msgspec.Struct):
+class _File(msgspec.Struct):
     format: int
-
-
-class _File(_Version):
     record: Record
     checksum: str
 
@@ -91,19 +86,9 @@ def write(disk: Disk, record: Record) -> None:
 
 def read(disk: Disk) -> Record | None:
     """Return the stored record, or None if there is none. Raises Damaged, Mismatch or OSError."""
-    if FILE not in disk.names():
-        return None
-    data = disk.read(FILE) if disk.size(FILE) <= BYTES_MAX else b""
-    try:
-        version = parse_json(data, FILE, _Version).format
-        stored: _File | None = parse_json(data, FILE, _File) if version <= FORMAT else None
-    except BadInput:
-        raise Damaged(f"{disk}: {FILE} is damaged; {ADVICE}") from None
+    stored = read_versioned(disk, FILE, _File, FORMAT)
     if stored is None:
-        raise Mismatch(
-            f"{disk}: {FILE} has format {version}, expected {FORMAT} or lower: it was written by "
-            "a later version"
-        )
+        return None
     if stored.checksum != _checksum(stored.record):
         raise Damaged(f"{disk}: {FILE} is damaged: its checksum differs; {ADVICE}")
     return stored.record

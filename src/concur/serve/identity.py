@@ -17,6 +17,7 @@ more, so that a node which lost its disk does not use one again either, unless i
 meanwhile.
 """
 
+from typing import TypeVar
 from zlib import crc32
 
 import msgspec
@@ -25,6 +26,8 @@ from concur.errors import BadInput
 from concur.inputs import BYTES_MAX, parse_json
 from concur.serve import layout
 from concur.serve.disk import Damaged, Disk, Mismatch, replace
+
+T = TypeVar("T")
 
 FORMAT = 2
 """Of the whole directory. In 1, which is still read, the room in segments was zeros."""
@@ -84,24 +87,35 @@ def write(
     replace(disk, FILE, msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n")
 
 
+def read_versioned(disk: Disk, name: str, kind: type[T], format_max: int) -> T | None:
+    """Return the JSON file `name`, which has a `format` field, as `kind`; None if it is missing.
+
+    Raises Damaged if it is malformed, and Mismatch if its format is above `format_max`.
+    """
+    if name not in disk.names():
+        return None
+    data = disk.read(name) if disk.size(name) <= BYTES_MAX else b""
+    try:
+        found = parse_json(data, name, _Format).format
+        if found <= format_max:
+            value: T = parse_json(data, name, kind)
+            return value
+    except BadInput:
+        raise Damaged(f"{disk}: {name} is damaged; {ADVICE}") from None
+    raise Mismatch(
+        f"{disk}: storage of format {found}, expected {format_max} or lower: {name} was written "
+        "by a later version"
+    )
+
+
 def read(disk: Disk, identity: Identity) -> Record | None:
     """What the directory says, None if it says nothing.
 
     Raises Mismatch if it belongs to somebody else, Damaged if it cannot be read.
     """
-    if FILE not in disk.names():
-        return None
-    data = disk.read(FILE) if disk.size(FILE) <= BYTES_MAX else b""
-    try:
-        found = parse_json(data, FILE, _Format).format
-        record: Record | None = parse_json(data, FILE, Record) if found <= FORMAT else None
-    except BadInput:
-        raise Damaged(f"{disk}: {FILE} is damaged; {ADVICE}") from None
+    record = read_versioned(disk, FILE, Record, FORMAT)
     if record is None:
-        raise Mismatch(
-            f"{disk}: storage of format {found}, expected {FORMAT} or lower: it was written by a "
-            "later version"
-        )
+        return None
     if record.sealed() != record:
         raise Damaged(f"{disk}: {FILE} is damaged: its checksum differs; {ADVICE}")
     for what in identity.__struct_fields__:
