@@ -336,11 +336,11 @@ def test_the_shipped_matrix_is_read_as_a_file_too() -> None:
 N, T = 'regions = ["a", "b"]\n', "rtt_ms = [[1, 2], [2, 1]]\n"
 
 BAD_TOML = {
-    "truncated": (N + "rtt_ms = [[1, 2], [2", "malformed (Unclosed array (at end of document))"),
-    "not toml": ("hello", "malformed"),
+    "truncated": (N + "rtt_ms = [[1, 2], [2", "Unclosed array (at end of document)"),
+    "not toml": ("hello", "expected TOML"),
     "empty": ("", "no regions, expected regions = [...] and rtt_ms"),
     "no rtt": (N, "no rtt_ms"),
-    "twice": (N + T + T, "malformed (Cannot overwrite a value (at line 3"),
+    "twice": (N + T + T, "Cannot overwrite a value (at line 3"),
     "unknown field": (
         N + T + "jiter = 0.1",
         "unknown field 'jiter', expected one of name, regions",
@@ -359,7 +359,7 @@ BAD_TOML = {
     "row no list": (N + "rtt_ms = [1, 2]", "rtt_ms, row 'a': 1, expected 2 round trips"),
     "rtt scalar": (N + "rtt_ms = 5", "rtt_ms: 5, expected 2 rows"),
     "negative": (N + "rtt_ms = [[1, -2], [2, 1]]", "rtt_ms.a.b: -2, expected a number from 1e-06"),
-    "zero": (N + "rtt_ms = [[0, 2], [2, 1]]", "rtt_ms.a.a: 0, expected"),
+    "zero": (N + "rtt_ms = [[1, 0], [2, 1]]", "rtt_ms.a.b: 0, expected"),
     "nan": (N + "rtt_ms = [[1, 2], [nan, 1]]", "rtt_ms.b.a: nan, expected"),
     "infinite": (N + "rtt_ms = [[1, inf], [2, 1]]", "rtt_ms.a.b: inf, expected"),
     "huge": (N + "rtt_ms = [[1, 1e300], [2, 1]]", "rtt_ms.a.b: 1e+300, expected"),
@@ -386,41 +386,41 @@ BAD_TOML = {
     "no place": (N + T + "client_regions = []", "client_regions: empty"),
     "name": (N + T + "name = 5", "name: 5, expected 1 to 64 printable"),
     "name lines": (N + T + 'name = "a\\nb"', "name: 'a\\nb', expected"),
-    "deep array": ("x = " + "[" * 100_000, "malformed (maximum recursion depth"),
-    "deep field": ("a" + ".a" * 100_000 + " = 1", "a field nested 32 deep"),
-    "not utf-8": (b"\nname = '\xff'", "line 2: not text, expected UTF-8"),
-    "too large": ("#" * (FILE_BYTES_MAX + 1), "larger than 262144 bytes"),
+    "deep array": ("x = " + "[" * 100_000, "nested too deeply"),
+    "deep field": ("a" + ".a" * 100_000 + " = 1", "a key with over 32 parts"),
+    "not utf-8": (b"\nname = '\xff'", "line 2: not UTF-8, expected text"),
+    "too large": ("#" * (FILE_BYTES_MAX + 1), "too large, expected at most 1 MiB"),
 }
 
 BAD_CSV = {
     "empty": ("", "empty, expected a header"),
     "only comments": ("# nothing\n", "empty, expected a header"),
     "no regions": ("from\n", "line 1: no regions"),
-    "semicolons": ("from;a;b\na;1;2\n", "line 1: no regions, expected a header 'from,REGION"),
+    "semicolons": ("from;a;b\na;1;2\n", "line 2: the end, expected a row for 'b'"),
     "truncated": ("from,a,b\na,1,2\n", "line 2: the end, expected a row for 'b'"),
     "truncated row": ("from,a,b\na,1,2\nb,2", "line 3: 1 round trips, expected 2"),
     "long row": ("from,a,b\na,1,2,3\nb,2,1\n", "line 2: 3 round trips, expected 2"),
-    "not square": ("from,a\na,1\nb,2\n", "line 3: a row for 'b', expected the end after 1 rows"),
-    "other row": ("from,a,b\na,1,2\nc,2,1\n", "line 3: a row for 'c', expected 'b' as in"),
-    "rows swapped": ("from,a,b\nb,1,2\na,2,1\n", "line 2: a row for 'b', expected 'a'"),
+    "not square": ("from,a\na,1\nb,2\n", "line 3: a row for 'b', expected one of the header"),
+    "other row": ("from,a,b\na,1,2\nc,2,1\n", "line 3: a row for 'c', expected one of the head"),
+    "row twice": ("from,a,b\nb,1,2\nB,2,1\n", "line 3: a second row for 'b'"),
     "column twice": ("from,a,a\na,1,2\na,2,1\n", "line 1: region 'a' twice"),
     "column unnamed": ("from,a,\na,1,2\n", "line 1: region name ''"),
     "negative": ("from,a\na,-1\n", "line 2, column 'a': -1.0, expected a number from 1e-06"),
-    "zero": ("from,a\na,0\n", "line 2, column 'a': 0.0, expected"),
-    "nan": ("from,a\na,NaN\n", "line 2, column 'a': nan, expected"),
-    "infinite": ("from,a\na,inf\n", "line 2, column 'a': inf, expected"),
+    "zero": ("from,a,b\na,0,0\nb,0,0\n", "line 2, column 'b': 0.0, expected"),
+    "nan": ("from,a,b\na,1,NaN\nb,NaN,1\n", "nothing between 'a' and 'b'"),
+    "infinite": ("from,a\na,inf\n", "line 2, column 'a': 'inf', expected"),
     "huge": ("from,a\na,1e99\n", "line 2, column 'a': 1e+99, expected"),
     "long number": ("from,a\na," + "9" * 9000 + "\n", "line 2, column 'a': inf, expected"),
     "text": ("from,a\na,fast\n", "line 2, column 'a': 'fast', expected a number"),
-    "blank cell": ("from,a,b\na,1,\nb,1,1", "line 2, column 'b': '', expected a number"),
-    "open quote": ('from,a\n"a,1\n', "line 2: malformed"),
+    "blank cell": ("from,a,b\na,1,\nb,,1", "nothing between 'a' and 'b'"),
+    "open quote": ('from,a\n"a,1\n', "line 2: unexpected end of data"),
     "nul": (b"from,a\na,\x001\n", "line 2"),
-    "binary": (b"\x7fELF\xff\xfe", "line 1: not text"),
+    "binary": (b"\x7fELF\xff\xfe", "line 1: not UTF-8"),
     "many regions": (
         "from," + ",".join(f"r{i}" for i in range(65)),
         "65 regions, expected 1 to 64",
     ),
-    "too large": ("#" * (FILE_BYTES_MAX + 1), "larger than 262144 bytes"),
+    "too large": ("#" * (FILE_BYTES_MAX + 1), "too large, expected at most 1 MiB"),
 }
 
 
@@ -462,9 +462,9 @@ def test_a_missing_file_is_named(tmp_path: Path, name: str) -> None:
     assert "\n" not in str(caught.value)
 
 
-def test_a_folder_is_not_a_network(tmp_path: Path) -> None:
+def test_an_empty_folder_is_not_a_network(tmp_path: Path) -> None:
     (tmp_path / "folder.csv").mkdir()
-    with pytest.raises(BadInput, match="no such file"):
+    with pytest.raises(BadInput, match="a folder without ping summaries"):
         network(tmp_path / "folder.csv")
 
 

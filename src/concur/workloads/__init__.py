@@ -1,25 +1,29 @@
-"""What clients do: presets by name, files of parameters or operations, and a default for a machine.
+"""What clients send: presets by name, files of parameters, traces, and a default for a machine.
 
-workload("ycsb-a", keys=100)            # a preset and overrides
-workload("hot-key:conflict=0.5,rate=200")   # the same on a command line
-workload("mine.toml")                   # preset = "ycsb-b", then overrides, one a line
-workload("ops.csv:speed=2")             # one's own operations, see concur.workloads.recorded
+workload("ycsb-a", keys=100)               # a preset and overrides
+workload("hot-key:conflict=0.5,rate=200")  # the same on a command line
+workload("my_load.toml")                   # preset = "ycsb-b", then overrides
+workload("my_load.properties")             # a YCSB property file
+workload("my_trace.csv:speed=2")           # a trace of requests
 """
 
 import os
 import re
-import tomllib
 from typing import Any, get_args
 
 import msgspec
 
 from concur.errors import BadInput
+from concur.inputs import read_toml
 from concur.machines import Machine, all_machines
+from concur.tables.cells import shown
+from concur.tables.text import is_decoration, open_text, warn
 from concur.workloads.base import ClientScript, Workload, one_line
 from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
 from concur.workloads.recorded import ENDINGS, Recorded
 from concur.workloads.redis import RedisMix
+from concur.workloads.ycsb import is_ycsb, read_ycsb
 
 __all__ = [
     "ClientScript",
@@ -92,34 +96,43 @@ def presets() -> tuple[str, ...]:
     return tuple(_PRESETS)
 
 
-_FILE = re.compile(rf"(.*(?:{'|'.join(map(re.escape, ENDINGS))}))(?::(.*))?", re.DOTALL)
+_TOML = re.compile(r"""\s*["']?preset["']?\s*=""")
 
 
 def workload(
-    name_or_path: str, *, on: Machine[Any, Any] | None = None, **overrides: Any
+    name_or_path: "str | os.PathLike[str]", *, on: Machine[Any, Any] | None = None, **overrides: Any
 ) -> Workload:
-    """A workload by name (`name:parameter=value,...` works too), from a TOML file that names one,
-    or out of a .csv, .jsonl or .ndjson file of operations, which takes parameters as well and may
-    be for several machines: `on` says for which.
+    """Return a preset by name, or the workload in a file.
 
-    Raises BadInput for an unknown name, listing the presets, and for wrong parameters and files.
+    A file is a trace, a YCSB property file, or TOML that names a preset; its contents decide which.
+    Parameters follow a colon, as in `ycsb-a:keys=100,rate=5`, or are given as `overrides`. `on`
+    is the machine that a trace is for; by default its operations decide.
+
+    Whatever a file has that is ignored or defaulted is reported as an `InputWarning`. Raises
+    BadInput for an unknown name, for wrong parameters, and for a malformed or ambiguous file.
     """
-    operations = _FILE.fullmatch(name_or_path)
-    if operations:
-        path, rest = operations[1], operations[2]
-        given = _parameters(path, rest) | overrides
-        if on is not None:
-            given["of"] = on.name if on in all_machines() else on
-        return Recorded(name=path, file=path, **_clean(path, Recorded, given, ("file", "digest")))
-    if name_or_path.endswith(".toml") or os.sep in name_or_path:
-        return _from_file(name_or_path, overrides)
-    name, colon, rest = name_or_path.partition(":")
-    if name not in _PRESETS:
+    name, rest = _split(os.fspath(name_or_path))
+    if name in _PRESETS:
+        return _make(name, _parameters(name, rest) | overrides)
+    if not (_has_ending(name) or os.sep in name or os.path.exists(name)):
         raise BadInput(
             f"workload {name!r}: unknown, expected one of {', '.join(_PRESETS)}, or a .toml, "
-            f"{', '.join(ENDINGS[:-1])} or {ENDINGS[-1]} file"
+            f"{', '.join(ENDINGS)}, YCSB property or other file that exists"
         )
-    return _make(name, _parameters(name, rest if colon else None) | overrides)
+    found, notes = _from_file(name, _parameters(name, rest) | overrides, on)
+    warn(notes)
+    return found
+
+
+def _has_ending(path: str) -> bool:
+    return path.lower().endswith((".toml", *ENDINGS))
+
+
+def _split(spec: str) -> tuple[str, str | None]:
+    """Split `name:parameters`. The path of a file may hold colons itself."""
+    cuts = [len(spec), *reversed([at for at, c in enumerate(spec) if c == ":"])]
+    cut = next((at for at in cuts if _has_ending(spec[:at]) or os.path.isfile(spec[:at])), cuts[-1])
+    return spec[:cut], spec[cut + 1 :] if cut < len(spec) else None
 
 
 def _parameters(name: str, text: str | None) -> dict[str, Any]:
@@ -182,7 +195,7 @@ def _clean(
             choices = ", ".join(map(str, get_args(types[parameter])))
             expected = _EXPECTED.get(types[parameter], f"one of {choices}" if choices else "")
             why = f", expected {expected}" if expected else f": {one_line(error)}"
-            raise BadInput(f"workload {name}: {parameter}={value!r}{why}") from None
+            raise BadInput(f"workload {name}: {parameter}={shown(value)}{why}") from None
     return clean
 
 
@@ -197,20 +210,39 @@ _EXPECTED: dict[Any, str] = {
 """What types of parameters are to people."""
 
 
-def _from_file(path: str, overrides: dict[str, Any]) -> Workload:
-    try:
-        with open(path, "rb") as file:
-            given = tomllib.load(file)
-    except OSError as error:
-        raise BadInput(f"workload file {path}: {error.strerror}, expected a TOML file") from None
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise BadInput(f"workload file {path}: {one_line(error)}, expected TOML") from None
+def _from_file(
+    path: str, given: dict[str, Any], on: Machine[Any, Any] | None
+) -> tuple[Workload, list[str]]:
+    """Return the workload in a file of any kind, and the notes about it."""
+    where = f"workload file {path}"
+    toml = path.lower().endswith(".toml")
+    if not toml and os.path.isfile(path):
+        try:
+            with open(path, "rb") as file, open_text(file, where) as text:
+                # A quoted value of a trace may hold any line, so the first one must fit as well.
+                first = next((line for line in text.head if not is_decoration(line)), "")
+                head = [] if re.match(r"[^=!]*[,;{]", first) else text.head
+                toml = any(map(_TOML.match, head))
+                if not toml and (is_ycsb(head) or path.lower().endswith(".properties")):
+                    return Mix(name=path, **read_ycsb(text, _clean(path, Mix, given))), text.notes
+        except OSError as error:
+            raise BadInput(f"{where}: {error.strerror}, expected a readable file") from None
+    elif not _has_ending(path):
+        toml = True  # a pipe can be read only once, and every worker rereads a trace
+    if toml:
+        return _from_toml(path, where, given), []
+    if on is not None:
+        given["of"] = on.name if on in all_machines() else on
+    found = Recorded(name=path, file=path, **_clean(path, Recorded, given, ("file", "digest")))
+    return found, found.recording().notes
+
+
+def _from_toml(path: str, where: str, overrides: dict[str, Any]) -> Workload:
+    given = read_toml(path, where)
     preset = given.pop("preset", None)
-    if preset not in _PRESETS:
-        raise BadInput(
-            f"workload file {path}: preset={preset!r}, expected one of {', '.join(_PRESETS)}"
-        )
+    if not isinstance(preset, str) or preset not in _PRESETS:
+        raise BadInput(f"{where}: preset={shown(preset)}, expected one of {', '.join(_PRESETS)}")
     try:
         return _make(preset, {**given, **overrides})
     except BadInput as error:
-        raise BadInput(f"workload file {path}: {error}") from None
+        raise BadInput(f"{where}: {error}") from None

@@ -140,6 +140,9 @@ SHARES = "reads", "updates", "inserts", "scans", "deletes", "modifies"
 
 YCSB_RECORD_BYTES = 1000
 _YCSB = tuple(f"ycsb-{letter}" for letter in "abcdef")
+_TWITTER = tuple(
+    f"twitter-{kind}" for kind in ("read-heavy", "mixed", "write-heavy", "counters", "hot")
+)
 
 
 class Mix(Written, frozen=True, kw_only=True):
@@ -226,7 +229,7 @@ class Mix(Written, frozen=True, kw_only=True):
                 )
             elif self.updates or self.modifies:
                 notes.append("YCSB updates one field of a record; here an update writes all of it.")
-        elif self.name.startswith("twitter-") and "." not in self.name:
+        elif self.name in _TWITTER:
             notes.append(
                 f"Twitter's caches hold millions of keys; here there are {self.keys} "
                 f"(keys={KEYS_MAX} is the most)."

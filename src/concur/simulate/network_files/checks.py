@@ -1,0 +1,54 @@
+"""Limits of a network's fields, and the checks that `Network` and its file readers share."""
+
+from typing import NoReturn
+
+from concur.errors import BadInput
+from concur.tables.cells import shown
+
+DELAY_MS_MAX = 3_600_000.0
+"""An hour: Mars is 45 minutes away and back. Anything longer is a slip of the unit."""
+
+REGIONS_MAX = 64
+NAME_LENGTH_MAX = 64
+
+
+def reject(where: str, what: str, expected: str) -> NoReturn:
+    """Raise a BadInput of one line."""
+    raise BadInput(f"{where}: {what}, expected {expected}")
+
+
+def number(where: str, value: object, least: float, most: float) -> float:
+    """Return `value` if it is a number within the bounds. Raises BadInput."""
+    if (
+        not isinstance(value, int | float)
+        or isinstance(value, bool)
+        or not least <= value <= most  # false for NaN
+    ):
+        reject(where, shown(value), f"a number from {least:.10g} to {most:.10g}")
+    return value
+
+
+def strings(where: str, value: object) -> tuple[str, ...]:
+    """Return `value` if it is a list of strings. Raises BadInput."""
+    if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
+        reject(where, shown(value), "a list of region names")
+    return tuple(value)
+
+
+def region_names(where: str, names: object) -> tuple[str, ...]:
+    """Return `names` if it is a list of distinct, printable names. Raises BadInput."""
+    regions = strings(where, names)
+    if not 0 < len(regions) <= REGIONS_MAX:
+        reject(where, f"{len(regions)} regions", f"1 to {REGIONS_MAX}")
+    for region in regions:
+        if not (0 < len(region) <= NAME_LENGTH_MAX and region.isprintable() and region.strip()):
+            expected = f"1 to {NAME_LENGTH_MAX} printable characters"
+            reject(where, f"region name {shown(region)}", expected)
+        if regions.count(region) > 1:
+            reject(where, f"region {region!r} twice", "each region once")
+    return regions
+
+
+def to_ns(ms: float) -> int:
+    """Convert milliseconds to nanoseconds."""
+    return round(ms * 1_000_000)

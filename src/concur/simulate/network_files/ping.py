@@ -1,0 +1,120 @@
+"""Read round trips from a folder of `ping` output (Linux, BusyBox, macOS, BSD or Windows).
+
+The summary of a ping does not say where it ran, so the file names do: `FROM-to-TO.txt`,
+`FROM/TO.txt`, or `FROM.txt` with one summary for each host that is named after a region.
+"""
+
+import re
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from concur.inputs import decode_text, read_bytes
+from concur.simulate.network_files.checks import REGIONS_MAX, reject
+from concur.simulate.network_files.round_trips import RoundTrips, find_region
+from concur.tables.cells import fold, listed, one_line, shown
+
+_FILES_MAX = 2 * REGIONS_MAX**2
+_FILE_BYTES_MAX = 16 << 20  # two days of one reply a second
+_SUMMARY = re.compile(r"^(?:--- (\S+) ping6? statistics ---|Ping statistics for (\S+):)", re.M)
+_MEAN = re.compile(r"(?:min/avg/max\S{0,20} = [\d.,]+/|Average = )(\d{1,9}(?:[.,]\d+)?)(?:/| ?ms)")
+_LOSS = re.compile(r"(\d{1,3}(?:[.,]\d{1,9})?)% (?:packet )?loss")
+_ARROW = re.compile(r"[-_ .]to[-_ .]|->|--|__", re.IGNORECASE)
+_NAMING = "files named FROM-to-TO.txt or FROM/TO.txt"
+
+
+class _Ping(NamedTuple):
+    where: str
+    folder: str  # empty for the top one
+    name: str  # of the file, without its extension
+    host: str
+    rtt_ms: float
+
+
+def read_ping_folder(folder: Path, where: str) -> tuple[dict[str, Any], list[str]]:
+    """Return `regions` and `one_way_ns` from the mean of each summary, and notes.
+
+    Raises BadInput, or OSError if a folder cannot be listed.
+    """
+    pings: list[_Ping] = []
+    ignored, lossy = [], []
+    for path in _files(folder, where):
+        relative = path.relative_to(folder)
+        here = f"{where}/{one_line(relative.as_posix())}"
+        data = read_bytes(path, here, _FILE_BYTES_MAX)
+        if b"ping" not in data.replace(b"\0", b"").lower():
+            ignored.append(relative.as_posix())
+            continue
+        text = decode_text(data, here)
+        parts = _SUMMARY.split(text)
+        if len(parts) == 1:
+            if re.search(r"^(?:PING|Pinging) ", text, re.M):
+                reject(here, "no summary", "the last lines of ping's output, as from ping -c 20")
+            ignored.append(relative.as_posix())
+        name = path.stem if path.suffix.lower() in (".txt", ".log", ".out", ".ping") else path.name
+        for unix, windows, summary in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):
+            host, mean, loss = unix or windows, _MEAN.search(summary), _LOSS.search(summary)
+            if mean is None:
+                reject(here, f"no reply from {shown(host)}", "a summary with min/avg/max")
+            if loss and loss[1].strip("0.,"):
+                lossy.append(relative.as_posix())
+            rtt_ms = float(mean[1].replace(",", "."))
+            pings.append(_Ping(here, relative.parent.name, name, host, rtt_ms))
+    if not pings:
+        reject(where, "a folder without ping summaries", _NAMING)
+    notes = []
+    if ignored:
+        notes.append(f"ignored {listed(ignored)}: no ping summary")
+    if lossy:
+        notes.append(f"ignored the packet loss in {listed(lossy)}; a TOML network can set `loss`")
+    trips = RoundTrips()
+    for ping, (source, target) in zip(pings, _ends(pings), strict=True):
+        here = ping.where
+        trips.add(here, trips.region(here, source), trips.region(here, target), ping.rtt_ms)
+    return trips.fields(where, notes.append), [f"{where}: {note}" for note in notes]
+
+
+def _files(folder: Path, where: str) -> list[Path]:
+    files: list[Path] = []
+    for entry in folder.iterdir():
+        if not entry.name.startswith("."):
+            inner = entry.iterdir() if entry.is_dir() else [entry]
+            files += [path for path in inner if path.is_file() and not path.name.startswith(".")]
+        if len(files) > _FILES_MAX:
+            reject(where, f"over {_FILES_MAX} files", "a folder of ping summaries only")
+    return sorted(files)
+
+
+def _ends(pings: list[_Ping]) -> list[tuple[str, str]]:
+    """Return the source and target region of each ping. Raises BadInput if they are unclear."""
+    if all(ping.folder for ping in pings):
+        return [(ping.folder, ping.name) for ping in pings]
+    if ends := _split_names(pings, _ARROW):
+        return ends
+    sources = list(dict.fromkeys(ping.name for ping in pings))
+    if len(sources) < len(pings) or all(_host_region(ping, sources) in sources for ping in pings):
+        for ping in pings:
+            if re.fullmatch(r"[\d.]+|.*:.*", ping.host) and ping.host not in sources:
+                reject(ping.where, f"no region is named {shown(ping.host)}", _NAMING)
+        return [(ping.name, _host_region(ping, sources)) for ping in pings]
+    readings = [ends for mark in "_- ,." if (ends := _split_names(pings, re.compile(f"[{mark}]")))]
+    if len(readings) == 1:
+        return readings[0]
+    ends = []
+    for ping in pings:  # as in us-east-1-eu-west-1.txt, with the host eu-west-1
+        target = ping.host.split(".")[0]
+        cut = len(ping.name) - len(target) - 1
+        if cut < 1 or fold(ping.name[cut:]) != f"_{fold(target)}":
+            reject(ping.where, "cannot tell the two regions from the name", _NAMING)
+        ends.append((ping.name[:cut], ping.name[cut + 1 :]))
+    return ends
+
+
+def _split_names(pings: list[_Ping], separator: re.Pattern[str]) -> list[tuple[str, str]]:
+    """Return the two halves of every file name, or nothing if one has no two."""
+    halves = [separator.split(ping.name) for ping in pings]
+    return [(a, b) for a, b in halves] if all(len(two) == 2 for two in halves) else []
+
+
+def _host_region(ping: _Ping, sources: list[str]) -> str:
+    label = ping.host.split(".")[0]
+    return find_region(ping.host, sources) or find_region(label, sources) or label

@@ -1,0 +1,85 @@
+"""Collect measured round trips and complete them to a matrix of one-way delays."""
+
+import unicodedata
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from concur.simulate.network_files.checks import (
+    DELAY_MS_MAX,
+    number,
+    region_names,
+    reject,
+    to_ns,
+)
+from concur.tables.cells import fold, listed
+
+INTRA_REGION_RTT_MS = 0.5
+"""The round trip within a region, where a file gives none: that of the `datacenter` preset."""
+
+
+def find_region(name: str, regions: Sequence[str]) -> str | None:
+    """Return the region that is `name`, or else the only one that folds alike; None without."""
+    if name in regions:
+        return name
+    alike = [region for region in regions if fold(region) == fold(name)]
+    return alike[0] if len(alike) == 1 else None
+
+
+def tidy(name: str) -> str:
+    """Return a region's name with composed accents and single, ordinary spaces."""
+    return " ".join(unicodedata.normalize("NFC", name).split())
+
+
+def one_way_ns(where: str, rtt_ms: object) -> int:
+    """Return half of a round trip, in nanoseconds. Raises BadInput."""
+    return to_ns(number(where, rtt_ms, 1e-6, DELAY_MS_MAX) / 2)
+
+
+class RoundTrips:
+    """Round trips between regions, in the order in which the regions first appear."""
+
+    def __init__(self, regions: Sequence[str] = ()) -> None:
+        self.regions = list(regions)
+        self._delays_ns: dict[tuple[str, str], int] = {}
+
+    def region(self, where: str, name: str) -> str:
+        """Return the first spelling of a region, and add it if it is new. Raises BadInput."""
+        known = find_region(tidy(name), self.regions)
+        if known is None:
+            self.regions.append(known := tidy(name))
+            region_names(where, self.regions)
+        return known
+
+    def add(self, where: str, source: str, target: str, rtt_ms: object) -> None:
+        """Record a round trip; None, or 0 within a region, leaves it open. Raises BadInput."""
+        if rtt_ms is None or (source == target and rtt_ms == 0 and rtt_ms is not False):
+            return
+        delay_ns = one_way_ns(where, rtt_ms)
+        if self._delays_ns.setdefault((source, target), delay_ns) != delay_ns:
+            reject(where, f"a second round trip from {source!r} to {target!r}", "each pair once")
+
+    def fields(
+        self, where: str, note: Callable[[str], None], intra_ns: int | None = None
+    ) -> dict[str, Any]:
+        """Return `regions` and `one_way_ns`. A direction that is missing mirrors the other.
+
+        `intra_ns` is the one-way delay within regions that have none. Raises BadInput.
+        """
+        known, regions = self._delays_ns, self.regions
+        pairs = [(a, b) for a in regions for b in regions if a != b]
+        mirrored = [(a, b) for a, b in pairs if (a, b) not in known]
+        for a, b in mirrored:
+            if (b, a) not in known:
+                reject(where, f"nothing between {a!r} and {b!r}", "a round trip for every pair")
+        if 0 < len(mirrored) < len(pairs) // 2:  # a whole triangle is no surprise
+            names = listed([f"{a} to {b}" for a, b in mirrored])
+            note(f"no round trip for {names}; using the opposite direction")
+        if intra_ns is None:
+            intra_ns = to_ns(INTRA_REGION_RTT_MS / 2)
+            if defaulted := [region for region in regions if (region, region) not in known]:
+                names = listed(sorted(defaulted))
+                note(f"no round trip within {names}; using {INTRA_REGION_RTT_MS} ms")
+        matrix = tuple(
+            tuple(known.get((a, b), known.get((b, a), intra_ns)) for b in regions) for a in regions
+        )
+        return {"regions": tuple(regions), "one_way_ns": matrix}

@@ -1,0 +1,92 @@
+"""Convert the fields of a network's TOML file."""
+
+from collections.abc import Callable
+from typing import Any
+
+from concur.simulate.network_files.checks import (
+    DELAY_MS_MAX,
+    number,
+    region_names,
+    reject,
+    strings,
+    to_ns,
+)
+from concur.simulate.network_files.round_trips import RoundTrips, find_region, one_way_ns
+from concur.tables.cells import fold, one_line, shown
+
+BANDWIDTH_MBIT_S_MAX = 1e7
+
+_FIELDS = (
+    "name", "regions", "rtt_ms", "intra_region_rtt_ms", "distribution", "jitter", "loss",
+    "duplicate", "reorder", "bandwidth_mbit_s", "clock_skew_ms", "replica_regions",
+    "client_regions",
+)  # fmt: skip
+
+
+def read_fields(fields: dict[str, Any], where: str, note: Callable[[str], None]) -> dict[str, Any]:
+    """Return the fields of a `Network` for those of the file. Raises BadInput."""
+    for field in fields:
+        if field not in _FIELDS:
+            reject(where, f"unknown field {shown(field)}", f"one of {', '.join(_FIELDS)}")
+    for field in ("regions", "rtt_ms"):
+        if field not in fields:
+            reject(where, f"no {field}", "regions = [...] and rtt_ms = [[...], ...]")
+    regions = region_names(f"{where}, regions", fields["regions"])
+    trips = RoundTrips(regions)
+    intra_ns = None
+    if "intra_region_rtt_ms" in fields:
+        intra_ns = one_way_ns(f"{where}, intra_region_rtt_ms", fields["intra_region_rtt_ms"])
+    if isinstance(fields["rtt_ms"], dict):
+        _add_pairs(trips, where, fields["rtt_ms"])
+    else:
+        _add_matrix(trips, where, fields["rtt_ms"])
+        if intra_ns is not None and all(row[i] for i, row in enumerate(fields["rtt_ms"])):
+            reject(f"{where}, intra_region_rtt_ms", "beside a matrix", "the diagonal of rtt_ms")
+    values = trips.fields(f"{where}, rtt_ms", note, intra_ns)
+    for field in ("name", "distribution", "jitter", "loss", "duplicate", "reorder"):
+        if field in fields:
+            values[field] = fields[field]
+    if isinstance(values.get("distribution"), str):
+        values["distribution"] = fold(values["distribution"]).replace("_", "-")
+    if "clock_skew_ms" in fields:
+        skew_ms = number(f"{where}, clock_skew_ms", fields["clock_skew_ms"], 0, DELAY_MS_MAX)
+        values["clock_skew_ns"] = to_ns(skew_ms)
+    if "bandwidth_mbit_s" in fields:
+        mbit_s = fields["bandwidth_mbit_s"]
+        number(f"{where}, bandwidth_mbit_s", mbit_s, 0.001, BANDWIDTH_MBIT_S_MAX)
+        values["bandwidth_bytes_per_s"] = round(mbit_s * 125_000)
+    for field in ("replica_regions", "client_regions"):
+        if field in fields:
+            names = strings(f"{where}, {field}", fields[field])
+            if not names:
+                reject(f"{where}, {field}", "empty", "at least one region")
+            values[field] = tuple(find_region(name, regions) or name for name in names)
+    return values
+
+
+def _add_matrix(trips: RoundTrips, where: str, rtt_ms: object) -> None:
+    n = len(trips.regions)
+    if not isinstance(rtt_ms, list) or len(rtt_ms) != n:
+        found = f"{len(rtt_ms)} rows" if isinstance(rtt_ms, list) else shown(rtt_ms)
+        reject(f"{where}, rtt_ms", found, f"{n} rows, one for each region")
+    for source, row in zip(trips.regions, rtt_ms, strict=True):
+        if not isinstance(row, list) or len(row) != n:
+            found = f"{len(row)} round trips" if isinstance(row, list) else shown(row)
+            reject(f"{where}, rtt_ms, row {source!r}", found, f"{n} round trips")
+        for target, rtt in zip(trips.regions, row, strict=True):
+            trips.add(f"{where}, rtt_ms.{source}.{target}", source, target, rtt)
+
+
+def _add_pairs(trips: RoundTrips, where: str, rtt_ms: dict[str, Any]) -> None:
+    def region(here: str, name: str) -> str:
+        found = find_region(name, trips.regions)
+        if found is None:
+            reject(here, f"unknown region {shown(name)}", f"one of {', '.join(trips.regions)}")
+        return found
+
+    for source, row in rtt_ms.items():
+        if not isinstance(row, dict):
+            reject(f"{where}, rtt_ms.{one_line(source)}", shown(row), "rtt_ms.FROM.TO = number")
+        for target, rtt in row.items():
+            here = f"{where}, rtt_ms.{one_line(source)}.{one_line(target)}"
+            trips.add(here, region(here, source), region(here, target), rtt)

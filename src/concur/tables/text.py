@@ -1,0 +1,129 @@
+"""Stream the lines of a text file in any common encoding, with a bounded look ahead."""
+
+import codecs
+import hashlib
+import io
+import re
+import warnings
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain
+from typing import IO
+
+from concur.errors import BadInput, InputWarning
+from concur.inputs import encoding_of
+
+LINE_BYTES_MAX = 8 << 20
+NOTES_MAX = 20
+
+_HEAD_LINES = 128  # with content; a title and a matrix of 64 regions fit
+_HEAD_CHARACTERS = 1 << 20
+_DECORATION = re.compile(r"\s*+(?:$|```|#(?!N/A|DIV/0!|VALUE!|REF!|NUM!|NAME\?))")
+_NOT_TEXT = (
+    (rb"PK\x03\x04|\xd0\xcf\x11\xe0", "a spreadsheet or an archive, expected text: save it as CSV"),
+    (rb"\x1f\x8b|\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY", "compressed, expected text: unpack it first"),
+    (rb"PAR1\x15", "a Parquet file, expected text: save it as CSV"),
+)
+
+
+class Malformed(Exception):
+    """What is wrong with the current line, and what was expected. `open_text` adds where."""
+
+
+class Text:
+    """The lines of one file, with their line ends. Iterate once.
+
+    `head` holds the first lines, for recognising the format. `line` counts the lines that iteration
+    has yielded and `digest` covers exactly those, so neither depends on the look ahead.
+    """
+
+    def __init__(self, file: IO[bytes], where: str, line_bytes_max: int) -> None:
+        self.where = where
+        self.line = 0
+        self.unit = "line"
+        """What `line` counts; a reader of a JSON array counts its items instead."""
+        self.digest = hashlib.blake2b(digest_size=16)
+        self.notes: list[str] = []
+        self._limit = line_bytes_max
+        start = file.read(1 << 16)
+        file.seek(0)
+        for signature, complaint in _NOT_TEXT:
+            if re.match(signature, start):
+                raise BadInput(f"{where}: {complaint}")
+        if start.startswith(codecs.BOM_UTF8):
+            self.digest.update(codecs.BOM_UTF8)
+        encoding = _encoding(start)
+        # Invalid bytes become surrogates, which are reported only if their line is read.
+        errors = "surrogateescape" if encoding == "utf-8-sig" else "surrogatepass"
+        only_cr = b"\r" in start and b"\n" not in start
+        self._file = io.TextIOWrapper(file, encoding, errors, newline="" if only_cr else "\n")
+        self.head: list[str] = []
+        lines = characters = 0
+        while lines < _HEAD_LINES and characters < _HEAD_CHARACTERS and (line := self._read()):
+            self.head.append(line)
+            lines += not is_decoration(line)
+            characters += len(line)
+        self._lines = self._iterate()
+
+    def __iter__(self) -> Iterator[str]:
+        return self._lines
+
+    def at(self, line: int) -> str:
+        """Return the file and the line for a message; the file alone for line 0."""
+        return f"{self.where}, {self.unit} {line}" if line else self.where
+
+    def note(self, message: str) -> None:
+        """Record, once, that something was ignored or defaulted."""
+        note = f"{self.where}: {message}"
+        if note not in self.notes and len(self.notes) < NOTES_MAX:
+            self.notes.append(note)
+
+    def _read(self) -> str:
+        try:
+            return self._file.readline(self._limit + 1)
+        except UnicodeDecodeError:
+            raise BadInput(f"{self.where}: damaged UTF-16 or UTF-32, expected text") from None
+
+    def _iterate(self) -> Iterator[str]:
+        for line in chain(self.head, iter(self._read, "")):
+            self.line += 1
+            try:
+                data = line.encode()
+            except UnicodeEncodeError:
+                raise Malformed("not UTF-8, expected text saved as UTF-8 or UTF-16") from None
+            if len(data) > self._limit:
+                raise Malformed(f"longer than {self._limit} bytes, expected shorter lines")
+            self.digest.update(data)
+            yield line
+
+
+@contextmanager
+def open_text(file: IO[bytes], where: str, line_bytes_max: int = LINE_BYTES_MAX) -> Iterator[Text]:
+    """Give the `Text` of a seekable file, and turn `Malformed` into a BadInput with the line.
+
+    `where` names the file in errors and notes.
+    """
+    text = Text(file, where, line_bytes_max)
+    try:
+        yield text
+    except Malformed as error:
+        raise BadInput(f"{text.at(text.line)}: {error}") from None
+
+
+def is_decoration(line: str) -> bool:
+    """Return whether a line is blank, a code fence, or a `#` comment (but not `#N/A`)."""
+    return bool(_DECORATION.match(line))
+
+
+def warn(notes: Iterable[str]) -> None:
+    """Issue each note as an `InputWarning`, attributed to the caller of the calling function."""
+    for note in notes:
+        warnings.warn(note, InputWarning, stacklevel=3)
+
+
+def _encoding(start: bytes) -> str:
+    if re.match(rb"(?:[^\0]\0){4}", start):  # UTF-16 without a byte order mark
+        return "utf-16-le"
+    if re.match(rb"(?:\0[^\0]){4}", start):
+        return "utf-16-be"
+    return encoding_of(start)

@@ -1,0 +1,5 @@
+"""Read a trace of requests from a file.
+
+`formats` turns tables, JSON and Twitter's cache traces into records with the fields of `columns`.
+`reader` checks the records and collects them in a `recording`, and `commands` chooses the machine.
+"""

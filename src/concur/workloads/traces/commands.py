@@ -1,0 +1,154 @@
+"""Choose the machine of a trace, and check that each row is one of its commands."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from concur.errors import BadInput
+from concur.inputs import parse_json
+from concur.machines import Machine, all_machines, machine
+from concur.tables.cells import fold, shown
+from concur.tables.text import Text
+from concur.workloads.traces.formats import tuples
+from concur.workloads.traces.recording import ABSENT, Recording, Row
+
+_PREFERRED = ("kv", "register", "counter", "lock", "queue")
+_KEYLESS = ("register", "counter", "lock")
+
+_KV_SYNONYMS = {
+    "read": "get",
+    "set": "put",
+    "write": "put",
+    "update": "put",
+    "insert": "put",
+    "del": "delete",
+}
+"""What Redis, YCSB and others call the operations of the key-value store."""
+
+_WRITES = ("put", "append", "write", "enqueue")
+"""Operations that need a value."""
+
+_PAIRS = {"cas": "[old, new]", "scan": "[first key, how many]", "release": "[owner, token]"}
+"""Operations whose value is a pair."""
+
+
+def resolve(
+    found: Recording, target: Machine[Any, Any] | None, text: Text, lines: Sequence[int]
+) -> None:
+    """Set the machine of a recording, and respell its operations and values as that expects.
+
+    Without `target`, the machine is the first that has all the operations. `lines` has the line of
+    each row, for errors. Raises BadInput.
+    """
+    names = list(dict.fromkeys(row.f for row in found.rows))
+    target = target or _choose(names)
+    if target is None:
+        odd, complaint = _no_machine(names)
+        position = next(at for at, row in enumerate(found.rows) if row.f == odd)
+        raise BadInput(f"{text.at(lines[position])}: {complaint}")
+    found.machine = target.name
+    ours = target in all_machines()
+    spelled = _spellings(names, target, synonyms=ours and target.name == "kv")
+    for name, operation in spelled.items():
+        if fold(name) != fold(operation):
+            text.note(f"replaying {shown(name)} as {operation}")
+    if ours and target.name in _KEYLESS and any(row.key is not None for row in found.rows):
+        hint = "; --machine kv keeps them" if target.name == "register" else ""
+        text.note(f"ignored the keys, because a {target.name} has none{hint}")
+    for position, row in enumerate(found.rows):
+        if (f := spelled.get(row.f, row.f)) != row.f:
+            row = found.rows[position] = msgspec.structs.replace(row, f=f)
+        if complaint := _check(found, position, target):
+            raise BadInput(f"{text.at(lines[position])}: {complaint}")
+
+
+def _check(found: Recording, position: int, target: Machine[Any, Any]) -> str:
+    """Return why a row is no command, or "". A text value is parsed as JSON where that helps."""
+    row = found.rows[position]
+    if row.size == ABSENT and row.f in _WRITES:
+        return f"{row.f} without a value, expected value or value_bytes"
+    try:
+        target.encode(found.command(position, target))
+        return ""
+    except BadInput as error:
+        complaint = str(error)
+    for value in _readings(row.value):
+        found.rows[position] = msgspec.structs.replace(row, value=value)
+        try:
+            target.encode(found.command(position, target))
+            return ""
+        except BadInput:
+            pass
+    return _explain(row, target) or complaint
+
+
+def _readings(value: Any) -> Iterator[Any]:
+    """Yield what else a value may mean: text as JSON, and 2.0, as pandas writes it, as 2."""
+    if isinstance(value, str):
+        try:
+            value = tuples(parse_json(value, "value"))
+        except BadInput:
+            return
+        if value is not None:
+            yield value
+    if isinstance(value, float) and value.is_integer() and abs(value) < 2**53:
+        yield int(value)
+
+
+def _operations(target: Machine[Any, Any]) -> list[str]:
+    return [str(kind.__struct_config__.tag) for kind in target.commands]
+
+
+def _spellings(names: Iterable[str], target: Machine[Any, Any], synonyms: bool) -> dict[str, str]:
+    """Return the machine's operation for each name that has one."""
+    exact = _operations(target)
+    folded = (_KV_SYNONYMS if synonyms else {}) | {fold(name): name for name in exact}
+    return {
+        name: name if name in exact else folded[fold(name)]
+        for name in names
+        if fold(name) in folded
+    }
+
+
+def _choose(names: list[str]) -> Machine[Any, Any] | None:
+    for name, synonyms in (*((name, False) for name in _PREFERRED), ("kv", True)):
+        if len(_spellings(names, machine(name), synonyms)) == len(names):
+            return machine(name)
+    return None
+
+
+def _no_machine(names: list[str]) -> tuple[str, str]:
+    """Return the first operation that the best machine lacks, and the error."""
+    known = max((_spellings(names, machine(name), name == "kv") for name in _PREFERRED), key=len)
+    odd = next(name for name in names if name not in known)
+    beside = f" beside {', '.join(dict.fromkeys(known.values()))}" if known else ""
+    return odd, (
+        f"operation {odd[:40]!r}{beside}, expected operations of one machine: "
+        + "; ".join(f"{name} has {', '.join(_operations(machine(name)))}" for name in _PREFERRED)
+        + "; or --machine package.module:Class"
+    )
+
+
+def _explain(row: Row, target: Machine[Any, Any]) -> str:
+    """Return why a built-in machine rejects a row, in the file's terms; "" if that is unknown."""
+    f, key = row.f, row.key
+    if target not in all_machines():
+        return ""
+    if f not in _operations(target):
+        known = ", ".join(_operations(target))
+        return f"unknown operation {f[:40]!r}, expected one of the machine {target.name}: {known}"
+    if target.name == "kv" and f != "scan" and key is None:
+        return f"{f} without a key, expected one in the column key"
+    if not isinstance(key, str | None):
+        return f"{f} with key {shown(key)}, expected text"
+    if row.size >= 0 and f not in _WRITES and f != "cas":
+        return f"{f} with value_bytes, expected a value"
+    if f in _PAIRS:
+        parsed = next(_readings(row.value), row.value)
+        if not isinstance(parsed, tuple) or len(parsed) != 2:
+            given = "without a value" if row.value is None else f"with value {shown(row.value)}"
+            return f"{f} {given}, expected {_PAIRS[f]}, a list as JSON has them"
+    elif row.value is None and f in ("add", "fetch-add", "acquire"):
+        return f"{f} without a value, expected one in the column value"
+    return ""

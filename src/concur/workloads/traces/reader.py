@@ -1,0 +1,163 @@
+"""Check the records of a trace and collect them in a `Recording`."""
+
+from array import array
+from bisect import bisect_right
+from typing import Any, NoReturn
+
+from concur.machines import Machine
+from concur.machines.kv import VALUE_LENGTH_MAX
+from concur.tables.cells import fold, heading, is_missing, shown
+from concur.tables.text import Malformed, Text
+from concur.tables.times import Times
+from concur.workloads.traces.commands import resolve
+from concur.workloads.traces.formats import Record, Source, tuples, whole
+from concur.workloads.traces.recording import ABSENT, GIVEN, Recording, Row
+
+BYTES_MAX = 256 << 20
+"""Of the values in one trace; `value_bytes` takes no memory."""
+
+TIME_NS_MAX = 10**18
+"""From the first request to the last: thirty years."""
+
+
+def read_trace(
+    text: Text, path: str, machine: Machine[Any, Any] | None, first: int | None, rows_max: int
+) -> Recording:
+    """Read the `first` requests of a trace, or all of at most `rows_max`.
+
+    Without `machine`, the operations decide it. Raises Malformed or BadInput.
+    """
+    reader = _Reader(Source(text, path.lower().endswith((".json", ".jsonl", ".ndjson"))))
+    found = reader.found
+    for record in reader.source:
+        if first is None and len(found.rows) == rows_max:
+            raise Malformed(
+                f"more than {rows_max} operations, expected at most so many, or "
+                f"a part of them, as in {path}:first={rows_max}"
+            )
+        reader.add(record)
+        if len(found.rows) == first:
+            break
+    if not found.rows:
+        raise Malformed("no operations, expected at least one")
+    if reader.source.twitter:
+        _spread(found.times)
+    resolve(found, machine, text, reader.lines)
+    found.digest = text.digest.hexdigest()
+    found.notes = text.notes
+    return found
+
+
+class _Reader:
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.found = Recording()
+        self.lines: array[int] = array("L")
+        self._text = source.text
+        self._times = Times(source.numbers, source.text.note)
+        self._start_ns = 0
+        self._strings: dict[str, str] = {}
+        self._clients: dict[tuple[int, type, Any], int] = {}
+        self._places: dict[str, int] = {}  # by folded name
+        self._spellings: dict[Any, int] = {}
+        self._bytes = 0
+        self._padded = False
+
+    def add(self, record: Record) -> None:
+        f, key, value = record.get("f"), record.get("key"), record.get("value")
+        if not isinstance(f, str) or not f:
+            raise Malformed("no operation, expected a column f such as get or put")
+        if isinstance(key, str):
+            key = self._strings.setdefault(key, key)
+            if not self._padded and key != key.strip():
+                self._padded = True
+                self._text.note(f"kept the spaces around keys and values, as in {shown(key)}")
+        if isinstance(value, str):
+            self._bytes += len(value)
+            if self._bytes > BYTES_MAX:
+                raise Malformed(
+                    f"more than {BYTES_MAX} bytes of values, expected fewer, or value_bytes"
+                )
+        size = GIVEN if "value" in record else ABSENT
+        cell = record.get("value_bytes")
+        if cell is not None and not (isinstance(cell, str) and is_missing(cell)):
+            if size == GIVEN and not (isinstance(value, str) and is_missing(value)):
+                raise Malformed("both value and value_bytes, expected one of them")
+            size = whole("value_bytes", cell, VALUE_LENGTH_MAX, self.source.numbers)
+            if f.strip().lower() == "cas" and not self.source.twitter:
+                raise Malformed("cas with value_bytes, expected value as [old, new]")
+        self._add_client(record.get("client"), self._place(record.get("region")))
+        self._add_time(record.get("time"))
+        self.found.rows.append(Row(self._strings.setdefault(f, f), key, value, size))
+        self.lines.append(self._text.line)
+
+    def _place(self, region: Any) -> int:
+        found = self.found
+        if region is not None and not isinstance(region, str | int):
+            raise Malformed(f"region {shown(tuples(region))}, expected text")
+        place = self._spellings.get(region)
+        if place is None:
+            name = "" if region is None else str(region).strip()
+            if found.rows and bool(name) != bool(found.regions):
+                _reject_partial("region", bool(name))
+            place = self._spellings[region] = self._places.setdefault(fold(name), len(self._places))
+            if place == len(found.senders):
+                found.senders.append(0)
+                found.regions += [name] if name else []
+        return place
+
+    def _add_client(self, name: Any, place: int) -> None:
+        found = self.found
+        if (name is not None) != found.named:
+            if found.rows:
+                _reject_partial("client", name is not None)
+            found.named = True
+        number = found.senders[place]
+        if name is not None:
+            if isinstance(name, float) and name.is_integer():
+                name = int(name)
+            if not isinstance(name, str | int):
+                raise Malformed(f"client {shown(tuples(name))}, expected text or a whole number")
+            number = self._clients.setdefault((place, type(name), name), number)
+        if number == found.senders[place]:
+            found.senders[place] += 1
+        found.places.append(place)
+        found.clients.append(number)
+
+    def _add_time(self, cell: Any) -> None:
+        found = self.found
+        if (cell is not None) != found.timed:
+            if found.rows:
+                _reject_partial("time", cell is not None)
+            found.timed = True
+        if cell is None:
+            return
+        name = self.source.time_column
+        time_ns = self._times.read(cell, name, heading(name)[1])
+        if not found.rows:
+            self._start_ns = time_ns
+        time_ns -= self._start_ns
+        if time_ns > TIME_NS_MAX:
+            raise Malformed(f"{name} is over 30 years after the first, expected less")
+        if found.rows and time_ns < found.times[-1]:
+            name = "the timestamp" if self.source.twitter else name
+            raise Malformed(f"{name} goes back, expected rows sorted by ascending time")
+        found.times.append(time_ns)
+
+
+def _reject_partial(field: str, present: bool) -> NoReturn:
+    raise Malformed(
+        f"{'a' if present else 'no'} {field}, unlike the operations before, "
+        f"expected it everywhere or nowhere"
+    )
+
+
+def _spread(times: "array[int]") -> None:
+    """Spread the requests of each whole second evenly over it."""
+    begin = 0
+    while begin < len(times):
+        second = times[begin]
+        count = bisect_right(times, second, begin) - begin
+        for number in range(count):
+            times[begin + number] = second + number * 10**9 // count
+        begin += count

@@ -1,0 +1,89 @@
+"""`Recording`: the requests of a trace in memory, and how they are dealt to simulated clients."""
+
+import heapq
+from array import array
+from fractions import Fraction
+from typing import Any
+
+import msgspec
+
+from concur.errors import BadInput
+from concur.machines import Machine
+
+GIVEN = -1
+ABSENT = -2
+
+
+class Row(msgspec.Struct, frozen=True, gc=False):
+    """One request. `size` is that of a value to generate, or `GIVEN` or `ABSENT`."""
+
+    f: str
+    key: Any
+    value: Any
+    size: int
+
+
+class Recording:
+    """The requests of a trace, in the order of the file."""
+
+    def __init__(self) -> None:
+        self.rows: list[Row] = []
+        self.times: array[int] = array("q")
+        """Of each row: nanoseconds since the first. Empty unless `timed`."""
+        self.places: array[int] = array("L")
+        """Of each row: its index in `regions`; 0 in a trace without regions."""
+        self.clients: array[int] = array("L")
+        """Of each row: the number of its client within its region, or else of the row itself."""
+        self.regions: list[str] = []
+        self.senders: list[int] = []
+        """Of each region: how many recorded clients it has, or else how many rows."""
+        self.timed = False
+        self.named = False
+        """The rows name their clients."""
+        self.digest = ""
+        self.machine = ""
+        self.notes: list[str] = []
+        self._shares: list[array[int]] = []
+
+    def placement(self, clients: int) -> list[int]:
+        """Return the index in `regions` of each of `clients` simulated clients.
+
+        Every region gets one, and each further one goes to the region with the most recorded
+        clients (or rows) per simulated client. So as many as were recorded match one to one.
+        """
+        if clients < len(self.regions):
+            raise BadInput(
+                f"{clients} clients for a trace with {len(self.regions)} regions, "
+                f"expected at least one client for each region"
+            )
+        places = list(range(len(self.senders)))
+        heap = [(-Fraction(count), place, 1) for place, count in enumerate(self.senders)]
+        heapq.heapify(heap)
+        while len(places) < clients:
+            _, place, given = heap[0]
+            places.append(place)
+            heapq.heapreplace(heap, (-Fraction(self.senders[place], given + 1), place, given + 1))
+        return places
+
+    def split(self, clients: int) -> list["array[int]"]:
+        """Return the positions of each simulated client's rows. Raises BadInput."""
+        if len(self._shares) != clients:
+            shares: list[array[int]] = [array("L") for _ in range(clients)]
+            local: list[list[array[int]]] = [[] for _ in self.senders]
+            for share, place in zip(shares, self.placement(clients), strict=True):
+                local[place].append(share)
+            for position, (place, client) in enumerate(zip(self.places, self.clients, strict=True)):
+                local[place][client % len(local[place])].append(position)
+            self._shares = shares
+        return self._shares
+
+    def command(self, position: int, machine: Machine[Any, Any]) -> Any:
+        """Return the command of a row. Raises BadInput."""
+        row = self.rows[position]
+        value = row.value
+        if row.size >= 0:
+            # Unique, so that a checker can tell from which write a read got its value.
+            value = f"{position}.".ljust(row.size, "-")
+            if row.f == "cas":
+                value = (None, value)
+        return machine.command(row.f, row.key, value)
