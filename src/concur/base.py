@@ -329,13 +329,26 @@ def parse_parameter(protocol: type[Protocol], text: str) -> tuple[str, Any]:
     if not equals or declared is None:
         known = ", ".join(protocol.parameters) or "none"
         raise BadInput(f"parameter {text!r}: expected NAME=VALUE with a name among {known}")
-    try:
-        parsed = msgspec.json.decode(value.encode())
-    except msgspec.DecodeError:
-        parsed = value
+    parsed = parse_value(value, f"parameter {name}")
     if isinstance(parsed, list):
         parsed = tuple(parsed)
     return name, parsed
+
+
+def parse_value(text: str, where: str) -> Any:
+    """Return a typed word as JSON, or unchanged if it is not JSON.
+
+    Raises BadInput, starting with `where`, if it nests too deeply or is not valid Unicode.
+    """
+    from concur.inputs import check_json_depth, parse_json  # not needed at import time
+
+    if any("\ud800" <= char <= "\udfff" for char in text):
+        raise BadInput(f"{where}: not text, expected UTF-8")
+    check_json_depth(text, where)
+    try:
+        return parse_json(text, where)
+    except BadInput:
+        return text
 
 
 def _evaluated(annotation: Any, cls: type) -> Any:

@@ -512,3 +512,13 @@ def test_the_small_story_does_not_depend_on_the_hash_seed() -> None:
     ]  # fmt: skip
     assert told[0] == told[1]
     assert told[0].count("\n") == 7
+
+
+def test_a_file_may_have_a_byte_order_mark_and_its_text_is_printed_as_text(tmp_path):
+    path = tmp_path / "story.json"
+    small(LEADERS).save(path)
+    saved = json.loads(path.read_text("utf-8"))
+    path.write_text(json.dumps({**saved, "reason": "[/red]\x1b[2J"}), "utf-8-sig")
+    done = concur("replay", str(path), "--protocol", "tests.mutants.raft:R3")
+    assert done.exit_code == 0, done.output
+    assert "[/red]\\x1b[2J" in done.stdout

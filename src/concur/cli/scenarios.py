@@ -125,14 +125,16 @@ def _commands(text: str, machine: "Machine[Any, Any]") -> int | tuple[tuple[Any,
 
 
 def _script(words: list[str], machine: "Machine[Any, Any]") -> Iterator[Any]:
+    from concur.base import parse_value
     from concur.messages import encode
 
     for command in _split(" ".join(words), ",") if words else ():
         typed = " ".join(command)
         if not command:
             raise BadInput(f"--commands: an empty command, expected {_known(machine)}")
+        arguments = [parse_value(word, "--commands") for word in command[1:]]
         try:
-            yield machine.decode(encode([command[0], *map(_value, command[1:])]))
+            yield machine.decode(encode([command[0], *arguments]))
         except BadInput:
             raise BadInput(
                 f"--commands: {typed!r} is none of machine {machine.name}, expected a number, or "
@@ -151,15 +153,6 @@ def _split(text: str, mark: str) -> list[list[str]]:
         else:
             parts[-1].append(word)
     return parts
-
-
-def _value(word: str) -> Any:
-    import msgspec
-
-    try:
-        return msgspec.json.decode(word)
-    except msgspec.DecodeError:
-        return word
 
 
 def _known(machine: "Machine[Any, Any]") -> str:

@@ -110,6 +110,9 @@ def _print(
 
 
 def _say(text: str, style: str = "") -> None:
+    """Print lines that may quote the file, with control characters escaped."""
     from concur.cli.terminal import out
+    from concur.histories.formats import plain
 
+    text = "\n".join(map(plain, text.split("\n")))
     out().print(text, style=style or None, soft_wrap=True)

@@ -48,7 +48,7 @@ from typing import Any
 
 import msgspec
 
-from concur.base import Protocol, parse_parameter
+from concur.base import Protocol, parse_parameter, parse_value
 from concur.effects import Complete, Decide, Effect, Event, TurnEnd
 from concur.errors import BadInput
 from concur.machines import machine
@@ -170,7 +170,7 @@ class Transcript:
 
     def _do_invoke(self, client: str, name: str, *arguments: str) -> None:
         self._seat(client)
-        body = encode([name, *map(_parsed, arguments)])
+        body = encode([name, *(parse_value(word, name) for word in arguments)])
         self._ops += 1
         cluster = self._running
         self._renderer.machine.decode(body)
@@ -431,13 +431,6 @@ def _split(command: str) -> list[str]:
     if quoted:
         raise BadInput(f"{command!r}: a quotation mark is open")
     return [*words, word] if word else words
-
-
-def _parsed(word: str) -> Any:
-    try:
-        return msgspec.json.decode(word)
-    except msgspec.DecodeError:
-        return word
 
 
 def _number(name: str, text: str) -> int:

@@ -18,6 +18,7 @@ import concur
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.files import write_whole
+from concur.inputs import decode_text, parse_json, read_bytes
 from concur.machines import Machine
 from concur.machines import machine as machine_named
 from concur.properties import STANDARD
@@ -113,7 +114,7 @@ def _command(machine: Machine[Any, Any], command: Any, path: str | Path) -> Any:
     plain = msgspec.msgpack.decode(machine.encode(command))
     try:
         data = msgspec.json.encode(plain)
-        again = machine.decode(msgspec.msgpack.encode(msgspec.json.decode(data)))
+        again = machine.decode(msgspec.msgpack.encode(parse_json(data, str(path))))
     except (BadInput, TypeError, ValueError):
         again = None
     if again != command:
@@ -162,22 +163,15 @@ def load(path: str | Path, protocol: Protocol | None = None) -> dict[str, Any]:
 
 
 def _read(path: str | Path, where: str) -> Saved:
-    try:
-        with Path(path).open("rb") as file:
-            data = file.read(BYTES_MAX + 1)
-    except OSError as error:
-        raise BadInput(f"{where}: {error.strerror}, expected a file that `save` wrote") from None
-    if len(data) > BYTES_MAX:
-        raise BadInput(f"{where}: more than {BYTES_MAX:,} bytes, expected a counter-example")
-    try:
-        head = msgspec.json.decode(data, type=dict[str, Any])
-        if head.get("format") != FORMAT:
-            raise BadInput(f"{where}: format {head.get('format')!r}, expected {FORMAT!r}")
-        if head.get("version") != VERSION:
-            raise BadInput(f"{where}: version {head.get('version')!r}, expected {VERSION}")
-        return msgspec.json.decode(data, type=Saved)
-    except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
-        raise BadInput(f"{where}: {error}, expected a counter-example as JSON") from None
+    text = decode_text(read_bytes(path, where, BYTES_MAX), where)
+    expected = "a counter-example as JSON"
+    head = parse_json(text, where, dict[str, Any], expected=expected)
+    if head.get("format") != FORMAT:
+        raise BadInput(f"{where}: format {head.get('format')!r}, expected {FORMAT!r}")
+    if head.get("version") != VERSION:
+        raise BadInput(f"{where}: version {head.get('version')!r}, expected {VERSION}")
+    saved: Saved = parse_json(text, where, Saved, expected=expected)
+    return saved
 
 
 def _fields(given: dict[str, Any], where: str) -> dict[str, Any]:
