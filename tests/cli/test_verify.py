@@ -365,7 +365,7 @@ def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
 
 @pytest.mark.skipif(os.name == "nt", reason="no terminals of this kind there")
 def test_a_terminal_shows_how_far_it_is_and_in_which_phase() -> None:
-    status, out, shown = in_terminal("--budget-s", "8")
+    status, out, shown = in_terminal("--no-grow", "--budget-s", "8")
     figures = r": [\d,]+ states, [\d,]+ a second, queue [\d,]+, depth \d+, \d+ s"
     assert re.search("walks" + figures, shown)
     assert re.search("breadth-first" + figures, shown)
@@ -471,6 +471,10 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("paxos --processes 2 --reductions symmetry", "several processes, and fingerprints, go"),
         ("paxos --liveness --processes 2", "--processes: expected none with --liveness"),
         ("paxos --liveness --fingerprints", "--fingerprints: expected none with --liveness"),
+        ("paxos --grow --liveness", "--liveness: configures a single search, expected none with"),
+        (f"paxos -p retry_s={'[' * 2000}", "parameter retry_s: nested too deeply"),
+        (f"paxos --commands 'put x {'[' * 2000}'", "--commands: nested too deeply"),
+        ("paxos -p retry_s=\udcff", "parameter retry_s: not text"),
         ("paxos --budget-s -1", "--budget-s: -1.0, expected a number from 0"),
         ("paxos --budget-s nan", "--budget-s: nan, expected a number from 0"),
         ("paxos --max-states 0", "--max-states: 0, expected a whole number from 1"),
@@ -489,6 +493,7 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("raft -p reads=lease", "reads 'lease'"),
         ("tests.mutants.multi_paxos:PromiseOvertakesSync", "not modelled"),
     ],
+    ids=lambda text: ascii(text[:60]),
 )
 def test_wrong_input_gets_one_clear_line(arguments: str, complaint: str, tmp_path: Path) -> None:
     import shlex

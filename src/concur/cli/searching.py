@@ -1,8 +1,9 @@
 """The search behind `concur verify`: how far it has come, and an honest answer however it ends."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from concur.errors import BadInput
@@ -10,6 +11,7 @@ from concur.wording import counted
 
 if TYPE_CHECKING:
     from concur.verify import Budget, Progress, Scenario, Verification
+    from concur.verify.growth import Growth
     from concur.verify.liveness.response import Response
 
 TYPED = {
@@ -22,6 +24,24 @@ TYPED = {
 }
 """Options whose fields of `Scenario` have other names."""
 FIELD = re.compile(rf"^({'|'.join(TYPED)})(?=[:,])")
+
+
+def search_growing(
+    base: "Scenario", fixed: Collection[str], budget: "Budget", seed: int
+) -> "Growth":
+    """Run `concur.verify.growth.grow` with one progress line for all its searches."""
+    from concur.cli.terminal import ticking
+    from concur.verify.growth import grow
+
+    numbers = count(1)
+    with ticking("verifying") as tell:
+
+        def check(scenario: "Scenario", **how: Any) -> "Verification":
+            search, number = Search(scenario), next(numbers)
+            ask = partial(search.holds, seed=seed, **how)
+            return search.attempt(ask, lambda text: tell(f"search {number}, {text}"))
+
+        return grow(base, budget, fixed=fixed, check=check)
 
 
 class Search:
@@ -37,16 +57,30 @@ class Search:
     def run(self, ask: "Callable[[Callable[[Progress], None]], Verification]") -> "Verification":
         """What `ask` answers, which is called with a function that takes its progress."""
         from concur.cli.terminal import ticking
+
+        with ticking("verifying") as tell:
+            return self.attempt(ask, tell)
+
+    def attempt(
+        self,
+        ask: "Callable[[Callable[[Progress], None]], Verification]",
+        tell: Callable[[str], None],
+    ) -> "Verification":
+        """Run `ask` with progress lines going to `tell`; a limit or Ctrl-C gives "unknown"."""
         from concur.verify.engine.answers import Impure
         from concur.verify.engine.interning import TooMany
+        from concur.verify.reductions.images import Asymmetric
 
         try:
-            with ticking("verifying") as tell:
-                return ask(partial(self.tell, tell))
+            return ask(partial(self.tell, tell))
         except BadInput as error:
             raise BadInput(FIELD.sub(lambda found: TYPED[found[0]], str(error), count=1)) from None
         except Impure as error:
             raise BadInput(str(error)) from None
+        except Asymmetric as error:
+            raise BadInput(
+                f"{error}; expected a correct `interchangeable`, or --reductions without symmetry"
+            ) from None
         except TooMany as error:
             return self.unfinished("states", str(error))
         except MemoryError:

@@ -8,6 +8,7 @@ from concur.wording import counted
 
 if TYPE_CHECKING:
     from concur.verify import Scenario, Verification
+    from concur.verify.growth import Attempt, Growth
     from concur.verify.liveness.response import Response
     from concur.verify.stories.counterexample import Counterexample
 
@@ -28,10 +29,14 @@ SHOWN_MAX = 40
 class Answer:
     """What a search found, and what was made of it. `interrupted` is by Ctrl-C, at any time.
 
-    `response` is there if the question was whether all commands are answered.
+    `response` is there if the question was whether all commands are answered. With `growth`,
+    `found` is the one of its searches that decides the verdict.
     """
 
-    def __init__(self, scenario: "Scenario", found: "Verification", seed: int) -> None:
+    def __init__(
+        self, scenario: "Scenario", found: "Verification", seed: int, growth: "Growth | None" = None
+    ) -> None:
+        self.growth = growth
         self.scenario = scenario
         self.found = found
         self.seed = seed
@@ -40,7 +45,7 @@ class Answer:
         self.minimised = False
         self.transcript = ""
         self.told: tuple[str, ...] = ()  # the trace in words
-        self.interrupted = found.stopped_by == "interrupted"
+        self.interrupted = found.stopped_by == "interrupted" or bool(growth and growth.interrupted)
 
     @property
     def broken(self) -> str:
@@ -82,6 +87,8 @@ def print_answer(answer: Answer, *, json: bool) -> None:
     if answer.found.stopped_by == "interrupted":
         met = counted(answer.found.unique_states, "state")
         print(f"concur: stopped after {met}", file=sys.stderr)
+    elif answer.growth is not None and answer.growth.interrupted:
+        print("concur: stopped before larger bounds were searched", file=sys.stderr)
 
 
 def _as_json(answer: Answer) -> dict[str, Any]:
@@ -108,6 +115,17 @@ def _as_json(answer: Answer) -> dict[str, Any]:
         "minimised": answer.minimised,
         "transcript": answer.transcript,
         **_told_of(answer.response),
+        **({"searches": list(map(_search, answer.growth.attempts))} if answer.growth else {}),
+    }
+
+
+def _search(attempt: "Attempt") -> dict[str, Any]:
+    """Return the JSON for one search of growing bounds."""
+    found = attempt.found
+    keys = ("verdict", "exhausted", "answered", "bounds", "unique_states", "seconds", "strategy")
+    return {
+        **{key: getattr(found, key) for key in (*keys, "stopped_by")},
+        "commands": script(attempt.scenario),
     }
 
 
@@ -149,11 +167,12 @@ def _print(answer: Answer) -> None:
         for line in _story(answer):
             console.print(plain(line), soft_wrap=True)
         console.print()
-    console.print(answer.covered, soft_wrap=True)
-    console.print(answer.more, soft_wrap=True)
+    console.print(plain(answer.covered), soft_wrap=True)
+    console.print(plain(answer.more), soft_wrap=True)
     if answer.response is not None:
         console.print(f"assumed: {answer.response.assumed}", soft_wrap=True)
-    console.print(f"commands: {script(answer.scenario).strip('; ') or 'none'}", soft_wrap=True)
+    commands = plain(script(answer.scenario)).strip("; ")
+    console.print(f"commands: {commands or 'none'}", soft_wrap=True)
     changed = found.bounds["parameters"]
     listed = ", ".join(f"{name}={value!r}" for name, value in changed.items())
     console.print(f"parameters: {listed or 'all as by default'}", soft_wrap=True)
@@ -162,6 +181,36 @@ def _print(answer: Answer) -> None:
         f"{found.strategy}: {found.transitions:,} transitions in {found.seconds:.1f} s, "
         f"{rate:,.0f} states a second; seed {answer.seed}",
         soft_wrap=True,
+    )
+    if answer.growth is not None and found.verdict != "violated":
+        console.print()
+        for line in _searches(answer.growth):
+            console.print(plain(line), soft_wrap=True)
+
+
+def _searches(growth: "Growth") -> Iterator[str]:
+    """Yield a table of the searches, without those that larger bounds make redundant."""
+    rows = [["replicas", "commands", "timeouts", "crashes", "start", "states", "result"]]
+    for attempt in growth.frontier():
+        found, bounds = attempt.found, attempt.found.bounds
+        if found.strategy == "walks":
+            result = "random walks only"
+        elif found.exhausted:
+            result = "exhausted" if found.answered else "exhausted, but a command never succeeds"
+        else:
+            result = f"not exhausted ({found.stopped_by})"
+        start = "prologue" if attempt.scenario.prologue else "initial"
+        cells = (bounds["replicas"], script(attempt.scenario), bounds["timeouts"], bounds["crash"])
+        rows.append([*map(str, cells), start, f"{found.unique_states:,}", result])
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        yield "  ".join(map(str.ljust, row, widths)).rstrip()
+    prologues = {attempt.scenario.prologue for attempt in growth.frontier()} - {()}
+    for prologue in prologues:
+        yield f"prologue: {'; '.join(prologue)}"
+    yield (
+        "No row has a violation, but only the exhausted rows are proved. All other bounds are as "
+        "above. A larger --budget-s may go further."
     )
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from concur.cli.options import RUN, WORLD, Json, Seed, Settings, seeds_of, with_settings
-from concur.cli.searching import Search
+from concur.cli.searching import Search, search_growing
 from concur.cli.verified import Answer, print_answer, readable
 from concur.errors import BadInput
 
@@ -17,6 +17,10 @@ if TYPE_CHECKING:
     from concur.verify.stories.counterexample import Counterexample
 
 EXAMPLES = """Examples:
+
+concur verify raft
+
+concur verify multi-paxos --grow --faults crash=1 --budget-s 300
 
 concur verify paxos --timeouts 0 --faults crash=1
 
@@ -36,10 +40,19 @@ WALKS_FIRST = "walks-first"
 WALKS = ("walks", "priorities")
 EXHAUSTIVE = ("breadth-first", "depth-first", "deepening")
 
+BOUNDS = (
+    "replicas", "clients", "commands", "machine", "spares", "order", "prologue", "faults",
+    "timeouts", "ticks", "clock", "skew", "turns", "copies",
+)  # fmt: skip
+"""Options that say which runs to explore."""
+SINGLE_SEARCH = ("liveness", "strategy", "reductions", "processes", "fingerprints")
+"""Options that configure one search, and so exclude growing bounds."""
+
 STATUS = {"holds": 0, "violated": 1, "unknown": 3}
 
 
 def verify(
+    context: typer.Context,
     protocol: Annotated[
         str,
         typer.Argument(
@@ -162,6 +175,17 @@ def verify(
             rich_help_panel=WORLD,
         ),
     ] = 3,
+    grow: Annotated[
+        bool | None,
+        typer.Option(
+            "--grow/--no-grow",
+            help="Grow replicas, commands, timeouts and crashes step by step, except those that "
+            "are given, and report the largest bounds that were exhausted. Default: only if no "
+            "bound and no kind of search is given.",
+            rich_help_panel=RUN,
+            show_default=False,
+        ),
+    ] = None,
     liveness: Annotated[
         bool,
         typer.Option(
@@ -281,6 +305,10 @@ def verify(
 ) -> int:
     """Explore every order of messages, timeouts and faults, within bounds.
 
+    Without bounds, it grows them step by step until the budget is spent,
+    and reports the largest that it exhausted. With any bound, it makes one
+    search, and the other bounds have the defaults shown below.
+
     Looks in every state at agreement, at one leader for each ballot, at the
     invariants of the nodes, at linearizability of what clients saw, at
     validity, and that each operation ends once.
@@ -292,6 +320,9 @@ def verify(
     from concur.cli.scenarios import budget_of, reductions_of, scenario_of, strategy_of
     from concur.protocols import protocol as find
 
+    given = [name for name in (*BOUNDS, *SINGLE_SEARCH) if _was_typed(context, name)]
+    if grow and (conflicting := [name for name in given if name in SINGLE_SEARCH]):
+        raise BadInput(f"--{conflicting[0]}: configures a single search, expected none with --grow")
     number = seeds_of(seed, None)[0]
     attack = strategy_of(strategy or (EXHAUSTIVE[0] if liveness else WALKS_FIRST))
     budget = budget_of(budget_s, max_states, max_memory, processes)
@@ -340,13 +371,22 @@ def verify(
             processes=processes,
             fingerprints=fingerprints,
         )
-    answer = Answer(scenario, search.run(ask), number)
-    answer.response = search.response
+    if grow or (grow is None and not given):
+        growth = search_growing(scenario, given, budget, number)
+        answer = Answer(growth.result.scenario, growth.result.found, number, growth)
+    else:
+        answer = Answer(scenario, search.run(ask), number)
+        answer.response = search.response
     if answer.found.verdict == "violated" and not liveness:
         _explain(answer, minimise=minimise, transcript=transcript or json)
     print_answer(answer, json=json)
     _write(answer, files)
     return INTERRUPTED if answer.interrupted else STATUS[answer.found.verdict]
+
+
+def _was_typed(context: typer.Context, option: str) -> bool:
+    source = context.get_parameter_source(option)
+    return source is not None and source.name != "DEFAULT"
 
 
 def _targets(

@@ -10,6 +10,7 @@ The answer "holds" is about the bounds that it names, and about nothing beyond.
 
 import gc
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from time import perf_counter
 from typing import Any, Literal
 
@@ -34,6 +35,7 @@ from concur.verify.reductions.reduced import (
     Reduction,
     explore_reduced,
 )
+from concur.verify.reductions.renaming import NotRenamed
 from concur.verify.reductions.saturation import explore_saturating, saturable
 from concur.verify.reductions.symmetry import Symmetry
 from concur.verify.scenario import Scenario
@@ -66,7 +68,8 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     `verdict` is "holds" only if all is exhausted. `trace` tells, step by step, how `property`
     breaks; `moments` are its states, for `system`. `local_states` counts what each host can be in,
     `histories` what clients and observers can have seen: that tells what makes a space large. A
-    `caveat` says why "holds" or "unknown" is less reassuring than it sounds.
+    `caveat` says why "holds" or "unknown" is less reassuring than it sounds. `answered` is whether
+    every command succeeded in at least one explored run.
     """
 
     protocol: str
@@ -88,6 +91,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     histories: int = 0
     caveat: str = ""
     moments: tuple[Moment, ...] = ()
+    answered: bool = False
 
     def __str__(self) -> str:
         wrong = f": {self.property}: {self.reason}" if self.property else ""
@@ -186,10 +190,51 @@ def verify_scenario(
 
     `bug_depth` is how many events must come in the right order, in a bug that walks by priorities
     are to find (`concur.verify.walks.priorities`).
+
+    If a state turns up that symmetry cannot rename, such as a compacted log, the search starts
+    again without symmetry in the remaining time, and `covered` says so.
     """
     chosen = _reductions(reductions, strategy, processes != 1 or fingerprints)
     if processes != 1 and strategy in ("depth-first", "deepening", "priorities"):
         raise BadInput(f"processes: strategy {strategy} runs in one; expected breadth-first")
+    run = partial(
+        _search,
+        scenario,
+        strategy=strategy,
+        seed=seed,
+        processes=processes,
+        fingerprints=fingerprints,
+        bug_depth=bug_depth,
+        progress=progress,
+    )
+    begin = perf_counter()
+    try:
+        return run(chosen, budget)
+    except NotRenamed as error:
+        note = f"; without symmetry, since {error}"
+    # Nothing of the first search is kept: it may have merged states that are not equivalent.
+    gc.collect()
+    if budget.seconds is not None:
+        left_s = max(budget.seconds - (perf_counter() - begin), 0.0)
+        budget = msgspec.structs.replace(budget, seconds=left_s)
+    found = run([name for name in chosen if name != "symmetry"], budget)
+    seconds = perf_counter() - begin
+    return msgspec.structs.replace(found, covered=found.covered + note, seconds=seconds)
+
+
+def _search(
+    scenario: Scenario,
+    chosen: Collection[Reduction],
+    budget: Budget,
+    *,
+    strategy: Attack,
+    seed: int,
+    processes: int,
+    fingerprints: bool,
+    bug_depth: int,
+    progress: Callable[[Progress], None] | None,
+) -> Verification:
+    """Run the phases of `strategy` with the `chosen` reductions. Raises NotRenamed."""
     system, symmetry = modelled(scenario, chosen)
     walked = caveat = ""
     glance = GLANCE_STATES if budget.states is None else min(GLANCE_STATES, budget.states)
@@ -303,6 +348,7 @@ def verify_scenario(
         histories=system.histories(),
         caveat=caveat,
         moments=found.trace,
+        answered=system.all_answered(),
     )
 
 

@@ -22,7 +22,7 @@ SIMPLE = frozenset((int, str, bytes, bool, type(None)))
 
 
 class TooMany(ConcurError):
-    """A model has outgrown a field of its packed states."""
+    """A model exceeds a limit of the checker, such as a field of its packed states."""
 
 
 def same(one: Any, other: Any) -> bool:

@@ -32,6 +32,7 @@ from concur.parts.sessions import opening
 from concur.properties import Broken, LeaderUniqueness, Property
 from concur.values import Set
 from concur.verify.engine.behaviour import Observer
+from concur.verify.engine.interning import TooMany
 from concur.verify.nodes.host import LOST
 from concur.verify.nodes.leaders import LEADER_COMPLETENESS, Committed, Inherited, Succession
 from concur.verify.nodes.stage import Fact, Wrong
@@ -146,6 +147,8 @@ class Judge(Observer):
         verdict = check(self.history(value.clients), self.machine, budget_s=CHECK_S_MAX)
         if verdict.valid is True:
             return None
+        if verdict.valid is not False:
+            raise TooMany(f"the linearizability check of a history is undecided: {verdict.reason}")
         return "linearizability", verdict.reason
 
     # --- folds ------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from concur.verify.engine.packing import LOCAL_MASK
 from concur.verify.engine.system import Action, System
 from concur.verify.exploration import Moment
 from concur.verify.nodes.clocks import TIME, OnTime
+from concur.verify.nodes.histories import OK, Judge
 from concur.verify.nodes.prologue import play
 
 
@@ -113,6 +114,18 @@ class NodeSystem(System):
     def any_answered(self) -> bool:
         """Whether an operation of a client was seen to end."""
         return any(client.ended for judged in self._observed.values for client in judged.clients)
+
+    def all_answered(self) -> bool:
+        """Return whether each command of each client succeeded in some history seen so far."""
+        assert isinstance(self.observer, Judge)
+        succeeded = {
+            (number, position)
+            for judged in self._observed.values
+            for number, client in enumerate(judged.clients)
+            for position, ended in enumerate(client.ended)
+            if ended.type == OK
+        }
+        return len(succeeded) == sum(map(len, self.observer.scripts.values()))
 
     def histories(self) -> int:
         """How many different values the observer had."""

@@ -1,6 +1,7 @@
 """One step of a host, under way: scratch nodes step, and their effects are carried out."""
 
 from operator import is_
+from traceback import walk_tb
 from types import CodeType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -263,9 +264,11 @@ class Seated:
         led = self.node.leadership()
         try:
             effects = self.node.step(event, self)
-        except BadInput:
+        except (BadInput, MemoryError):
             raise
         except Exception as error:
+            if _raised_by_checker(error):
+                raise
             why = f"{type(error).__name__}: {error} in {event} at {self.id}"
             self.stage.facts.append(Wrong("no_step_raises", why))
             self.stage.failed = True
@@ -400,6 +403,13 @@ class Seated:
 
 class NeedsClock(BadInput):
     """A protocol reads wall time."""
+
+
+def _raised_by_checker(error: Exception) -> bool:
+    """Return whether `error` comes from checker code that a step called, such as its clock."""
+    *_, (frame, _) = walk_tb(error.__traceback__)
+    module = frame.f_globals.get("__name__", "")
+    return module.startswith("concur.verify.") and frame.f_code is not Seated.step.__code__
 
 
 def time_matters(role: type[Node[Any]]) -> bool:

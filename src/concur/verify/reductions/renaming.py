@@ -22,6 +22,7 @@ from concur.base import Protocol
 from concur.errors import ConcurError
 from concur.logs import Log
 from concur.machines import Machine
+from concur.parts.transfer import Incoming, Outgoing, SnapshotChunk
 from concur.values import Map, Set
 from concur.verify.engine.interning import same
 from concur.verify.nodes.histories import Judged
@@ -29,7 +30,10 @@ from concur.verify.nodes.host import HostState, SeatState
 
 
 class NotRenamed(ConcurError):
-    """A value in which nobody can tell what is a name."""
+    """A value depends on names in a way that a renaming cannot reproduce, such as through a hash.
+
+    `verify_scenario` then searches again without symmetry.
+    """
 
 
 class Renaming:
@@ -110,6 +114,8 @@ class Renaming:
         kind = type(value)
         if kind is HostState:
             raise NotRenamed("the state of a host is renamed by `host`, which knows its nodes")
+        if kind in (SnapshotChunk, Incoming, Outgoing) and value.digest and self.names:
+            raise NotRenamed("a snapshot in transfer holds a hash that depends on names")
         before = msgspec.structs.astuple(value)
         after = [self.value(item) for item in before]
         for field in getattr(kind, "unordered_", ()):
@@ -136,8 +142,8 @@ class Renaming:
         base = value.base
         if base.index and self.names:
             raise NotRenamed(
-                "a log that was cut holds a hash of what it has forgotten, in which no name can be "
-                "exchanged: raise snapshot_every, or switch symmetry off"
+                "a compacted log holds a hash that depends on names (raise snapshot_every to keep "
+                "symmetry)"
             )
         entries = tuple(value)
         renamed = self._tuple(entries)

@@ -1,0 +1,280 @@
+"""Grow the bounds of a scenario step by step, to find the largest that a budget can exhaust.
+
+How far a search gets differs by orders of magnitude between protocols, so no single default suits
+them all. `grow` spends its budget in three phases:
+
+1. Each step of `STEPS` gets a short breadth-first search. A step is skipped if a smaller one was
+   not exhausted.
+2. Random walks sample bounds that are too large to exhaust, because most bugs need those.
+3. The unfinished steps are searched again, each with half of the remaining time.
+
+The first violation ends it.
+"""
+
+import gc
+from collections.abc import Callable, Collection
+from time import perf_counter
+from typing import Any, NamedTuple
+
+import msgspec
+
+from concur.errors import ConcurError
+from concur.machines.kv import Get, Put
+from concur.verify.budget import Budget
+from concur.verify.nodes.clocks import NEEDS
+from concur.verify.scenario import Scenario
+from concur.verify.verify import WALKS, Attack, Verification, verify_scenario
+
+FIRST_PASS_SHARE = 1 / 40
+"""Of the time budget, for each search of the first phase."""
+WALKS_SHARE = 1 / 8
+"""Of the time budget, for each step of `SAMPLED`."""
+
+ELECTION = "election"
+ELECTED = (f"r1 timer {ELECTION}", "quiet")
+"""A prologue that elects r1, for protocols whose replicas have an election timer."""
+
+_A, _B, _GET = Put("x", "a"), Put("x", "b"), Get("x")
+SCRIPTS = (((_GET,),), ((_A, _GET),), ((_A,), (_GET,)), ((_A, _GET), (_B, _GET)))
+"""The commands of each client, by increasing cost. Every script has a read."""
+READ, WRITE_THEN_READ, WRITE_AND_READ, TWO_WRITERS = range(len(SCRIPTS))
+
+
+class Step(NamedTuple):
+    """One set of bounds. `script` indexes `SCRIPTS`. An `elected` step starts after `ELECTED`, and
+    only election timers fire in it."""
+
+    replicas: int
+    script: int
+    timeouts: int
+    crashes: int = 0
+    elected: bool = False
+
+    def within(self, other: "Step") -> bool:
+        """Return whether `other` is of the same kind, and at least as large in every bound."""
+        return (self.replicas, self.elected) == (other.replicas, other.elected) and (
+            self.script <= other.script
+            and self.timeouts <= other.timeouts
+            and self.crashes <= other.crashes
+        )
+
+
+STEPS = (
+    Step(2, WRITE_THEN_READ, 0),
+    Step(3, READ, 0),
+    Step(3, WRITE_THEN_READ, 0),
+    Step(3, WRITE_THEN_READ, 1, elected=True),
+    Step(3, WRITE_AND_READ, 0),
+    Step(3, READ, 1),
+    Step(3, WRITE_AND_READ, 1, elected=True),
+    Step(2, WRITE_THEN_READ, 1),
+    Step(2, WRITE_AND_READ, 1),
+    Step(3, WRITE_THEN_READ, 1),
+    Step(3, WRITE_THEN_READ, 0, 1),
+    Step(3, WRITE_THEN_READ, 1, 1, elected=True),
+    Step(3, WRITE_THEN_READ, 2, elected=True),
+    Step(2, WRITE_THEN_READ, 1, 1),
+    Step(2, WRITE_THEN_READ, 2),
+    Step(3, WRITE_AND_READ, 1),
+    Step(3, WRITE_THEN_READ, 1, 1),
+    Step(3, WRITE_THEN_READ, 2),
+    Step(2, WRITE_THEN_READ, 3),  # some protocols need three timers to serve a command
+    Step(3, WRITE_THEN_READ, 3),
+    Step(3, WRITE_AND_READ, 2, elected=True),
+    Step(3, WRITE_AND_READ, 2, 1, elected=True),
+    Step(3, WRITE_AND_READ, 2),
+    Step(3, TWO_WRITERS, 2),
+    Step(3, TWO_WRITERS, 2, 1),
+)
+"""Roughly by cost; a step comes after every step that is `within` it."""
+SAMPLED = (Step(3, TWO_WRITERS, 2), Step(3, TWO_WRITERS, 3, 1))
+"""The bounds of the random walks."""
+
+
+class Attempt(NamedTuple):
+    """The last search of one step."""
+
+    step: Step
+    scenario: Scenario
+    found: Verification
+
+
+class Growth(NamedTuple):
+    """All searches of `grow`, and whether Ctrl-C ended them."""
+
+    attempts: tuple[Attempt, ...]
+    interrupted: bool = False
+
+    @property
+    def result(self) -> Attempt:
+        """The search that decides the verdict.
+
+        That is a violation, or else the largest exhausted bounds in which every command can
+        succeed. Bounds too small for that hold trivially, so they count only if no search was cut
+        short.
+        """
+        violated = [a for a in self.attempts if a.found.verdict == "violated"]
+        exhausted = [a for a in self.attempts if a.found.exhausted]
+        answered = [a for a in exhausted if a.found.answered]
+        unfinished = [a for a in self.attempts if a.found.stopped_by and not _is_walk(a)]
+        if violated or (unfinished and not answered):
+            return (violated or unfinished)[0]
+        return max(answered or exhausted or self.attempts, key=_size)
+
+    def frontier(self) -> list[Attempt]:
+        """Return the largest exhausted bounds of each kind, then the unfinished searches."""
+        result = self.result
+        exhausted = [a for a in self.attempts if a.found.exhausted]
+        proved = [a for a in exhausted if a.found.answered or not result.found.answered]
+        largest = [
+            a for a in proved if not any(a is not b and a.step.within(b.step) for b in proved)
+        ]
+        others = [a for a in self.attempts if not a.found.exhausted]
+        return sorted(largest, key=_size, reverse=True) + sorted(others, key=_is_walk)
+
+
+def grow(
+    base: Scenario,
+    budget: Budget,
+    *,
+    fixed: Collection[str] = (),
+    check: Callable[..., Verification] = verify_scenario,
+) -> Growth:
+    """Search ever larger bounds of `base` until one is violated or `budget` is spent.
+
+    `fixed` names the bounds that keep their value in `base`, among "replicas", "clients",
+    "commands", "timeouts", "faults", "prologue" and "clock". The seconds of `budget` are for all
+    searches together; its states and bytes limit each one. `check` runs one search, and is called
+    like `verify_scenario`. Raises BadInput if the protocol cannot be checked.
+
+        grow(Scenario(protocol=Raft()), Budget(60)).result.found.verdict
+    """
+    steps, sampled = _scenarios(base, STEPS, fixed), _scenarios(base, SAMPLED, fixed)
+    searches = _Searches(budget, check)
+    try:
+        for step, scenario in steps.items():
+            if searches.is_worth_trying(step):
+                searches.run(step, scenario, "breadth-first", searches.share_s(FIRST_PASS_SHARE))
+        for step, scenario in sampled.items():
+            if searches.is_worth_trying(step, walks=True):
+                searches.run(step, scenario, "walks", searches.share_s(WALKS_SHARE))
+        if budget.seconds is not None:
+            for step, scenario in steps.items():
+                if searches.is_worth_trying(step):
+                    searches.run(step, scenario, "breadth-first", searches.left_s() / 2)
+    except KeyboardInterrupt:
+        if not searches.attempts:
+            raise
+        searches.interrupted = True
+    return Growth(tuple(searches.attempts.values()), searches.interrupted)
+
+
+class _Searches:
+    """The searches made so far, and the time that is left."""
+
+    def __init__(self, budget: Budget, check: Callable[..., Verification]) -> None:
+        self.budget = budget
+        self.check = check
+        self.begin = perf_counter()
+        self.attempts: dict[tuple[Step, Attack], Attempt] = {}
+        self.interrupted = self.violated = False
+
+    def left_s(self) -> float:
+        if self.budget.seconds is None:
+            return float("inf")
+        return max(self.budget.seconds - (perf_counter() - self.begin), 0.0)
+
+    def share_s(self, share: float) -> float | None:
+        total_s = self.budget.seconds
+        return None if total_s is None else min(total_s * share, self.left_s())
+
+    def is_worth_trying(self, step: Step, *, walks: bool = False) -> bool:
+        if self.interrupted or self.violated:
+            return False
+        # Out of time with only trivial bounds, one more search must record that time ran out.
+        if not self.left_s() and any(
+            a.found.answered or a.found.stopped_by for a in self.attempts.values()
+        ):
+            return False
+        searched = [a for (_, strategy), a in self.attempts.items() if strategy != "walks"]
+        if walks:
+            return not any(a.found.exhausted and step.within(a.step) for a in searched)
+        for smaller, _, found in searched:
+            gains_time = found.stopped_by == "seconds" and self.left_s() / 2 > found.seconds
+            if smaller == step and not gains_time:
+                return False
+            if smaller != step and smaller.within(step) and not found.exhausted:
+                return False
+        return True
+
+    def run(self, step: Step, scenario: Scenario, strategy: Attack, seconds: float | None) -> None:
+        budget = msgspec.structs.replace(self.budget, seconds=seconds)
+        if strategy == "walks" and seconds is None and budget.states is None:
+            budget = msgspec.structs.replace(budget, states=WALKS)  # walks never end by themselves
+        found = self.check(scenario, strategy=strategy, budget=budget)
+        self.attempts[step, strategy] = Attempt(step, scenario, found)
+        self.interrupted = found.stopped_by == "interrupted"
+        self.violated = found.verdict == "violated"
+        gc.collect()  # the next search needs the memory of this one
+
+
+def _scenarios(
+    base: Scenario, steps: tuple[Step, ...], fixed: Collection[str]
+) -> dict[Step, Scenario]:
+    """Return the scenario of each step that applies, merging those that differ only in `fixed`."""
+    protocol = base.protocol
+    if "clock" not in fixed and any(need in NEEDS for need in protocol.tags.needs):
+        base = msgspec.structs.replace(base, clock_max=1)
+    elects = not {"prologue", "timeouts"} & set(fixed) and _can_start_elected(base)
+    counts = () if "replicas" in fixed else {step.replicas for step in steps}
+    accepted = [replicas for replicas in counts if _accepts(base, replicas)]
+    found: dict[Step, Scenario] = {}
+    for step in steps:
+        changes: dict[str, Any] = {}
+        if step.replicas not in accepted:
+            step = step._replace(replicas=base.replicas)
+        if "commands" in fixed:
+            step = step._replace(script=0)
+        elif "clients" in fixed:
+            step = step._replace(script=TWO_WRITERS)
+            changes["commands"] = None  # a put and a get for each client
+        else:
+            changes |= {"commands": SCRIPTS[step.script], "clients": len(SCRIPTS[step.script])}
+        if "timeouts" in fixed:
+            step = step._replace(timeouts=0)
+        elif step.elected:
+            changes |= {"timeouts_max": f"{ELECTION}={step.timeouts}", "prologue": ELECTED}
+        else:
+            changes["timeouts_max"] = step.timeouts
+        if "faults" in fixed:
+            step = step._replace(crashes=0)
+        else:
+            changes["faults"] = f"crash={step.crashes}"
+        # A given prologue may fire a timer, which bounds without timeouts rule out.
+        playable = step.timeouts or "timeouts" in fixed or not base.prologue
+        if playable and (elects or not step.elected):
+            found[step] = msgspec.structs.replace(base, replicas=step.replicas, **changes)
+    return found
+
+
+def _accepts(base: Scenario, replicas: int) -> bool:
+    """Return whether the protocol's parameters, and all that names replicas, suit so many."""
+    try:
+        list(msgspec.structs.replace(base, replicas=replicas).system().initial())
+    except ConcurError:  # the search reports it if no number of replicas works
+        return False
+    return True
+
+
+def _can_start_elected(base: Scenario) -> bool:
+    elected = msgspec.structs.replace(base, timeouts_max=f"{ELECTION}=1", prologue=ELECTED)
+    return _accepts(elected, base.replicas)
+
+
+def _is_walk(attempt: Attempt) -> bool:
+    return attempt.found.strategy == "walks"
+
+
+def _size(attempt: Attempt) -> tuple[int, ...]:
+    step = attempt.step
+    return step.replicas, step.script, step.crashes, not step.elected, step.timeouts
