@@ -18,7 +18,7 @@ help:
 	@echo "make lint      the first half of verify: ruff and mypy"
 	@echo "make fix       format, and repair what ruff can"
 	@echo "make bench     measure: speed, and the simulator against theory"
-	@echo "make campaign  1,000 seeds of each protocol with every kind of fault"
+	@echo "make campaign  a swarm of short runs with faults, for each protocol"
 	@echo "make clean     remove .venv, caches, build output and the demo's report"
 
 demo: env-plots
@@ -50,18 +50,13 @@ bench: env-dev
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
 
-# More commands in a run would cost more time and find less than more runs do, hence the clients'
-# pace. A fault lasts up to a quarter of a run, which must be several election timeouts.
-CAMPAIGN = $(BIN)/concur simulate --replicas 5 --seeds 0:1000 --jobs 2 --faults all \
-  --commands-min 1000 --param snapshot_every=100
-LONG = --seconds 15 --workload mixed:think_s=0.025
-SHORT = --seconds 5 --workload mixed:think_s=0.02
-HASTY = -p heartbeat_s=0.05 -p 'election_timeout_s=[0.2,0.4]' -p resend_s=0.1 -p retry_s=0.2
+# A swarm of short runs for each protocol; docs/campaigns.md has the results.
+CAMPAIGN_SEEDS ?= 0:4000
+CAMPAIGN_PROTOCOLS ?= raft multi-paxos viewstamped-replication viewstamped-replication-on-disk \
+  mu nopaxos hydra mrtom jit-paxos nezha paxos unreplicated
 campaign: env-plots
-	for p in multi-paxos raft viewstamped-replication viewstamped-replication-on-disk; do \
-	  $(CAMPAIGN) $(LONG) $$p || exit 1; done
-	for p in mu nopaxos hydra mrtom; do $(CAMPAIGN) $(SHORT) $$p || exit 1; done
-	for p in jit-paxos nezha; do $(CAMPAIGN) $(SHORT) $(HASTY) $$p || exit 1; done
+	for p in $(CAMPAIGN_PROTOCOLS); do \
+	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
 
 clean:
 	rm -rf .venv build dist .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from concur.simulate.case import Case
+from concur.simulate.swarm import draw_case
 from concur.testing.mutants import RUNS_MAX, Catch, Mutant, alarms, caught_with, hunt, smallest
 
 SAFETY = ("agreement", "linearizability", "linearizable", "at_most_one_leader_per_ballot")
@@ -10,12 +12,28 @@ SAFETY = ("agreement", "linearizability", "linearizable", "at_most_one_leader_pe
 HASTY: dict[str, Any] = {"heartbeat_s": 0.02, "election_timeout_s": (0.03, 0.06)}
 """Many elections: some mutants need several of them to be at work at once."""
 
+
+class SwarmMutant(Mutant, frozen=True):
+    """A mutant that is hunted by the default swarm, which draws the settings of each run."""
+
+    def parameters(self) -> dict[str, Any]:
+        return {"swarm": True}
+
+    def case(self, seed: int) -> Case:
+        return draw_case(Case(protocol=self.protocol, faults="all", seed=seed))
+
+    def unbroken_case(self, seed: int) -> Case:
+        assert self.unbroken is not None
+        return draw_case(Case(protocol=self.unbroken, faults="all", seed=seed))
+
+
 __all__ = [
     "HASTY",
     "RUNS_MAX",
     "SAFETY",
     "Catch",
     "Mutant",
+    "SwarmMutant",
     "alarms",
     "caught_with",
     "hunt",

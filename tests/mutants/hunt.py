@@ -22,7 +22,7 @@ from pathlib import Path
 
 from concur.simulate.shrink import Shrunk
 from concur.testing import killed_by
-from tests.mutants.base import RUNS_MAX, Catch, Mutant, caught_with, hunt, smallest
+from tests.mutants.base import RUNS_MAX, Catch, Mutant, SwarmMutant, caught_with, hunt, smallest
 
 ROOT = Path(__file__).parents[2]
 HEADING = ("mutant", "replicas", "faults", "suite", "seed", "runs", "breaks")
@@ -56,7 +56,8 @@ def row(mutant: Mutant, catch: Catch | None) -> tuple[str, ...]:
     found = ("-", "-", "NOT CAUGHT")
     if catch is not None:
         found = (str(catch.seed), str(catch.runs), catch.property)
-    return (mutant.name, str(mutant.replicas), mutant.faults, (*killers, "-")[0], *found)
+    case = mutant.case(catch.seed) if catch is not None else mutant
+    return (mutant.name, str(case.replicas), case.faults, (*killers, "-")[0], *found)
 
 
 PAGE = """# Mutants
@@ -66,9 +67,10 @@ little until it has been seen to fail; this page says what made it fail. It is w
 `python -m tests.mutants.hunt --known --markdown > docs/mutants.md`, from the seeds on record.
 
 A *hunt* runs seeds from 0 on until a run breaks what the mutant should break. An *ordinary*
-campaign has the faults of `concur simulate PROTOCOL --faults all`; a *directed* one has faults
-written by hand, in a file of `tests/mutants`, and the unbroken protocol runs the same without an
-alarm. Then the run is shrunk: what is left of the faults is shown. *Suite* is the first check of
+campaign has fixed settings and the faults of `concur simulate PROTOCOL --faults all --seed N`. A
+*swarm* is `--faults all --seeds A:B`, which draws the settings too ([campaigns](campaigns.md)). A
+*directed* campaign has a schedule from `tests/mutants`, which the unbroken protocol passes.
+Then the run is shrunk: what is left of the faults is shown. *Suite* is the first check of
 the conformance suite that fails without any campaign, if one does.
 """
 
@@ -77,7 +79,9 @@ def section(mutant: Mutant, cells: tuple[str, ...], shrunk: Shrunk | None) -> st
     """A mutant's part of the page."""
     _, replicas, faults, suite, seed, runs, breaks = cells
     campaign = "ordinary"
-    if mutant.directed:
+    if isinstance(mutant, SwarmMutant):
+        campaign = f"swarm, `--faults {faults}`"
+    elif mutant.directed:
         campaign = f"directed, `{Path(faults).resolve().relative_to(ROOT)}`"
     return f"""
 ## {mutant.name}

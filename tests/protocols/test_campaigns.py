@@ -1,7 +1,7 @@
 """Short campaigns of fixed seeds and fixed length, with every kind of fault.
 
 `-m campaign` runs as many seeds as it takes until everything that ought to happen has happened;
-`make campaign` runs a thousand.
+`make campaign` runs a swarm with drawn settings.
 """
 
 from typing import Any

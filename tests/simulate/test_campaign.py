@@ -231,3 +231,8 @@ def test_keys_that_stayed_zero_are_printed_as_zero() -> None:
     assert set(printed) >= {
         "runs", "commands", "violations", "coverage", "deliveries_per_second",
     }  # fmt: skip
+
+
+def test_a_region_that_goes_down_must_crash_its_servers() -> None:
+    case = Case(protocol=Solo(), clients=1, faults="region-down:here")
+    assert keys(case) == {"crashes"}

@@ -254,9 +254,8 @@ def _check_part(
     trace: Path, stop_at: int | None, first: "Bound | None", last: "Bound | None"
 ) -> None:
     """Refuse a part that begins, or is to end, after the trace or where the replay stops."""
-    import msgspec
-
-    from concur.simulate.trace import lines
+    from concur.inputs import parse_json
+    from concur.simulate.trace import Timed, lines
 
     if not first and not last:
         return
@@ -264,7 +263,7 @@ def _check_part(
     for taken in lines(trace):
         if steps != stop_at:  # what comes later is only looked through for damage
             steps, line = steps + 1, taken
-    end_ns = msgspec.json.decode(line)["t"]
+    end_ns = parse_json(line, f"trace {trace}, step {steps}", Timed, expected="a step").t
     for option, bound in (("--from", first), ("--to", last)):
         late = bound is not None and bound.step is not None and bound.step > steps
         late |= bound is first and bound is not None and bound.ns is not None and bound.ns > end_ns

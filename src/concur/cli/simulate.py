@@ -9,12 +9,10 @@ import typer
 from concur.cli.options import (
     OUTPUT,
     RUN,
-    Clients,
+    WORLD,
     Faults,
     Json,
     Machine,
-    Network,
-    Replicas,
     Seed,
     Seeds,
     Settings,
@@ -26,6 +24,7 @@ from concur.cli.options import (
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
+    from concur.base import Protocol
     from concur.simulate.campaign import Campaign
     from concur.simulate.case import Case
 
@@ -34,6 +33,8 @@ EXAMPLES = """Examples:
 concur simulate multi-paxos --seed 7 --faults all --trace run.trace
 
 concur simulate raft --seed 7 --faults all --machine queue --history run.jsonl
+
+concur simulate raft --seed 7 --faults steered:deposed-leader
 
 concur simulate multi-paxos --seeds 0:1000 --jobs 2 --faults all --shrink"""
 
@@ -45,16 +46,41 @@ def simulate(
             metavar="PROTOCOL", help="A name as concur list prints it, or package.module:Class."
         ),
     ],
-    network: Network = "lan",
+    network: Annotated[
+        str | None,
+        typer.Option(
+            help="rack, lan, datacenter, wan-3, wan-5, aws-15, or a .toml or .csv file of your "
+            "own. Default: lan.",
+            rich_help_panel=WORLD,
+            metavar="NAME|FILE",
+            show_default=False,
+        ),
+    ] = None,
     workload: Workload = None,
     faults: Faults = "none",
-    replicas: Replicas = 3,
-    clients: Clients = 10,
+    replicas: Annotated[
+        int | None,
+        typer.Option(
+            help="How many replicas. Default: 3.", rich_help_panel=WORLD, show_default=False
+        ),
+    ] = None,
+    clients: Annotated[
+        int | None,
+        typer.Option(
+            help="How many clients, spread over the regions. Default: 10.",
+            rich_help_panel=WORLD,
+            show_default=False,
+        ),
+    ] = None,
     spares: Spares = None,
     seconds: Annotated[
-        float,
-        typer.Option(help="How long clients ask, in virtual time.", rich_help_panel=RUN),
-    ] = 10.0,
+        float | None,
+        typer.Option(
+            help="How long clients send commands, in virtual time. Default: 10.",
+            rich_help_panel=RUN,
+            show_default=False,
+        ),
+    ] = None,
     machine: Machine = None,
     settings: Settings = None,
     seed: Seed = None,
@@ -106,11 +132,16 @@ def simulate(
 ) -> int:
     """Run a protocol in the simulated world and check what its clients saw.
 
-    A violation prints the line that shows it again, and gives exit status 1.
+    A violation prints the line that reproduces it, and gives exit status 1.
+
+    With --faults all and --seeds the campaign is a swarm: each seed also draws the replicas,
+    clients, network, load, length and protocol parameters of its run, and most runs steer their
+    faults toward rare conditions, as --faults steered does. Options that you give stay fixed.
     """
     from concur.cli.terminal import print_json
     from concur.files import check_target
     from concur.protocols import protocol as find
+    from concur.simulate.campaign import case_of, swarm_fixed
     from concur.simulate.case import Case
 
     numbers = seeds_of(seed, seeds)
@@ -118,33 +149,37 @@ def simulate(
         if target is None:
             continue
         check_target(what, target)
-        if len(numbers) > 1:
+        if numbers[1:]:
             raise BadInput(
                 f"--{what} {target}: a {what} is of one run, expected --seed, not --seeds"
             )
     one = find(protocol)()
     with_settings([one], settings)
-    one.validate(replicas)
     load, state = _load(workload, machine)
-    case = Case(
-        protocol=one,
-        replicas=replicas,
-        clients=clients,
-        spares=spares,
-        network=network,
-        workload=load,
-        machine=state,
-        faults=faults,
-        seconds=seconds,
-        seed=numbers[0],
-        check_s_max=check_s_max,
-    )
+    options: dict[str, Any] = {
+        "replicas": replicas,
+        "clients": clients,
+        "spares": spares,
+        "network": network,
+        "workload": load,
+        "machine": state,
+        "faults": faults.strip(),
+        "seconds": seconds,
+        "check_s_max": check_s_max,
+    }
+    given = {name: value for name, value in options.items() if value is not None}
+    case = Case(protocol=one, seed=numbers[0], **given)
+    one.validate(case.replicas)
     _check(case)
+    fixed = None
+    if seeds is not None and case.faults == "all":
+        named = (text.partition("=")[0].rpartition(".")[2] for text in settings or ())
+        fixed = swarm_fixed(given, named, commands_min)
     if shrink:
         check_target("schedule", _schedule_file(protocol, numbers[0]))
     if trace is not None or history is not None:
-        _record(case, trace, history)
-    found = _campaign(case, numbers, jobs, commands_min)
+        _record(case_of(case, fixed, numbers[0]), trace, history)
+    found = _campaign(one, numbers, given, fixed, jobs=jobs, commands_min=commands_min)
     if found.interrupted:
         print(f"concur: {_stopped(found, len(numbers))}", file=sys.stderr)
     if json:
@@ -153,7 +188,7 @@ def simulate(
     elif found.runs:
         _print(case, found, trace)
     if shrink and found.violations and not found.interrupted:
-        _shrink(case, found, protocol, json=json)
+        _shrink(case_of(case, fixed, found.violations[0].seed), found, protocol, json=json)
     return found.exit_status
 
 
@@ -174,13 +209,16 @@ def _load(workload: str | None, machine: str | None) -> tuple[str | None, str]:
 
 
 def _check(case: "Case") -> None:
-    """Refuse what cannot be before anything runs or is written."""
+    """Reject invalid options before anything runs or is written.
+
+    The run itself checks the hosts in a schedule file: only it has switches and the operator.
+    """
     from concur.base import REPLICAS_MAX
     from concur.errors import between, whole
     from concur.score.setting import find_network
-    from concur.score.story import impossible, story
+    from concur.score.story import impossible
 
-    network = find_network(case.network)
+    find_network(case.network)
     whole("clients", case.clients, 1, 100_000)
     if case.spares is not None:
         whole("spares", case.spares, 0, REPLICAS_MAX)
@@ -189,16 +227,6 @@ def _check(case: "Case") -> None:
             f"spares: {case.spares}, but {case.protocol.label} never changes its members"
         )
     between("seconds", case.seconds, 0.001, 1_000_000)
-    story(
-        case.faults,
-        [case.protocol],
-        seed=case.seed,
-        replicas=case.replicas,
-        clients=case.clients,
-        seconds=case.seconds,
-        spares=case.spares,
-        network=network,
-    )
     wrong = impossible(
         case.faults,
         case.protocol,
@@ -229,17 +257,19 @@ def _record(case: "Case", trace: Path | None, history: Path | None) -> None:
             out.write(run.history_.events())
 
 
-def _campaign(case: "Case", seeds: range, jobs: int, commands_min: int) -> "Campaign":
-    import msgspec
-
+def _campaign(
+    protocol: "Protocol",
+    seeds: range,
+    given: dict[str, Any],
+    fixed: frozenset[str] | None,
+    **options: Any,
+) -> "Campaign":
+    """Run the campaign with a progress bar; it is a swarm unless `fixed` is None."""
     from concur.cli.terminal import progress
     from concur.simulate.campaign import campaign
 
-    fields = {
-        name: getattr(case, name)
-        for name in msgspec.structs.asdict(case)
-        if name not in ("protocol", "seed")
-    }
+    if fixed is not None:
+        options |= {"swarm": True, "fixed": fixed}
     done = violated = 0
     with progress("simulating") as advance:
         advance(0, len(seeds), "")
@@ -251,9 +281,7 @@ def _campaign(case: "Case", seeds: range, jobs: int, commands_min: int) -> "Camp
             seen = f"{violated:,} violation{'s'[: violated != 1]}"
             advance(done, len(seeds), f"seed {run.seed}, {seen}")
 
-        return campaign(
-            case.protocol, seeds, jobs=jobs, commands_min=commands_min, progress=note, **fields
-        )
+        return campaign(protocol, seeds, progress=note, **options, **given)
 
 
 # --- what is printed ------------------------------------------------------------------------------
@@ -273,7 +301,6 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     from rich.table import Table
 
     from concur.cli.terminal import err, out
-    from concur.simulate.campaign import REQUIRED_FROM
 
     console = out()
     runs = f"{found.runs:,} run{'s'[: found.runs != 1]}"
@@ -298,7 +325,7 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         console.print(f"VIOLATION, seed {violation.seed}: {violation.property}", style="bold red")
         console.print(f"  {violation.reason}", soft_wrap=True)
         console.print(f"  {violation.replay}", soft_wrap=True)
-    for needed in found.missing if found.runs >= REQUIRED_FROM else ():
+    for needed in found.missing if found.runs >= found.required_from else ():
         console.print(f"NEVER HAPPENED: {needed.key} ({needed.why})", style="bold red")
     if found.unknown:
         console.print(f"undecided within {case.check_s_max:g} s: seeds {_listed(found.unknown)}")
@@ -324,7 +351,7 @@ def _shrink(case: "Case", found: "Campaign", name: str, *, json: bool) -> None:
     first = found.violations[0]
     with progress(f"shrinking seed {first.seed}") as advance:
         small = shrink(
-            msgspec.structs.replace(case, seed=first.seed, seconds=first.seconds),
+            msgspec.structs.replace(case, seconds=first.seconds),
             progress=lambda runs, best: advance(runs, RUNS_MAX, f"{best.seconds:g} s"),
         )
     line = small.write(_schedule_file(name, first.seed))

@@ -6,7 +6,8 @@ implement `Stage`; the catalogue (`concur.faults.catalogue`) knows no driver.
 """
 
 import typing
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import Any
 
 import msgspec
 
@@ -14,6 +15,8 @@ from concur.parts.membership import Order
 
 LEADER = "leader"
 """As the name of a host: whichever was last seen to become leader when the fault begins."""
+FOLLOWER = "follower-"
+"""With a number from 1, as the name of a host: the servers other than the leader, in order."""
 
 
 class Stage(typing.Protocol):
@@ -23,6 +26,13 @@ class Stage(typing.Protocol):
     """The host that was last observed to become leader; "" if none was."""
     replica_hosts: tuple[str, ...]
     """The hosts of everything but clients, in order."""
+    now: int
+    """Virtual time in ns."""
+    on_observe: Callable[[Any, Any, int], None] | None
+    """Called with (place, effect, time) when an observation or a decision becomes visible."""
+
+    def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
+        """Schedule `action(argument)` for a virtual time in ns."""
 
     def all_hosts(self) -> tuple[str, ...]:
         """Replicas' hosts and clients' hosts."""
@@ -102,11 +112,21 @@ class Fault(msgspec.Struct, frozen=True, tag=True, tag_field="fault", kw_only=Tr
         """Take it back; called once, at the latest when everything is healed."""
 
 
-def resolve(stage: Stage, host: str) -> str:
-    """The host that is meant now: `leader` is the last that was seen to become one.
+def followers(count: int) -> tuple[str, ...]:
+    """Return the names `follower-1` to `follower-COUNT`."""
+    return tuple(f"{FOLLOWER}{number}" for number in range(1, count + 1))
 
-    When that one is down, or none was seen, it is the first replica that is up; "" if none is.
+
+def resolve(stage: Stage, host: str) -> str:
+    """Return the host that a name means now, or "" if there is none.
+
+    `leader` is the last host that was seen to become leader. If it is down, or none was seen, it is
+    the first replica that is up. `follower-N` is the Nth of the other servers.
     """
+    if host.startswith(FOLLOWER):
+        leader = resolve(stage, LEADER)
+        others = [name for name in stage.replica_hosts if name != leader]
+        return dict(zip(followers(len(others)), others, strict=True)).get(host, "")
     if host != LEADER:
         return host
     if stage.leader and stage.is_up(stage.leader):

@@ -1,16 +1,17 @@
 """The catalogue of faults: what can go wrong with hosts, disks, clocks and the network.
 
 Each is a value with plain fields, so a schedule can be written by hand, drawn (`concur.faults.
-kinds`), shrunk, and kept as JSON. Hosts are named (`r1`, `c3`) or `leader`, which is looked up when
-the fault begins. Overlapping faults add up and each takes back only its own part; but a host is up
-again as soon as one of the faults that stopped it ends.
+kinds`), shrunk, and kept as JSON. Hosts are named (`r1`, `c3`), or are `leader` or `follower-N`,
+which are looked up when the fault begins. Overlapping faults add up and each takes back only its
+own part; but a host is up again as soon as one of the faults that stopped it ends.
 """
 
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import Any, ClassVar, Literal
 
 import msgspec
 
+from concur.effects import Observe
 from concur.faults.base import Fault, Stage, resolve
 from concur.node import seconds
 from concur.parts.membership import Order
@@ -457,7 +458,10 @@ class MembershipChange(Fault, frozen=True):
     learners: tuple[str, ...] = ()
 
     def begin(self, stage: Stage) -> object:
-        return stage.order(Order(members=self.members, learners=self.learners)) or None
+        members, learners = _resolved(stage, self.members), _resolved(stage, self.learners)
+        if len(members) < len(self.members):  # no replica is up, so "leader" names none
+            return None
+        return stage.order(Order(members=members, learners=learners)) or None
 
     def __str__(self) -> str:
         learners = f", learners {' '.join(self.learners)}" if self.learners else ""
@@ -471,10 +475,98 @@ class LeadershipTransfer(Fault, frozen=True):
     host: str
 
     def begin(self, stage: Stage) -> object:
-        return stage.order(Order(leader=self.host)) or None
+        host = resolve(stage, self.host)
+        return (host and stage.order(Order(leader=host))) or None
 
     def __str__(self) -> str:
         return f"order: {self.host} shall lead"
+
+
+# --- faults that wait for an event ----------------------------------------------------------------
+
+
+class Triggered(Fault, frozen=True):
+    """Crash, pause or isolate the first server that reports the observation `on`, as in "leader".
+
+    The fault is armed from `at_s` for `for_s` and fires at most once, `after_s` after the
+    observation. Its effect lasts `hold_s`, or until the fault ends if that is 0 or later. The hosts
+    in `beside` stay on the side of an isolated server; other clients reach both sides.
+    """
+
+    on: str
+    action: Literal["crash", "pause", "isolate"]
+    after_s: float = 0.0
+    hold_s: float = 0.0
+    beside: tuple[str, ...] = ()
+
+    def begin(self, stage: Stage) -> object:
+        return _Trigger(self, stage)
+
+    def end(self, stage: Stage, begun: object) -> None:
+        assert isinstance(begun, _Trigger)
+        begun.release()
+
+    def __str__(self) -> str:
+        beside = f" with {' '.join(self.beside)}" if self.beside else ""
+        after = f" after {self.after_s:g} s" if self.after_s else ""
+        hold = f" for {self.hold_s:g} s" if self.hold_s else ""
+        return f"on {self.on!r}{after}: {self.action} that server{beside}{hold}; armed"
+
+
+class _Trigger:
+    """The state of an armed `Triggered` fault."""
+
+    def __init__(self, fault: Triggered, stage: Stage) -> None:
+        self.fault, self.stage = fault, stage
+        self.until_ns = stage.now + seconds(fault.for_s)
+        self.armed = True
+        self.over = False
+        self.effect: tuple[Fault, object] | None = None
+        self.chained = stage.on_observe
+        stage.on_observe = self.observe
+
+    def observe(self, place: Any, effect: Any, at: int) -> None:
+        if self.chained is not None:
+            self.chained(place, effect, at)
+        if not self.armed or type(effect) is not Observe or effect.name != self.fault.on:
+            return
+        host, stage = place.host.name, self.stage
+        if host not in stage.replica_hosts:
+            return
+        self.armed = False
+        if self.fault.action == "isolate" and not self.fault.after_s:
+            self.fire(host)  # before the messages of the same step leave
+        else:  # a host cannot stop in the middle of a step
+            stage.at(stage.now + seconds(self.fault.after_s), self.fire, host)
+
+    def fire(self, host: str) -> None:
+        fault, stage = self.fault, self.stage
+        if self.over:
+            return
+        left_ns = self.until_ns - stage.now
+        hold_ns = min(seconds(fault.hold_s) or left_ns, left_ns)
+        effect: Fault
+        if fault.action == "crash":
+            effect = Crash(at_s=0.0, host=host)
+        elif fault.action == "pause":
+            effect = Pause(at_s=0.0, for_s=hold_ns / 1e9, host=host)
+        else:
+            side = (host, *_resolved(stage, fault.beside))
+            rest = tuple(other for other in stage.replica_hosts if other not in side)
+            effect = Partition(at_s=0.0, groups=(side, rest))
+        begun = effect.begin(stage)
+        if begun is not None:
+            self.effect = effect, begun
+            stage.at(stage.now + hold_ns, self.release)
+
+    def release(self, _: object = None) -> None:
+        """Disarm the fault and undo its effect."""
+        self.armed, self.over = False, True
+        if self.stage.on_observe == self.observe:
+            self.stage.on_observe = self.chained
+        if self.effect is not None:
+            (effect, begun), self.effect = self.effect, None
+            effect.end(self.stage, begun)
 
 
 AnyFault = (
@@ -500,6 +592,7 @@ AnyFault = (
     | ClockJump
     | MembershipChange
     | LeadershipTransfer
+    | Triggered
 )
 """What a schedule file may hold."""
 
@@ -508,6 +601,8 @@ def hosts_of(fault: Fault) -> tuple[str, ...]:
     """The hosts that a fault names, `leader` among them."""
     if isinstance(fault, RegionDown):
         return ()
+    if isinstance(fault, Triggered):
+        return fault.beside
     found: list[str] = []
     for field in fault.__struct_fields__:
         value = getattr(fault, field)
@@ -524,6 +619,9 @@ def without_hosts(fault: Fault, gone: Iterable[str]) -> Fault | None:
     missing = set(gone)
     if not missing & set(hosts_of(fault)):
         return fault
+    if isinstance(fault, Triggered):
+        beside = tuple(host for host in fault.beside if host not in missing)
+        return msgspec.structs.replace(fault, beside=beside)
     if isinstance(fault, Partition):
         kept = tuple(tuple(h for h in group if h not in missing) for group in fault.groups)
         groups = tuple(group for group in kept if group)

@@ -1,7 +1,8 @@
 """Schedules of faults: drawn from a seed, asked for by kind, or written by hand.
 
-`none`; `all`, a random schedule; `kind[=count],...`, spread over the middle of the run; or a
-`.json` file that holds a schedule (docs/faults.md).
+`none`; `all`, a random schedule; `steered` or `steered:EPISODE`, a random schedule that aims at
+rare conditions (`concur.faults.episodes`); `kind[=count],...`, spread over the middle of the run;
+or a `.json` file that holds a schedule (docs/faults.md).
 
 **What may be lost.** Crashes may hit any number of replicas at once: the disks survive, so nothing
 that was promised or accepted is forgotten. A *lost disk* (for protocols that keep nothing on disk,
@@ -36,14 +37,26 @@ import msgspec
 from concur.base import Protocol, Tags
 from concur.chance import Stream
 from concur.errors import BadInput
-from concur.faults.base import LEADER, Fault
-from concur.faults.catalogue import AnyFault, MembershipChange, Partition, RegionDown, hosts_of
+from concur.faults.base import LEADER, Fault, followers
+from concur.faults.catalogue import (
+    AnyFault,
+    MembershipChange,
+    Partition,
+    RegionDown,
+    Wipe,
+    hosts_of,
+)
+from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
 from concur.faults.kinds import KINDS, REGION_DOWN, Cast, Kind, Window, kind_named
+from concur.inputs import read_json
 
+RANDOM = ("all", "steered", *(f"steered:{name}" for name in EPISODES))
+"""Schedules that are drawn from every kind of fault that a protocol can have."""
 COUNT_MAX = 100
 """Faults of one kind that can be asked for."""
 FAULTS_MAX = 10_000
 """Faults in a schedule file."""
+FILE_BYTES_MAX = 16 << 20
 FIRST, LAST, HEAL = 0.2, 0.7, 0.75
 """Faults that are asked for by kind begin and end in this part of the run, then all is healed."""
 HEAL_FROM, HEAL_TO = 0.6, 0.7
@@ -152,6 +165,8 @@ def _schedule(
         return _checked(read_schedule(path), cast, f"faults file {path}")
     if text == "none":
         return Schedule()
+    if text in RANDOM and text != "all":
+        return steered_schedule(seed, cast, world.protocol, seconds, text.partition(":")[2])
     changing = _changing(cast, world)
     if text == "all":
         return random_schedule(seed, cast, changing, seconds)
@@ -189,7 +204,7 @@ def spares_for(spec: "str | Schedule", tags: Tags) -> int:
     if isinstance(spec, Schedule):
         changes = any(isinstance(fault, MembershipChange) for fault in spec.faults)
     else:
-        changes = text == "all" or (text != "none" and CHANGE in parse(text))
+        changes = text in RANDOM or (text != "none" and CHANGE in parse(text))
     return SPARES if changes else 0
 
 
@@ -206,8 +221,10 @@ def parse(spec: str) -> dict[str, int]:
     counts: dict[str, int] = {}
     for part in spec.split(","):
         name, equals, number = part.strip().partition("=")
-        if name in ("none", "all") and spec.strip() != name:
+        if name in ("none", *RANDOM) and spec.strip() != name:
             raise BadInput(f"faults {spec!r}: {name} stands alone, expected {_EXPECTED}")
+        if name.startswith("steered:"):
+            raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(RANDOM[1:])}")
         if name.rstrip(": ") == REGION_DOWN:
             raise BadInput(f"faults {spec!r}: no region is named, expected {REGION_DOWN}:REGION")
         if name not in KINDS and not name.startswith(f"{REGION_DOWN}:"):
@@ -226,7 +243,7 @@ def parse(spec: str) -> dict[str, int]:
     return counts
 
 
-_EXPECTED = "none, all, a .json file or kind[=count],..."
+_EXPECTED = "none, all, steered, a .json file or kind[=count],..."
 
 
 def obstacles(spec: "str | Schedule", cast: Cast) -> dict[str, str]:
@@ -235,26 +252,26 @@ def obstacles(spec: "str | Schedule", cast: Cast) -> dict[str, str]:
     `all` asks for what there can be, and a schedule for its faults; neither names a kind.
     """
     text = spec.strip() if isinstance(spec, str) else "none"
-    if text in ("none", "all") or text.startswith("@") or text.endswith(".json"):
+    focus = text.partition(":")[2] if text in RANDOM else ""
+    if focus and (why := obstacle(focus, cast)):
+        return {focus: why}
+    if text in ("none", *RANDOM) or text.startswith("@") or text.endswith(".json"):
         return {}
     return {name: why for name in parse(text) if (why := kind_named(name).obstacle(cast))}
 
 
 def read_schedule(path: str | os.PathLike[str]) -> Schedule:
     """Read a schedule file, as `Schedule.to_json` writes it. Raises BadInput."""
-    try:
-        with open(path, "rb") as file:
-            found = msgspec.json.decode(file.read(), type=_File)
-    except OSError as error:
-        raise BadInput(f"faults file {path}: {error.strerror}, expected a schedule") from None
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise BadInput(f"faults file {path}: {str(error).splitlines()[0]}") from None
+    where = f"faults file {path}"
+    found = read_json(
+        os.fspath(path), where, _File, bytes_max=FILE_BYTES_MAX, expected="a schedule"
+    )
     return Schedule(found.faults, found.heal_at_s, found.core)
 
 
 def _checked(found: Schedule, cast: Cast, where: str) -> Schedule:
     """Refuse what cannot be: unknown hosts, times that are no times, too many faults."""
-    known = {*cast.servers, *cast.clients, LEADER}
+    known = {*cast.servers, *cast.clients, LEADER, *followers(len(cast.servers) - 1)}
     if len(found.faults) > FAULTS_MAX:
         raise BadInput(f"{where}: {len(found.faults)} faults, expected at most {FAULTS_MAX}")
     if not (math.isfinite(found.heal_at_s) and found.heal_at_s >= 0):
@@ -352,6 +369,28 @@ def random_schedule(seed: int, cast: Cast, changing: Cast, seconds: float) -> Sc
             faults += [_random(kind, i, seed, cast, seconds, heal, moments) for i in range(count)]
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(tuple(faults), _ms(heal), core)
+
+
+def steered_schedule(
+    seed: int, cast: Cast, protocol: Protocol, seconds: float, focus: str = ""
+) -> Schedule:
+    """Return a schedule of episodes that aim at rare conditions, among a few random faults."""
+    whole = Stream(seed, "fault", "steered")
+    heal = _ms(whole.uniform(0.7, 0.9) * seconds, least=0.001)
+    faults = episodes(seed, cast, min(failover_s(protocol), heal / 5), heal, focus)
+    tolerance = Schedule(tuple(faults)).tolerance(protocol, len(cast.members))
+    cast = msgspec.structs.replace(cast, tolerance=tolerance)
+    core = _core(Stream(seed, "fault", "core"), cast)
+    if core:
+        outside = tuple(host for host in cast.universe if host not in core)
+        cast = msgspec.structs.replace(cast, expendable=outside)
+        faults = [fault for fault in faults if not isinstance(fault, Wipe)]
+    share = whole.choice((0.0, 0.05, 0.15))
+    for kind in KINDS.values():
+        if whole.chance(share) and kind.name != CHANGE and not kind.obstacle(cast):
+            faults.append(_random(kind, 0, seed, cast, seconds, heal, []))
+    faults.sort(key=lambda fault: fault.at_s)
+    return Schedule(tuple(faults), heal, core)
 
 
 def _random(

@@ -1,37 +1,48 @@
-"""Campaigns: the same case under many seeds, all of them checked, and what they covered.
+"""Campaigns: run and check many seeds, and report what they covered.
 
-Each seed is one `Simulation.run`, in this process or in several. A campaign that found nothing
-means something only if things happened in it, so it counts them, and names those that should have
-happened, by the protocol's tags and the faults asked for, and never did.
+Each seed is one `Simulation.run`, either of the same case or, in a swarm, of settings that the seed
+draws (`concur.simulate.swarm`). A campaign without violations says little unless its faults had an
+effect, so it counts events, and names those that the protocol's tags and the faults call for but
+that never happened.
 """
 
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
+from itertools import islice
 from typing import Any
 
 import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.faults.kinds import KINDS, Cast
-from concur.faults.schedule import Schedule, parse, read_schedule, spares_for
+from concur.faults.kinds import KINDS, Cast, kind_named
+from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, spares_for
 from concur.parallel import in_processes
 from concur.simulate.case import Case, failures
+from concur.simulate.conditions import Conditions
+from concur.simulate.swarm import FAULTS, draw_case
 
 SEEDS_MAX = 10_000_000
 JOBS_MAX = 1024
 REQUIRED_FROM = 50
 """From this many runs on, what never happened in a campaign is a failure of the campaign: a random
 schedule has each kind of fault on in half of the runs, but not every fault of it hits something."""
+SWARM_REQUIRED_FROM = REQUIRED_FROM * len(FAULTS) // FAULTS.count("all")
+"""The same for a swarm, in which only some of the runs have such a schedule."""
 DOUBLINGS_MAX = 2
 """How often a seed that completed too few commands is run again, each time twice as long. So runs
 can be as short as most schedules allow, instead of as long as the worst one needs."""
 
 CRASHES = ("crash", "leader-crash", "blackout", "torn-write", "wipe", "amnesia")
 DEPOSING = (*CRASHES, "leader-isolation", "partition", "pause")
-RENAMED = {"snapshot_installed": "snapshot transfers"}
+RENAMED = {
+    "snapshot_installed": "snapshot transfers",
+    "snapshot_over_conflict": "rare: snapshots over a conflicting log",
+    "snapshot_of_prefix": "rare: snapshots of a prefix of the log",
+    "configuration_overwritten": "rare: overwritten configurations",
+}
 """What nodes observe and how coverage calls it."""
 
 
@@ -70,7 +81,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
 
     `unknown` are seeds whose history could not be decided in time, `too_short` those that completed
     fewer commands than asked for. `required` are coverage keys that should not be zero, `missing`
-    those of them that are; in a campaign of fewer than `REQUIRED_FROM` runs that is only a hint.
+    those of them that are; in a campaign of fewer than `required_from` runs that is only a hint.
     """
 
     runs: int
@@ -84,6 +95,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
     missing: tuple[Needed, ...]
     interrupted: bool
     seconds: float
+    required_from: int = REQUIRED_FROM
 
     @property
     def deliveries_per_second(self) -> float:
@@ -92,12 +104,12 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_status(self) -> int:
-        """As DESIGN section 5 has it: 1 violated, 3 undecided, 130 interrupted, else 0."""
+        """The status of the command: 1 violated, 3 undecided, 130 interrupted, else 0."""
         if self.violations or self.too_short:
             return 1
         if self.interrupted:
             return 130
-        if self.missing and self.runs >= REQUIRED_FROM:
+        if self.missing and self.runs >= self.required_from:
             return 1
         return 3 if self.unknown else 0
 
@@ -123,6 +135,8 @@ def campaign(
     *,
     jobs: int = 1,
     commands_min: int = 0,
+    swarm: bool = False,
+    fixed: Collection[str] = (),
     progress: Callable[[Run], None] | None = None,
     **parameters: Any,
 ) -> Campaign:
@@ -133,13 +147,20 @@ def campaign(
     four times as long, and its last run counts. `progress` is called with each run, in order of
     seeds. Ctrl-C ends a campaign early: it returns what there is, with `interrupted` set. Raises
     BadInput.
+
+    With `swarm`, each seed also draws the settings of its run. What is given stays fixed: the
+    `parameters`, the protocol's parameters that differ from their defaults, and those named in
+    `fixed`. `commands_min` keeps the load, the network and the length of runs fixed too.
+
+        campaign(Raft(), range(1000), swarm=True, replicas=3).violations
     """
-    numbers = tuple(seeds)
-    if not 0 < len(numbers) <= SEEDS_MAX:
-        raise BadInput(f"seeds: {len(numbers)} of them, expected from 1 to {SEEDS_MAX}")
+    numbers = _bounded(seeds)
     if jobs != -1 and not 1 <= jobs <= JOBS_MAX:
         raise BadInput(f"jobs: {jobs}, expected a whole number from 1 to {JOBS_MAX}, or -1")
+    if swarm:
+        parameters.setdefault("faults", "all")
     case = Case(protocol=protocol, **parameters)
+    draw = partial(case_of, case, swarm_fixed(parameters, fixed, commands_min) if swarm else None)
     protocol.validate(case.replicas)
     needed = required(case)
     coverage: Counter[str] = Counter()
@@ -148,17 +169,18 @@ def campaign(
     runs = commands = deliveries = 0
     interrupted = False
     begun = time.perf_counter()
-    stream = _stream(case, numbers, jobs, commands_min)
+    work = partial(_long_enough, draw, commands_min)
+    stream = in_processes(work, numbers, 1 if len(numbers) == 1 else jobs, ordered=True)
     try:
         for run in stream:
             runs += 1
             commands += run.commands
             deliveries += run.deliveries
             coverage.update(run.coverage)
-            if run.seconds != case.seconds:
+            if commands_min and run.seconds != case.seconds:
                 coverage["runs made longer"] += 1
             if run.failures:
-                replay = msgspec.structs.replace(case, seed=run.seed, seconds=run.seconds).replay()
+                replay = msgspec.structs.replace(draw(run.seed), seconds=run.seconds).replay()
                 found += [Found(run.seed, *wrong, replay, run.seconds) for wrong in run.failures]
             elif run.valid == "unknown":
                 unknown.append(run.seed)
@@ -184,7 +206,30 @@ def campaign(
         missing=tuple(need for need in needed if not coverage[need.key]),
         interrupted=interrupted,
         seconds=time.perf_counter() - begun,
+        required_from=SWARM_REQUIRED_FROM if swarm else REQUIRED_FROM,
     )
+
+
+def _bounded(seeds: Iterable[int]) -> Sequence[int]:
+    """Return the seeds as a sequence, without reading more than the limit. Raises BadInput."""
+    limit = SEEDS_MAX + 1
+    numbers = seeds[:limit] if isinstance(seeds, range) else tuple(islice(seeds, limit))
+    if not 0 < len(numbers) <= SEEDS_MAX:
+        count = f"more than {SEEDS_MAX:,}" if numbers else "none"
+        raise BadInput(f"seeds: {count}, expected from 1 to {SEEDS_MAX:,} in one campaign")
+    return numbers
+
+
+def swarm_fixed(given: Iterable[str], fixed: Iterable[str], commands_min: int) -> frozenset[str]:
+    """Return the names of the settings that a swarm must not draw."""
+    load = ("workload", "clients", "network", "seconds") if commands_min else ()
+    return frozenset((*given, *fixed, *load))
+
+
+def case_of(case: Case, fixed: Collection[str] | None, seed: int) -> Case:
+    """Return the case that a campaign runs for `seed`; `fixed` is None unless it is a swarm."""
+    case = msgspec.structs.replace(case, seed=seed)
+    return case if fixed is None else draw_case(case, fixed)
 
 
 def required(case: Case) -> tuple[Needed, ...]:
@@ -201,10 +246,10 @@ def required(case: Case) -> tuple[Needed, ...]:
         tags=tags,
         switches=tuple(f"{r.prefix}1" for r in case.protocol.roles() if r.place == "network"),
     )
-    kinds = [kind for kind in _kinds(case.faults) if not KINDS[kind].obstacle(cast)]
+    kinds = [kind for kind in _kinds(case.faults) if not kind_named(kind).obstacle(cast)]
     why: dict[str, str] = {}
     for kind in kinds:
-        why.setdefault(KINDS[kind].key, f"the faults include {kind}")
+        why.setdefault(kind_named(kind).key, f"the faults include {kind}")
     crashes = next((kind for kind in kinds if kind in CRASHES), "")
     if crashes:
         why["restarts"] = f"the faults include {crashes}, after which hosts restart"
@@ -231,7 +276,7 @@ def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
     if text.startswith("@") or text.endswith(".json"):
         read_schedule(text.removeprefix("@"))
         return ()
-    if text in ("none", "all"):
+    if text in ("none", *RANDOM):  # steered schedules have too few of each kind to require it
         return tuple(KINDS) if text == "all" else ()
     return tuple(parse(text))
 
@@ -242,7 +287,7 @@ def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
 def run_case(case: Case) -> Run:
     """Run and check one case. What raises, other than BadInput, is a failure of the run."""
     try:
-        simulation = case.run()
+        simulation = case.run(recorder=Conditions())
     except BadInput:
         raise
     except Exception as error:
@@ -261,18 +306,11 @@ def run_case(case: Case) -> Run:
     )
 
 
-def _long_enough(commands_min: int, case: Case) -> Run:
+def _long_enough(draw: Callable[[int], Case], commands_min: int, seed: int) -> Run:
+    case = draw(seed)
     run = run_case(case)
     for _ in range(DOUBLINGS_MAX):
         if run.commands >= commands_min or run.failures or run.valid is not True:
             break
         run = run_case(msgspec.structs.replace(case, seconds=2 * run.seconds))
     return run
-
-
-def _stream(
-    case: Case, seeds: tuple[int, ...], jobs: int, commands_min: int
-) -> Generator[Run, None, None]:
-    cases = (msgspec.structs.replace(case, seed=seed) for seed in seeds)
-    run = partial(_long_enough, commands_min)
-    return in_processes(run, cases, 1 if len(seeds) == 1 else jobs, ordered=True)

@@ -31,6 +31,7 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.faults.catalogue import AnyFault
+from concur.inputs import parse_json
 from concur.machines import Machine
 from concur.protocols import protocol as find_protocol
 from concur.simulate.costs import Costs
@@ -96,6 +97,12 @@ class Footer(msgspec.Struct, frozen=True):
 
     end: int
     digest: str
+
+
+class Timed(msgspec.Struct, frozen=True):
+    """The part of a step's line that gives its virtual time, in ns."""
+
+    t: int
 
 
 class Diverged(Exception):
@@ -325,17 +332,10 @@ def _line(path: str | Path, file: IO[bytes], number: int) -> bytes:
 
 def _header(path: str | Path, line: bytes) -> Header:
     where = f"trace {path}, line 1"
-    try:
-        found = msgspec.json.decode(line, type=Header, dec_hook=_no_hook)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise BadInput(f"{where}: {error}, expected the header of a Concur trace") from None
+    found: Header = parse_json(line, where, Header, expected="the header of a Concur trace")
     if found.trace != FORMAT:
         raise BadInput(f"{where}: format {found.trace}, expected {FORMAT}")
     return found
-
-
-def _no_hook(kind: Any, value: Any) -> Any:
-    raise msgspec.ValidationError(f"{kind} cannot stand in a header")
 
 
 def lines(path: str | Path) -> Iterator[bytes]:
@@ -351,10 +351,7 @@ def lines(path: str | Path) -> Iterator[bytes]:
                 break
             digest.update(line)
             yield line
-        try:
-            footer = msgspec.json.decode(line, type=Footer)
-        except msgspec.DecodeError as error:
-            raise BadInput(f"trace {path}, line {number}: {error}, expected the end") from None
+        footer = parse_json(line, f"trace {path}, line {number}", Footer, expected="the end")
         if footer.digest != digest.hexdigest():
             raise BadInput(f"trace {path}: damaged, its steps do not add up to its digest")
         if file.read(1):
@@ -431,7 +428,7 @@ def replay(
             return
         expected = next(recorded, None)
         if line != expected:
-            was = expected.decode() if expected is not None else "the end"
+            was = _shown(expected)
             divergence = f"after step {steps}: the trace has {was}, this run has {line.decode()}"
             if found.concur != concur.__version__:
                 ours = f"this is {concur.__version__}"
@@ -472,5 +469,8 @@ def compare_traces(first: str | Path, second: str | Path) -> str | None:
         if a is None and b is None:
             return None
         if a != b:
-            shown = [line.decode() if line is not None else "the end" for line in (a, b)]
-            return f"step {step}: {first} has {shown[0]}, {second} has {shown[1]}"
+            return f"step {step}: {first} has {_shown(a)}, {second} has {_shown(b)}"
+
+
+def _shown(line: bytes | None) -> str:
+    return "the end" if line is None else line.decode(errors="replace")

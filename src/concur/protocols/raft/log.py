@@ -87,6 +87,8 @@ class Logged(Slices["Raft"]):
         """Forget entries after `last`, and the configurations that were among them."""
         assert last >= self.reached, f"what is committed, up to {self.reached}, was to be cut"
         self.log = self.log.truncate(last)
+        if self.configurations[-1][0] > last:
+            self.observe("configuration_overwritten", self.configurations[-1][0])
         self.configurations = tuple(c for c in self.configurations if c[0] <= last)
 
     # --- executing -------------------------------------------------------------------------------
@@ -150,6 +152,9 @@ class Logged(Slices["Raft"]):
             # A candidate too: what it lacks is no longer in a log that it could lead with.
             self.step_down(max(term, self.term))
         self.committed = index
+        if self.log.base.index < index <= self.log.last_index:
+            same = self.term_at(index) == term
+            self.observe("snapshot_of_prefix" if same else "snapshot_over_conflict", index)
         if self.holds(index, term):
             # Committed, so a later leader of this term or another has it: it is not to be cut.
             self.matched = max(self.matched, index)
@@ -179,6 +184,9 @@ class Logged(Slices["Raft"]):
             self.log = Log((), Base(index, (term, "")))
             self.matched = index
             self.observe("log_cut", index)
+        # Otherwise this server could later send a follower entries that were never committed.
+        agrees = index < self.log.base.index or self.term_at(index) == term
+        assert agrees, f"the log has another term at {index} than the snapshot, which has {term}"
         if index <= self.log.last_index:
             self.matched = max(self.matched, index)  # what is committed is in the leader's log
         if index >= self.installing > 0:

@@ -171,6 +171,8 @@ class StateTransfer(State):
                     break
                 self.log = log.append(entry)
             elif log[index] != entry:
+                if self.ending:
+                    self.observe("configuration_overwritten", log.last_index)
                 self.log = log.truncate(index - 1).append(entry)
             self.execute_next()
             learned += 1
@@ -225,6 +227,9 @@ class StateTransfer(State):
     def install_log(self) -> None:
         """What was gathered takes the place of all that is not committed."""
         self.gather(self.committed, ())
+        last = self.log.last_index
+        if last > self.committed and self.ending and self.log[last] not in self.arriving:
+            self.observe("configuration_overwritten", last)
         self.log = self.log.truncate(self.committed)
         if self.arriving:
             self.log = self.log.append(*self.arriving)

@@ -1,0 +1,263 @@
+"""Episodes: short sequences of faults that lead a cluster into a rare condition.
+
+Independent random faults seldom leave a client with a deposed leader, or interrupt an election at
+the moment when it is won. An episode arranges such a situation, and leaves its timing and its
+victims to chance. It names hosts by their role (`leader`, `follower-1`), uses `Triggered` faults to
+wait for what nodes observe, and measures time in failovers, so it knows no protocol by name.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from concur.base import Protocol
+from concur.chance import Stream
+from concur.faults.base import LEADER, Fault, followers
+from concur.faults.catalogue import (
+    ClientCrash,
+    Crash,
+    Isolation,
+    LeadershipTransfer,
+    Loss,
+    MembershipChange,
+    OneWayPartition,
+    Partition,
+    Reordering,
+    SlowLink,
+    Triggered,
+    Wipe,
+)
+from concur.faults.kinds import KINDS, Cast
+
+EPISODES_MAX = 50
+"""Episodes in one schedule, however long the run."""
+CLIENT_RESTARTS_MAX = 12
+"""Restarts of clients in one episode, however many clients there are."""
+RETRIES_IN_A_FAILOVER = 4
+"""The length of a failover, in client retries, for a protocol without an election timeout."""
+
+
+def failover_s(protocol: Protocol) -> float:
+    """Return about how long the protocol waits before it replaces a silent leader."""
+    timeout = getattr(protocol, "election_timeout_s", None)
+    if timeout is None:
+        return RETRIES_IN_A_FAILOVER * float(getattr(protocol, "retry_s", 0.25))
+    return float(max(timeout) if isinstance(timeout, tuple) else timeout)
+
+
+class _Episode:
+    """What an episode draws from. Its times are in failovers since its start."""
+
+    def __init__(self, stream: Stream, cast: Cast, start_s: float, unit_s: float) -> None:
+        self.stream, self.cast, self.start_s, self.unit_s = stream, cast, start_s, unit_s
+        others = followers(len(cast.universe) - 1)
+        # These are the members and the spares only until the first membership change.
+        self.followers = tuple(stream.shuffled(others[: len(cast.members) - 1]))
+        self.spares = others[len(cast.members) - 1 :]
+
+    def seconds(self, failovers: float) -> float:
+        return round(failovers * self.unit_s, 4)
+
+    def when(self, at: float, lasts: float | None = None) -> dict[str, Any]:
+        """Return `at_s` and `for_s` of a fault."""
+        for_s = 0.0 if lasts is None else max(self.seconds(lasts), 0.0001)
+        return {"at_s": round(self.start_s + at * self.unit_s, 4), "for_s": for_s}
+
+    def can(self, kind: str) -> bool:
+        return not KINDS[kind].obstacle(self.cast)
+
+    def split_clients(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return two groups of clients; neither is empty if there are two clients or more."""
+        clients = self.stream.shuffled(self.cast.clients)
+        cut = 1 + self.stream.below(max(len(clients) - 1, 1))
+        return tuple(clients[:cut]), tuple(clients[cut:])
+
+    def trigger(self, events: tuple[str, ...], at: float, lasts: float) -> Fault:
+        """Return a fault that hits the first server to report one of `events`, drawn here."""
+        stream = self.stream
+        crash = stream.chance(0.35) and self.can("crash")
+        return Triggered(
+            **self.when(at, lasts),
+            on=stream.choice(events),
+            action="crash" if crash else "pause" if stream.chance(0.15) else "isolate",
+            after_s=self.seconds(stream.choice((0.0, 0.0, 0.01, 0.2)) * stream.uniform(0.0, 1.0)),
+            hold_s=self.seconds(stream.choice((0.0, 0.0, 0.02, 1.5))),
+        )
+
+
+def _deposed_leader(e: _Episode) -> Iterator[Fault]:
+    """Leave some clients with a leader in a minority, while the majority serves the others."""
+    stream, lasts = e.stream, e.stream.uniform(2.0, 4.0)
+    minority = stream.below(max(e.cast.tolerance, 1))
+    stranded, served = e.split_clients()
+    old = (LEADER, *e.followers[:minority], *stranded)
+    yield Partition(**e.when(0, lasts), groups=(old, (*e.followers[minority:], *e.spares, *served)))
+    # A stranded client blocks on its first write. After a restart it reads or writes again.
+    for _ in range(min(3 * len(stranded), CLIENT_RESTARTS_MAX)):
+        yield ClientCrash(**e.when(stream.uniform(0.6, 1.8), 0), host=stream.choice(stranded))
+    if stream.chance(0.3):  # the next leader is lost soon after the old one is back
+        yield Isolation(**e.when(lasts + stream.uniform(0.0, 0.7), 2), host=LEADER, clients=False)
+
+
+def _conflicting_log(e: _Episode) -> Iterator[Fault]:
+    """Let a deposed leader append more entries than its successor does, and then bring it back."""
+    stream, lasts = e.stream, e.stream.uniform(1.2, 2.5)
+    clients = stream.shuffled(e.cast.clients)
+    served = stream.below(min(2, len(clients)))
+    groups = (LEADER, *clients[served:]), (*e.followers, *e.spares, *clients[:served])
+    yield Partition(**e.when(0, lasts), groups=groups)
+    if clients[served:] and stream.chance(0.7):  # its clients stay away while it catches up
+        groups = (LEADER, *e.followers, *e.spares), tuple(clients[served:])
+        yield Partition(**e.when(lasts, 1), groups=groups)
+    if stream.chance(0.5):
+        yield Isolation(**e.when(lasts + stream.uniform(0.2, 1.0), 2), host=LEADER, clients=False)
+
+
+def _slow_quorum(e: _Episode) -> Iterator[Fault]:
+    """Make the leader commit with a follower that lags, and then remove the leader."""
+    stream, at = e.stream, e.stream.uniform(0.7, 1.5)
+    needed = len(e.cast.members) - e.cast.tolerance - 1
+    slow, fast = e.followers[:needed], e.followers[needed:]
+    for host in slow:
+        yield SlowLink(**e.when(0, at + 1), host=host, extra_s=e.seconds(stream.uniform(0.0, 0.1)))
+    if stream.chance(0.5) and e.can("reordering"):
+        yield Reordering(**e.when(0, at + 1), rate=0.3, late_s=e.seconds(stream.uniform(0.0, 0.3)))
+    lasts = stream.uniform(0.3, 0.8)
+    for host in fast:
+        yield Isolation(**e.when(at, lasts), host=host, clients=False)
+    yield Isolation(**e.when(at + lasts, 1.5), host=LEADER, clients=False)
+
+
+def _contested_election(e: _Episode) -> Iterator[Fault]:
+    """Remove the leader, then hit its successors when they campaign or win."""
+    stream, lasts = e.stream, e.stream.uniform(1.0, 5.0)
+    if stream.chance(0.3) and e.can("crash"):
+        yield Crash(**e.when(0, lasts), host=LEADER)
+    else:
+        yield Isolation(**e.when(0, lasts), host=LEADER, clients=False)
+    for index in range(1 + stream.below(3)):
+        yield e.trigger(("campaign", "leader"), 1.2 * index, stream.uniform(2.0, 5.0))
+
+
+def _restart_within_lease(e: _Episode) -> Iterator[Fault]:
+    """Restart the followers that a lease rests on, while another follower asks for votes.
+
+    No client reaches a server until then, so the log of that candidate stays up to date.
+    """
+    stream, wait = e.stream, e.stream.uniform(1.0, 1.5)
+    candidate, *voters = e.followers
+    servers = (LEADER, *e.followers, *e.spares)
+    stranded, served = e.split_clients()
+    yield Partition(**e.when(0, wait + 0.1), groups=(servers, e.cast.clients))
+    yield Partition(**e.when(0.1, wait), groups=((LEADER,), (candidate,)))
+    groups = (LEADER, *stranded), (*servers[1:], *served)
+    yield Partition(**e.when(wait + 0.1, stream.uniform(1.0, 2.0)), groups=groups)
+    for voter in voters if e.can("crash") else ():
+        yield Crash(**e.when(wait + 0.1, 0), host=voter)
+    for _ in range(min(3 * len(e.cast.clients), CLIENT_RESTARTS_MAX)):
+        host = stream.choice(e.cast.clients)
+        yield ClientCrash(**e.when(wait + stream.uniform(0.1, 0.8), 0), host=host)
+
+
+def _lagging_follower(e: _Episode) -> Iterator[Fault]:
+    """Let a follower need a snapshot, and disturb the transfer or what follows it."""
+    stream, lasts = e.stream, e.stream.uniform(0.2, 1.5)
+    host, how = e.followers[0], stream.below(4)
+    if how == 0 and e.can("wipe"):
+        yield Wipe(**e.when(0, lasts / 4), host=host)
+    elif how == 1:  # it has the entries, but the leader does not know
+        yield OneWayPartition(**e.when(0, lasts), sources=(host,))
+    elif how == 2:
+        yield SlowLink(**e.when(0, 3), host=host, extra_s=e.seconds(stream.uniform(0.02, 0.3)))
+    else:
+        yield Isolation(**e.when(0, lasts), host=host)
+    if stream.chance(0.5) and e.can("reordering"):
+        yield Reordering(**e.when(0, 3), rate=0.3, late_s=e.seconds(stream.uniform(0.05, 0.5)))
+    if stream.chance(0.3) and e.can("loss"):
+        yield Loss(**e.when(lasts, 1.5), rate=0.2)
+    if stream.chance(0.5):
+        yield e.trigger(("snapshot_installed", "snapshot_installed", "recovered"), 0, 4)
+    if stream.chance(0.5):
+        yield Isolation(**e.when(lasts + stream.uniform(0.0, 1.0), 2), host=LEADER, clients=False)
+
+
+def _interrupted_change(e: _Episode) -> Iterator[Fault]:
+    """Order any other set of members, and split the cluster during the change."""
+    stream = e.stream
+    order = stream.shuffled((LEADER, *e.followers, *e.spares))
+    size = stream.between(1, len(order)) if stream.chance(0.5) else len(e.cast.members)
+    yield MembershipChange(**e.when(0), members=tuple(order[:size]))
+    cut = size if stream.chance(0.5) and size < len(order) else stream.between(1, len(order) - 1)
+    at = stream.choice((0.0, 0.02, 0.1, 0.5)) * stream.uniform(0.0, 1.0)
+    groups = tuple(order[:cut]), tuple(order[cut:])
+    yield Partition(**e.when(at, stream.uniform(1.0, 3.0)), groups=groups)
+    if stream.chance(0.5):
+        yield e.trigger(("members", "leader"), 0, 4)
+
+
+def _inherited_change(e: _Episode) -> Iterator[Fault]:
+    """Let only the new members hear of a change, then cut the next leader off with them."""
+    stream, lasts = e.stream, e.stream.uniform(1.5, 2.5)
+    new = (LEADER, *e.spares)
+    yield Partition(**e.when(0, lasts), groups=(new, *((host,) for host in e.followers)))
+    yield MembershipChange(**e.when(0), members=new)
+    if stream.chance(0.5) and e.can("crash"):
+        yield Crash(**e.when(stream.uniform(0.5, lasts), 0), host=LEADER)
+    beside = (*e.cast.spares, *e.split_clients()[0])
+    yield Triggered(**e.when(lasts, 4), on="leader", action="isolate", beside=beside)
+
+
+def _interrupted_transfer(e: _Episode) -> Iterator[Fault]:
+    """Order a leadership transfer, and hit the successor or cut off the old leader."""
+    stream = e.stream
+    yield LeadershipTransfer(**e.when(0), host=e.followers[0])
+    if stream.chance(0.5):
+        yield e.trigger(("campaign", "leader"), 0, 3)
+    else:
+        yield OneWayPartition(**e.when(stream.uniform(0.0, 0.1), 2), sources=e.followers)
+
+
+EPISODES: dict[str, tuple[Callable[[_Episode], Iterator[Fault]], str]] = {
+    "deposed-leader": (_deposed_leader, "partition"),
+    "conflicting-log": (_conflicting_log, "partition"),
+    "slow-quorum": (_slow_quorum, "partition"),
+    "contested-election": (_contested_election, "partition"),
+    "restart-within-lease": (_restart_within_lease, "partition"),
+    "lagging-follower": (_lagging_follower, "partition"),
+    "interrupted-change": (_interrupted_change, "leadership-transfer"),
+    "inherited-change": (_inherited_change, "membership-change"),
+    "interrupted-transfer": (_interrupted_transfer, "leadership-transfer"),
+}
+"""Each episode by its name, with a kind of fault whose requirements it shares."""
+
+
+def obstacle(name: str, cast: Cast) -> str:
+    """Return why this cluster cannot have the episode, or "" if it can."""
+    if len(cast.members) < 2:
+        return "it needs two replicas or more"
+    return KINDS[EPISODES[name][1]].obstacle(cast)
+
+
+def episodes(seed: int, cast: Cast, unit_s: float, heal_s: float, focus: str = "") -> list[Fault]:
+    """Return the faults of successive episodes up to `heal_s`; `unit_s` is one failover.
+
+    A schedule repeats a few kinds of episode, since one that is always present can hide the effect
+    of another. The episode named `focus` is the first, and most of the others. The last episode is
+    often cut short by healing.
+    """
+    possible = [name for name in EPISODES if not obstacle(name, cast)]
+    if not possible:
+        return []
+    plan = Stream(seed, "fault", "episodes")
+    chosen = plan.sample(possible, 1 + plan.below(3))
+    if focus in possible:
+        chosen = [focus, focus, focus, chosen[0]]
+    faults: list[Fault] = []
+    start_s = plan.uniform(0.5, 1.5) * unit_s
+    for index in range(EPISODES_MAX):
+        stream = Stream(seed, "fault", "episode", index)
+        draw, _ = EPISODES[stream.choice(chosen) if index else chosen[0]]
+        faults += draw(_Episode(stream, cast, start_s, unit_s))
+        start_s += plan.uniform(3.0, 6.0) * max(unit_s, heal_s / (4 * EPISODES_MAX))
+        if start_s >= heal_s:
+            break
+    return [fault for fault in faults if fault.at_s < heal_s]

@@ -1,0 +1,55 @@
+"""Count the rare conditions of a run that no single node can see.
+
+A node reports a condition that it can see itself with `observe`, and the world counts that. The
+conditions here relate two nodes, such as a read at a leader that does not know of its successor.
+"""
+
+from typing import TYPE_CHECKING, Any
+
+from concur.effects import Deliver, Effect, Event, Observe, Start
+from concur.parts.client import Read, Request
+from concur.parts.reads import QuorumReads
+from concur.simulate.trace import Recorder
+
+if TYPE_CHECKING:
+    from concur.simulate.hosts import Place
+    from concur.simulate.simulation import Simulation
+    from concur.simulate.world import World
+
+DEPOSED_READS = "rare: reads at a deposed leader"
+DEPOSED_REQUESTS = "rare: requests at a deposed leader"
+LEASE_RESTARTS = "rare: restarts within a lease"
+
+
+class Conditions(Recorder):
+    """A recorder that adds rare conditions to the coverage of a run, and writes no trace."""
+
+    def __init__(self) -> None:
+        self._leaders: set[str] = set()  # the nodes that believe they lead
+
+    def begin(self, simulation: "Simulation", *_: Any, **__: Any) -> None:
+        simulation.world_.on_observe = self._observe
+
+    def _observe(self, place: "Place", effect: Any, at: int) -> None:
+        if type(effect) is not Observe:
+            return
+        if effect.name == "leader":
+            self._leaders.add(place.id)
+        elif effect.name in ("stepped_down", "campaign", "gave_up"):
+            self._leaders.discard(place.id)
+
+    def step(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
+        if type(event) is Deliver:
+            kind = type(event.message)
+            if kind is not Read and kind is not Request:
+                return
+            if place.id in self._leaders and place.host.name != world.leader:
+                world.count[DEPOSED_READS if kind is Read else DEPOSED_REQUESTS] += 1
+        elif type(event) is Start and event.kind != "new" and place.id in world.config.universe:
+            self._leaders.discard(place.id)
+            nodes = (world.places[leader].node for leader in self._leaders)
+            if any(isinstance(node, QuorumReads) and node.holds_lease() for node in nodes):
+                world.count[LEASE_RESTARTS] += 1
+
+    def end(self, simulation: "Simulation") -> None:
+        pass

@@ -1,0 +1,210 @@
+"""Draw the settings of a run from its seed, so that a campaign is a swarm of different short runs.
+
+Fixed settings hide bugs: with a snapshot every 1,000 commands a short run transfers none, and under
+constant writes no replica recovers while idle. The method is swarm testing (Groce and others, ISSTA
+2012). The result is an ordinary `Case`, whose replay line names every value that was drawn.
+
+Protocol parameters are drawn by their shared names. A value that the protocol rejects is not used.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from concur.base import Protocol
+from concur.chance import Stream
+from concur.errors import BadInput
+from concur.faults.episodes import failover_s
+from concur.node import Config
+from concur.simulate.case import Case
+from concur.simulate.networks import network
+from concur.workloads import default_workload
+
+REPLICAS = (2, 3, 3, 3, 3, 3, 3, 4, 5, 5)
+CLIENTS = (1, 2, 3, 4, 4, 6, 6, 8)
+NETWORKS = ("lan", "lan", "datacenter", "wan-3")
+FAILOVERS = (12, 16, 24)
+"""Length of a run, in failovers."""
+
+PARAMETERS: dict[str, tuple[Any, ...]] = {
+    "reads": ("quorum", "quorum", "lease", "lease", "log"),
+    "snapshot_every": (1, 2, 3, 5, 10, 30, 1000),
+    "lag_max": (0, 0, 1, 3, 10, 256),
+    "chunk_bytes_max": (256, 1 << 18, 1 << 18),
+    "sync_every": (1, 10, 1000),
+    "batch_max": (1, 4, 64),
+    "pipeline_max": (1, 4, 32, 32),
+    "window_max": (1, 4, 256, 256),
+    "pre_vote": (True, True, True, False),
+    "check_quorum": (True, True, False),
+    "acknowledge_first": (False, False, True),
+    "heartbeats": ("pull", "pull", "push"),
+    "log_entries_max": (50, 100_000, 100_000, 100_000),
+    "log_slots": (64, 2048, 2048),
+}
+"""Values of protocol parameters; a repeated value is more likely."""
+
+ELECTION_TIMEOUTS_S = (0.04, 0.1, 0.25)
+"""The shortest election timeout, unless the network needs a longer one."""
+ROUND_TRIPS_MIN = 3
+"""An election timeout is at least this many round trips, or elections would never end."""
+
+PAUSES = (0.05, 0.1, 0.1, 0.3, 0.3, 1.0, 8.0)
+"""A client's think time, in failovers. With the last the cluster is idle most of the time."""
+KV_WORKLOADS = (
+    "uniform:keys=1,reads=0.4,updates=0.4,modifies=0.2,",
+    "mixed:keys=5,",
+    "uniform:keys=1,reads=0.7,updates=0.3,",
+    "uniform:keys=2,reads=0.9,updates=0.1,",
+)
+
+FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
+    "steered:deposed-leader": {
+        "replicas": (3, 3, 3, 3, 3, 5),
+        "clients": (6, 8),
+        "reads": ("quorum", "quorum", "lease"),
+        "think": (0.05, 0.1),
+        "retry": (0.1, 0.4),
+    },
+    "steered:restart-within-lease": {
+        "replicas": (3, 3, 3, 5),
+        "clients": (4, 6),
+        "reads": ("lease",),
+        "think": (0.05, 0.1),
+        "retry": (0.1,),
+    },
+    "steered:conflicting-log": {
+        "replicas": (3, 3, 3, 5),
+        "clients": (4, 6),
+        "snapshot_every": (1, 1, 2, 3),
+        "lag_max": (0, 0, 1),
+        "pipeline_max": (32,),
+        "think": (0.1, 0.3),
+    },
+    "steered:slow-quorum": {
+        "replicas": (3,),
+        "clients": (8,),
+        "network": ("wan-3",),
+        "reads": ("log",),
+        "snapshot_every": (1, 2, 3),
+        "lag_max": (0,),
+        "chunk_bytes_max": (1 << 18,),
+        "pipeline_max": (32,),
+        "window_max": (256,),
+        "think": (0.02, 0.05, 0.1),
+        "retry": (0.1,),
+    },
+}
+"""Narrower choices for the runs that aim at one condition: those under which it can arise."""
+FAULTS = (
+    "all",
+    "steered:deposed-leader",
+    "steered",
+    "steered:restart-within-lease",
+    "steered:conflicting-log",
+    "all",
+    "steered:deposed-leader",
+    "steered",
+    "steered:contested-election",
+    "steered:slow-quorum",
+)
+"""Consecutive seeds take these in turn, so that even a short campaign has its share of each."""
+
+
+def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
+    """Return `case` with settings drawn from its seed.
+
+    `fixed` names the fields of `Case` and the protocol parameters to keep. A parameter that differs
+    from its default is kept too, and so are all faults but "all". Each setting has its own random
+    stream, so fixing one changes only those that are measured against it.
+    """
+    protocol = case.protocol.clone()
+    declared = type(protocol).parameters
+    free = {name for name in declared if getattr(protocol, name) == declared[name].default}
+    free -= set(fixed)
+
+    faults = FAULTS[case.seed % len(FAULTS)] if case.faults == "all" else case.faults
+    focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
+
+    def pick(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
+        """Return one of the valid options, from the focus if it has any; None if none is valid."""
+        for candidates in (focus.get(name, ()), options):
+            if accepted := [value for value in candidates if valid is None or valid(value)]:
+                return Stream(case.seed, "swarm", name).choice(accepted)
+        return None
+
+    def field(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
+        drawn = None if name in fixed else pick(name, options, valid)
+        return getattr(case, name) if drawn is None else drawn
+
+    replicas = field("replicas", REPLICAS, lambda count: _accepts(protocol, count, {}))
+    if faults != case.faults and len(Config.of(protocol.roles(), replicas, 1, 0).members) < 2:
+        faults = "all"  # episodes need a follower
+    for name in PARAMETERS:
+        if name in free:
+            value = pick(name, PARAMETERS[name], partial(_accepts_value, protocol, replicas, name))
+            if value is not None:
+                protocol.set_params(**{name: value})
+
+    # Durations depend on each other and on the network: if one is fixed, they all stay.
+    durations = {name for name in declared if name.endswith("_s")} - {"retry_s"}
+    timed = "election_timeout_s" in durations and durations <= free
+    where = field("network", NETWORKS) if timed and not protocol.tags.needs else case.network
+    if timed:
+        shortest = max(pick("election", ELECTION_TIMEOUTS_S), ROUND_TRIPS_MIN * _round_trip(where))
+        timing = {
+            "election_timeout_s": (_ms(shortest), _ms(shortest * pick("spread", (1.3, 2.0, 2.0)))),
+            "heartbeat_s": _ms(shortest / pick("heartbeat", (3, 5))),
+            "resend_s": _ms(shortest * pick("resend", (0.4, 1.0))),
+            "retry_s": _ms(shortest * pick("retry", (0.1, 0.1, 0.4, 2.0))),
+        }
+        timing = {name: value for name, value in timing.items() if name in free}
+        if _accepts(protocol, replicas, timing):
+            protocol.set_params(**timing)
+
+    unit_s = failover_s(protocol)
+    seconds = field("seconds", [_ms(unit_s * count) for count in FAILOVERS])
+    pace_s = max(unit_s, seconds / max(FAILOVERS))  # a run that must be long gets a lighter load
+    think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
+    return msgspec.structs.replace(
+        case,
+        protocol=protocol,
+        replicas=replicas,
+        network=where,
+        clients=field("clients", CLIENTS),
+        workload=field("workload", [start + think for start in _workloads(case)]),
+        seconds=seconds,
+        faults=faults,
+    )
+
+
+def _accepts(protocol: Protocol, replicas: int, values: dict[str, Any]) -> bool:
+    try:
+        protocol.clone().set_params(**values).validate(replicas)
+    except BadInput:
+        return False
+    return True
+
+
+def _accepts_value(protocol: Protocol, replicas: int, name: str, value: Any) -> bool:
+    return _accepts(protocol, replicas, {name: value})
+
+
+def _round_trip(where: Any) -> float:
+    """Return the longest mean round trip of a network, in seconds."""
+    return 2 * max(map(max, network(where).one_way_ns)) / 1e9
+
+
+def _workloads(case: Case) -> tuple[str, ...]:
+    """Return the workloads for the case's machine, each up to where its think time goes."""
+    if case.machine == "kv":
+        return KV_WORKLOADS
+    if isinstance(case.machine, str) and ":" not in case.machine:
+        return (f"{default_workload(case.machine).name}:",)
+    return ()  # a user's machine draws its own commands
+
+
+def _ms(time_s: float) -> float:
+    return max(round(time_s, 3), 0.001)
