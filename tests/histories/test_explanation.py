@@ -29,7 +29,7 @@ from concur.histories.stream import check_stream
 from concur.histories.weaker import check_consistency
 from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
-from tests.histories.models.plain import PLAIN, Impossible, Plain, agrees, happened, valid
+from tests.histories.models.plain import PLAIN, Impossible, Plain, agrees, happened, mutex, valid
 
 SEEDS = 150
 CAMPAIGN_SEEDS = 3000
@@ -195,6 +195,8 @@ def precedes(a: Operation, b: Operation) -> bool:
 def in_words(plain: Plain, state: Any, op: Operation) -> str:
     """A state of a plain object as an explanation should put it; "" for several registers."""
     initial = dict(plain.arguments).get("initial")
+    if plain.perform is mutex:
+        return "locked" if state else "free"
     if op.f in ("acquire", "release", "holder"):
         return "free" if state is None else f"held by process {state}"
     if op.f == "txn":

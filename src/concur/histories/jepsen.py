@@ -37,6 +37,8 @@ from functools import partial
 from time import perf_counter
 from typing import Any
 
+import msgspec
+
 from concur.errors import BadInput
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
@@ -65,8 +67,10 @@ class _Judge:
         self.started = perf_counter()
         self.name = name
         self.operations = history.operations()
-        for op in self.operations:
-            if op.f not in known:
+        for number, op in enumerate(self.operations):
+            if op.f == "broadcast" and name.startswith("set"):  # Maelstrom's name for an add
+                self.operations[number] = msgspec.structs.replace(op, f="add")
+            elif op.f not in known:
                 raise BadInput(
                     f"history, event {op.index}: {op.f}, expected {', '.join(known)} ({name})"
                 )
@@ -434,6 +438,7 @@ CHECKERS: dict[str, Callable[[History], Tally]] = {
     "set": set_,
     "set-full": set_full,
     "set-full-linearizable": partial(set_full, linearizable=True),
+    "broadcast": set_full,
     "queue": queue_,
     "total-queue": total_queue,
     "total-queue-exactly-once": partial(total_queue, exactly_once=True),

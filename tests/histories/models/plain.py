@@ -154,6 +154,10 @@ def lock(state: Any, process: int, f: str, key: Any, value: Any) -> tuple[Any, A
     return state, state
 
 
+def mutex(state: bool, process: int, f: str, key: Any, value: Any) -> tuple[Any, Any]:
+    return (True, not state) if f == "acquire" else (False, state)
+
+
 def set_(state: tuple[Any, ...], process: int, f: str, key: Any, value: Any) -> tuple[Any, Any]:
     if f == "read":
         return state, state
@@ -268,6 +272,7 @@ PLAIN: dict[str, tuple[str, Plain]] = {
     "fetch-add": ("fetch-add", Plain(0, counter, [("fetch-add", None, i) for i in (1, 1, 2)] * 5)),
     "lock": ("lock", Plain(None, lock, [*LOCK, ("holder", None, None)])),
     "lock, held": ("lock", Plain(1, lock, LOCK, (), False, (("initial", 1),))),
+    "mutex": ("mutex", Plain(False, mutex, LOCK)),
     "set": ("set", Plain((), set_, SET, ("add", "remove"))),
     "set, initially of two": (
         "set", Plain(in_order((1, "b")), set_, SET, ("add", "remove"), False,

@@ -18,6 +18,7 @@ from concur.histories.history import History, Operation
 from concur.histories.identity import identity
 from concur.histories.models import model
 from concur.histories.models.set import SetModel
+from concur.histories.opaque import FileHistory
 from concur.histories.specification import Specification
 from concur.histories.verdict import Verdict
 from concur.machines.counter import Counter
@@ -132,7 +133,7 @@ def explain(
     deadline = perf_counter() + budget_s
     reduction = Reduction(history, machine, (1 - STATES_SHARE) * budget_s)
     named = _named(verdict, reduction.operations)
-    reduced = reduction.run(verdict.core, named)
+    reduced = reduction.run(verdict.core, named, hard="overwritten" in verdict.algorithm)
     minimal = reduction.history(reduced.shown, history.model)
     operations = history.operations()
     others = len(history) - len(reduced.shown)
@@ -359,7 +360,7 @@ def _weaker(history: History, machine: Specification, verdict: Verdict) -> Expla
     lines = [verdict.reason, *_repeated(verdict)]
     return Explanation(
         title=_title(shown, verdict.consistency),
-        minimal=History.of((raw[position] for position in named), history.model),
+        minimal=FileHistory.of((raw[position] for position in named), history.model),
         essential=tuple(named),
         supporting=(),
         others=len(history) - len(named),

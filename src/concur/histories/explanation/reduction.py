@@ -49,6 +49,7 @@ from concur.histories.check import STEPS_MAX
 from concur.histories.explanation.questions import Questions, forgotten
 from concur.histories.history import History, Operation
 from concur.histories.models.nondeterministic import Nondeterministic
+from concur.histories.opaque import FileHistory
 from concur.histories.timeline import NEVER
 
 SHORT = 5_000
@@ -111,16 +112,19 @@ def minimise(
 class Reduction(Questions):
     """The search for what is essential."""
 
-    def run(self, core: Sequence[int], named: Sequence[int]) -> Reduced:
-        """Reduce a history that is known to be wrong. `core` and `named` are what its verdict has
-        found, and what it speaks of."""
+    def run(self, core: Sequence[int], named: Sequence[int], *, hard: bool = False) -> Reduced:
+        """Reduce a history that is known to be invalid.
+
+        `core` and `named` are the operations that its verdict found and mentions. `hard`: only the
+        search can show that a prefix is valid, so looking for the first violation may take long.
+        """
         ways: list[Callable[[], list[int]]] = [
             lambda: self.from_core(core),
             lambda: self.from_named(named),
             lambda: self.from_named(named, ended=True),
         ]
         size = len(self.home(core or named) or self.scope)
-        ways.insert(0 if size <= SHORT else len(ways), self.from_prefix)
+        ways.insert(0 if size <= (FEW if hard else SHORT) else len(ways), self.from_prefix)
         everything = list(self.commands)
         self.least: tuple[list[int], list[int], bool] | None = None
         for way in ways:
@@ -369,7 +373,7 @@ class Reduction(Questions):
         """What is shown, as a history of its own. A lock knows its processes by their numbers, so
         it is in the words of the model, unless only the model can read these."""
         own = self.raw if isinstance(self.machine, Nondeterministic) else self.operations
-        return History.of(
+        return FileHistory.of(
             (own[p] if told else forgotten(own[p]) for p, told in shown.items()), model
         )
 

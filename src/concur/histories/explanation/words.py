@@ -9,6 +9,7 @@ from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.models.base import name_of
 from concur.histories.models.multi_register import MultiRegisterModel
+from concur.histories.models.mutex import MutexModel
 from concur.histories.models.nondeterministic import States
 from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.models.set import SetModel
@@ -24,6 +25,7 @@ LABEL_CHARS_MAX = 28
 """Characters of a bar's label."""
 SHORT_CHARS_MAX = 12
 """Characters of a value there."""
+WRITE_STEPS = ("w", "write")
 UNITS = ((1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "µs"), (1, "ns"))
 
 
@@ -114,7 +116,7 @@ def _steps(op: Operation) -> str:
     return "in one instant " + listed(
         [
             f"wrote {value(of)} to {value(key)}"
-            if kind == "w"
+            if kind in WRITE_STEPS
             else f"read {'?' if op.result is None else value(of)} from {value(key)}"
             for kind, key, of in steps
         ]
@@ -223,7 +225,7 @@ def _txn(asked: Any, told: Any, most: int) -> str:
     try:
         return ", ".join(
             f"{value(key, most)} := {value(of, most)}"
-            if kind == "w"
+            if kind in WRITE_STEPS
             else f"{value(key, most)} → {'?' if told is None else value(of, most)}"
             for kind, key, of in (asked if told is None else told)
         )
@@ -277,6 +279,7 @@ NAMELESS = frozenset({"acquire", "release"})
 
 THINGS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (Lock, "lock"),
+    (MutexModel, "mutex"),
     (Counter, "counter"),
     (SetModel, "set"),
     (StackModel, "stack"),
@@ -319,6 +322,8 @@ def _one(machine: Specification, of: Any) -> str:
             token = f" with token {of.token}" if of.token else ""
             return f"held by {_holder(of.owner)}{token}"
         return f"free since token {of.token}" if of.token else "free"
+    if isinstance(machine, MutexModel):
+        return "locked" if of else "free"
     if isinstance(of, States):
         return " or ".join(map(value, of.members))
     if isinstance(of, Items):
@@ -366,7 +371,7 @@ def carries(op: Operation, key: Any, of: Any) -> bool:
         return any(
             isinstance(step, tuple)
             and len(step) == 3
-            and step[0] == "w"
+            and step[0] in WRITE_STEPS
             and identity(step[1:]) == identity((key, of))
             for step in op.value
         )

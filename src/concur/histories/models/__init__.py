@@ -15,6 +15,7 @@ from concur.histories.models.counter import CounterModel, FetchAddModel
 from concur.histories.models.kv import KvModel
 from concur.histories.models.lock import LockModel
 from concur.histories.models.multi_register import MultiRegisterModel
+from concur.histories.models.mutex import MutexModel
 from concur.histories.models.nondeterministic import UNKNOWN, Asked, Nondeterministic, StepFailed
 from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.models.queue import QueueModel
@@ -39,6 +40,7 @@ __all__ = [
     "LockModel",
     "Model",
     "MultiRegisterModel",
+    "MutexModel",
     "Nondeterministic",
     "PriorityQueueModel",
     "QueueModel",
@@ -58,6 +60,7 @@ MODELS: dict[str, type[Model]] = {
         CounterModel,
         FetchAddModel,
         LockModel,
+        MutexModel,
         SetModel,
         QueueModel,
         StackModel,
@@ -75,7 +78,7 @@ def model(name: str, *, initial: Any = UNSET, failed_cas: str = DROPPED) -> Spec
     another ("evidence"). Raises BadInput for an unknown name, an initial value of the wrong type,
     and a `failed_cas` that the model does not have.
     """
-    kind = MODELS.get(name)
+    kind = KvModel if name == "lin-kv" else MODELS.get(name)
     if kind is not None:
         return kind(initial, failed_cas)
     if ":" not in name:

@@ -13,6 +13,7 @@ from concur.histories.admission import MISMATCH
 from concur.histories.explain import phrase
 from concur.histories.history import Event
 from concur.histories.identity import identity
+from concur.histories.opaque import Opaque
 from concur.machines.base import Machine, refuse_scalar
 
 
@@ -107,6 +108,13 @@ class Model(Machine[Any, Any]):
         return f"<model {self.name}, initially {phrase(self.start)}>"
 
 
+def any_value(model: Model, initial: Any) -> Any:
+    """Return the initial value of a register, which is any that a history holds."""
+    if not fit(initial):
+        raise model.wrong_initial(initial, "null, a boolean, an integer, a string, bytes or a list")
+    return frozen(initial)
+
+
 def values_of(model: Model, initial: Any) -> tuple[Any, ...]:
     """An initial collection, as a tuple. Raises BadInput."""
     if not isinstance(initial, tuple | list) or len(initial) > LENGTH_MAX:
@@ -121,7 +129,7 @@ def fit(value: Any) -> bool:
     """Whether a history may hold it."""
     if isinstance(value, tuple | list):
         return all(map(fit, value))
-    return value is None or isinstance(value, bool | int | str | bytes)
+    return value is None or isinstance(value, bool | int | str | bytes | Opaque)
 
 
 def frozen(value: Any) -> Any:

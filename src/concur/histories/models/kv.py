@@ -10,9 +10,10 @@ from typing import Any
 
 import msgspec
 
+from concur.histories.identity import identity
 from concur.histories.lookahead import Lookahead, kv_hopeful
-from concur.histories.models.base import Model, name_of
-from concur.machines.base import Refused, same
+from concur.histories.models.base import Model, any_value, name_of
+from concur.machines.base import Refused
 from concur.machines.kv import (
     VALUE_LENGTH_MAX,
     Append,
@@ -27,13 +28,24 @@ from concur.machines.kv import (
 )
 from concur.values import Map
 
+LIN_KV = {"read": "get", "write": "put"}
+"""The names in Maelstrom's lin-kv workload."""
+
 
 class KvModel(Model, KeyValue):
-    """`get`; `put`, `append` with the value; `cas` with [old, new]; `delete`. All with a key."""
+    """`get` or `read`; `put` or `write`, and `append`, with the value; `cas` with [old, new];
+    `delete`. All with a key."""
 
     name = "kv"
     words = ("cas",)
-    blind = ("put", "append", "delete")
+    blind = ("put", "write", "append", "delete")
+
+    def starting(self, initial: Any) -> Any:
+        return any_value(self, initial)
+
+    def validate(self, command: KvCommand) -> None:
+        if type(command) is not Put and type(command) is not Cas:  # these take any value
+            super().validate(command)
 
     def initial(self) -> KvState:
         return Map()
@@ -48,6 +60,8 @@ class KvModel(Model, KeyValue):
         return hopeful
 
     def command(self, f: str, key: Any, value: Any) -> KvCommand:
+        if key is not None:
+            f = LIN_KV.get(f, f)
         if f == "scan" or key is None or type(key) is str:
             return super().command(f, key, value)
         made: Any = super().command(f, "", value)
@@ -55,7 +69,7 @@ class KvModel(Model, KeyValue):
 
     def apply(self, state: KvState, command: KvCommand) -> tuple[KvState, Any]:
         absent = self.start
-        if absent is None or isinstance(command, Scan):
+        if (absent is None and type(command) is not Cas) or isinstance(command, Scan):
             return super().apply(state, command)
         key = command.key
         now = state.get(key, absent)
@@ -66,7 +80,7 @@ class KvModel(Model, KeyValue):
         if isinstance(command, Put):
             return self._bind(state, key, command.value), None
         if isinstance(command, Cas):
-            if not same(now, command.old):
+            if identity(now) != identity(command.old):
                 return state, False
             return self._bind(state, key, command.new), True
         assert isinstance(command, Append)
@@ -78,4 +92,5 @@ class KvModel(Model, KeyValue):
         return self._bind(state, key, longer + command.value), None
 
     def _bind(self, state: KvState, key: str, value: Any) -> KvState:
-        return state.discard(key) if same(value, self.start) else state.put(key, value)
+        absent = identity(value) == identity(self.start)
+        return state.discard(key) if absent else state.put(key, value)

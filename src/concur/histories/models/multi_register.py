@@ -16,6 +16,8 @@ from concur.machines.base import MachineCommand, same
 from concur.values import Map
 
 READ, WRITE = "r", "w"
+KINDS = {READ: READ, "read": READ, WRITE: WRITE, "write": WRITE}
+"""Elle writes the short names, Knossos the long ones."""
 
 
 class Txn(MachineCommand, frozen=True):
@@ -118,9 +120,10 @@ def _steps(value: Any, asked: bool) -> tuple[tuple[str, Any, Any], ...]:
         raise BadInput(f"txn {value!r}, expected a list of [r, key, null] and [w, key, value]")
     steps = []
     for step in value:
-        if not isinstance(step, tuple | list) or len(step) != 3 or step[0] not in (READ, WRITE):
+        if not isinstance(step, tuple | list) or len(step) != 3 or str(step[0]) not in KINDS:
             raise BadInput(f"txn step {step!r}, expected [r, key, null] or [w, key, value]")
         kind, key, of = frozen(step)
+        kind = KINDS[kind]
         if key is None:
             raise BadInput(f"txn step {step!r}, expected a key")
         steps.append((kind, key, None if asked and kind == READ else of))

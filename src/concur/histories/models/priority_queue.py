@@ -9,6 +9,7 @@ from bisect import bisect_left
 from typing import Any
 
 from concur.histories.models.base import Model, fit, frozen, rank, values_of
+from concur.histories.opaque import Opaque
 from concur.machines.base import MachineCommand
 
 
@@ -26,6 +27,12 @@ class FindMin(MachineCommand, frozen=True):
     """-> the smallest value, which stays; None if there is none."""
 
 
+def _ordered(value: Any) -> bool:
+    if isinstance(value, tuple | list):
+        return all(map(_ordered, value))
+    return type(value) is not Opaque
+
+
 class PriorityQueueModel(Model):
     """`insert` with the value; `delete-min`, `find-min`. Initially empty, or a list of values."""
 
@@ -35,13 +42,18 @@ class PriorityQueueModel(Model):
     blind = ("insert", "enqueue")
 
     def starting(self, initial: Any) -> tuple[Any, ...]:
-        return tuple(sorted(values_of(self, initial), key=rank))
+        values = values_of(self, initial)
+        if not _ordered(values):
+            raise self.wrong_initial(initial, "integers or strings, or lists of them")
+        return tuple(sorted(values, key=rank))
 
     def read_only(self, command: Any) -> bool:
         return type(command) is FindMin
 
     def command(self, f: str, key: Any, value: Any) -> Any:
         if f in ("insert", "enqueue") and value is not None and fit(value):
+            if not _ordered(value):
+                raise self.unknown_event(f, key, value, "floats and maps cannot be priorities")
             return Insert(frozen(value))
         if f in ("delete-min", "dequeue"):
             return DeleteMin()

@@ -17,6 +17,7 @@ from concur.histories.polynomial.base import Decider, Decision
 from concur.histories.polynomial.cas_register import blocks
 from concur.histories.polynomial.fetch_add import totals
 from concur.histories.polynomial.lock import holds
+from concur.histories.polynomial.overwritten import overwritten
 from concur.histories.polynomial.priority_queue import priority_queue
 from concur.histories.polynomial.queue import queue
 from concur.histories.polynomial.register import zones
@@ -30,12 +31,14 @@ from concur.machines.register import Register
 
 __all__ = ["DECIDERS", "Decider", "Decision"]
 
+_REGISTER: dict[str, Decider] = {"zones": zones, "blocks": blocks, "overwritten": overwritten}
+
 DECIDERS: dict[type, dict[str, Decider]] = {
-    Register: {"zones": zones, "blocks": blocks},
-    RegisterModel: {"zones": zones, "blocks": blocks},
-    CasRegisterModel: {"zones": zones, "blocks": blocks},
-    KeyValue: {"zones": zones, "blocks": blocks},
-    KvModel: {"zones": zones, "blocks": blocks},
+    Register: _REGISTER,
+    RegisterModel: _REGISTER,
+    CasRegisterModel: _REGISTER,
+    KeyValue: _REGISTER,
+    KvModel: _REGISTER,
     SetModel: {"values": values},
     Lock: {"holds": holds},
     LockModel: {"holds": holds},

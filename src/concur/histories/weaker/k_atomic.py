@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from concur.histories.check import check
 from concur.histories.history import History
 from concur.histories.identity import identity
+from concur.histories.opaque import FileHistory
 from concur.histories.specification import Specification
 from concur.histories.timeline import loose, strict
 from concur.histories.weaker.accesses import INITIAL, READS, Accesses
@@ -99,7 +100,7 @@ def _search(history: History, accesses: Accesses, k: int, budget: Budget) -> lis
 def _asking(history: History) -> History:
     """The same events, but a read asks whether its value is among the latest, and is told True."""
     results = {op.index: op.result for op in history.operations() if op.type == "ok"}
-    asking = History("remembering register")
+    asking = FileHistory("remembering register")
     handles: dict[int, int] = {}
     for event in history.events():
         reads = event.f in READS

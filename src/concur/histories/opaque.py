@@ -1,0 +1,43 @@
+"""Values of history files that are only compared for equality: floats, maps, symbols, UUIDs."""
+
+from typing import Any
+
+import msgspec
+
+from concur.errors import BadInput
+from concur.histories.history import History, held
+
+
+class Opaque(msgspec.Struct, frozen=True, order=True):
+    """A value in canonical JSON, so that equal values have equal `text`.
+
+    A Python float or dict would not do: 1.0 equals 1, NaN differs from itself, and a dict cannot
+    be hashed. The order is that of the text and has no meaning for the values.
+    """
+
+    text: str
+
+    def __repr__(self) -> str:
+        return self.text
+
+    def __sizeof__(self) -> int:
+        """Include the text, which counts towards the reader's limit on memory."""
+        return object.__sizeof__(self) + self.text.__sizeof__()
+
+
+def _held(value: Any) -> Any:
+    if type(value) is Opaque:
+        return value
+    try:
+        return held(value)
+    except BadInput:
+        if not isinstance(value, tuple | list):
+            raise
+        return tuple(map(_held, value))
+
+
+class FileHistory(History):
+    """A history that also accepts `Opaque` values, as one that is read from a file must."""
+
+    __slots__ = ()
+    held = staticmethod(_held)

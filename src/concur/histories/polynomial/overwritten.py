@@ -1,0 +1,111 @@
+"""Find a read of a register whose every possible write was overwritten before the read began.
+
+With repeated values linearizability is NP-complete, but the most common violation, a stale read,
+shows in one pass over the events in order of time. This test can only refute a history.
+
+A read of v (or a successful compare-and-set from v) needs a write of v that was called before the
+read returned; let W be the last of those to return. Suppose that an operation B was called after W
+returned and returned before the read was called, and that B wrote or read another value. Then in
+every order B follows all these writes and precedes the read, so the read cannot see v.
+
+The initial value is a write that returned before everything. A write without an outcome never
+returns, so it is never overwritten. Failed compare-and-sets are ignored.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from concur.histories.explain import describe, phrase
+from concur.histories.history import Operation
+from concur.histories.identity import identity
+from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision
+from concur.histories.specification import Specification
+from concur.histories.timeline import Timeline
+
+Witness = tuple[int, Any, int]
+"""A completed operation: the rank of its call, the value after it, and its position."""
+NO_WITNESS: Witness = (-1, object(), INITIAL)
+
+
+def overwritten(
+    operations: Sequence[Operation],
+    positions: Sequence[int],
+    timeline: Timeline,
+    specification: Specification,
+) -> Decision | None:
+    """Return the violation if one register has such a read; otherwise None, which proves nothing.
+
+    Linear after sorting the events. Does not apply to appends or scans.
+    """
+    calls, returns = timeline.calls, timeline.returns
+    initial = getattr(specification, "start", None)
+    reads: dict[int, Any] = {}
+    writes: dict[int, Any] = {}
+    events = []
+    for position in positions:
+        op = operations[position]
+        if op.type == "fail":
+            continue
+        if op.f in READS:
+            reads[position] = op.result
+        elif op.f in WRITES or op.f == "delete":
+            writes[position] = identity(initial if op.f == "delete" else op.value)
+        elif op.f == "cas":
+            reads[position], writes[position] = op.value[0], identity(op.value[1])
+        else:
+            return None
+        events.append((calls[position], position))
+        if op.type == "ok":
+            events.append((returns[position], position))
+    # Per value, of the writes called so far: the last return, and its position.
+    last_write = {identity(initial): (-1, INITIAL)}
+    # Of the operations that returned: the one called last, and the last with another value.
+    latest = other = NO_WITNESS
+    before_read: dict[int, Witness] = {}
+    for rank, position in sorted(events):
+        value = identity(reads.get(position))
+        if rank == calls[position]:
+            if position in reads:
+                before_read[position] = other if latest[1] == value else latest
+            if position in writes:
+                write = returns[position], position
+                last_write[writes[position]] = max(write, last_write.get(writes[position], write))
+            continue
+        if position in reads:
+            witness = before_read.pop(position)
+            if value not in last_write or last_write[value][0] < witness[0]:
+                sources = [p for p in writes if writes[p] == value and calls[p] < rank]
+                return _stale(
+                    operations, position, reads[position], sources, witness[2], last_write
+                )
+        done = calls[position], writes.get(position, value), position
+        if done[0] > latest[0]:
+            latest, other = done, other if done[1] == latest[1] else latest
+        elif done[0] > other[0] and done[1] != latest[1]:
+            other = done
+    return None
+
+
+def _stale(
+    operations: Sequence[Operation],
+    read: int,
+    value: Any,
+    sources: list[int],
+    witness: int,
+    last_write: dict[Any, tuple[int, int]],
+) -> Decision:
+    lines, name = [describe(operations[read])], phrase(value)
+    if identity(value) not in last_write:
+        return Decision([*lines, f"  but no write of {name} was called before it returned"], [read])
+    if sources:
+        lines += [
+            f"  but every write of {name} that it could have seen had returned, the last one here:",
+            describe(operations[last_write[identity(value)][1]]),
+        ]
+    else:
+        lines.append(f"  but {name} was only the initial value")
+    lines += [
+        "  and then, before it began, there was another value:",
+        describe(operations[witness]),
+    ]
+    return Decision(lines, sorted({read, witness, *sources}))
