@@ -60,8 +60,8 @@ def test_one_that_the_budget_does_not_decide_gives_status_3(
     write_history(history(19), "h.jsonl")
     budgets = []
 
-    def gives_up(history: History, machine: Any, budget_s: float) -> Any:
-        budgets.append(budget_s)
+    def gives_up(history: History, machine: Any, budget_s: float, steps_max: int) -> Any:
+        budgets.append((budget_s, steps_max))
         return verdict("unknown", "undecided: the search ran out of time within its budget")
 
     monkeypatch.setattr(histories, "check", gives_up)
@@ -69,7 +69,8 @@ def test_one_that_the_budget_does_not_decide_gives_status_3(
     assert done.exit_code == 3
     assert done.stdout.startswith("unknown: undecided: the search ran out of time")
     assert concur_json("check", "h.jsonl", "--model", "kv", status=3)["valid"] == "unknown"
-    assert budgets == [0.5, 10.0]
+    concur("check", "h.jsonl", "--model", "kv", "--budget-s", "600")
+    assert budgets == [(0.5, 5_000_000), (10.0, 20_000_000), (600.0, 1_200_000_000)]
 
 
 def test_a_weaker_consistency_may_hold() -> None:
@@ -253,13 +254,6 @@ def test_what_simulate_writes_can_be_checked() -> None:
     assert concur("check", "run.edn", "--model", "queue").exit_code == 0
 
 
-def test_an_empty_history_is_said_to_be_empty() -> None:
-    Path("h.jsonl").write_text("")
-    done = concur("check", "h.jsonl", "--model", "kv")
-    assert done.exit_code == 0
-    assert done.stderr == "concur: h.jsonl has no operations\n"
-
-
 EVENT = '{"process":0,"type":"invoke","f":"get","key":"x","time":1}\n'
 
 
@@ -276,6 +270,10 @@ EVENT = '{"process":0,"type":"invoke","f":"get","key":"x","time":1}\n'
         ("", "--model kv --write nowhere/h.edn", "there is no folder nowhere"),
         ("", "--model kv --write h.txt", "h.txt: expected a name that ends in .jsonl or .edn"),
         ("", "--model kv --write .", "is a folder"),
+        ("", "--model kv --write h.edn --certificate p", "h: no operations, expected at least one"),
+        ("[]", "--checker set", "h: no operations, expected at least one"),
+        ("{:process :nemesis}", "--model kv", "h: no operations besides those of the nemesis"),
+        (EVENT.replace("get", "a\\u001b[2J"), "--checker set", "h, line 1 (event 0): a\\x1b[2J"),
         ("hello\n", "--model kv", "h, line 1: expected an event in one of the formats"),
         (EVENT + EVENT, "--model kv", "h, line 2: expected process 0 to complete its get"),
         (EVENT, "--model register", "h, line 1 (event 0): event 'get' (key 'x', value None)"),

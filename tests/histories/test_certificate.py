@@ -124,7 +124,7 @@ def test_a_file_holds_for_its_history_and_model_only(tmp_path: Path) -> None:
         read_certificate(path, history, model("kv"))
     for text in ("", "[]", '{"order": [1]}', '{"model": "register", "order": ["x"]}', "[" * 10**5):
         path.write_text(text)
-        with pytest.raises(BadInput, match=r"certificate\.json: expected a certificate"):
+        with pytest.raises(BadInput, match=r"certificate\.json: .*expected (a certif|at most 100)"):
             read_certificate(path, history, machine)
 
 

@@ -1,6 +1,7 @@
 """`concur check`: is a history consistent? Of ours, of Jepsen, of anybody's database."""
 
 import re
+import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -38,6 +39,8 @@ concur check history.jsonl --model kv --verify-certificate proof.json
 
 concur check history.edn --checker set-full
 
+concur check history.txt --model register --no-keyed
+
 zcat huge.jsonl.gz | concur check - --model kv --budget-s 60"""
 
 INPUT = "The history"
@@ -49,6 +52,7 @@ HELD_EVENTS_MAX = 4_000_000
 CHUNK_EVENTS = 4096
 
 BUDGET_S_MAX = 1e6
+PROCESS = re.compile(r"process (-?[0-9]{1,20})")
 
 
 def check(
@@ -60,7 +64,7 @@ def check(
         str,
         typer.Option(
             help="What the operations should be those of: register, cas-register, kv, counter, "
-            "fetch-add, lock, set, queue, stack, priority-queue, multi-register or "
+            "fetch-add, lock, mutex, set, queue, stack, priority-queue, multi-register or "
             "package.module:Class (docs/check.md).",
             metavar="NAME",
             show_default=False,
@@ -71,7 +75,7 @@ def check(
         str,
         typer.Option(
             help="Instead of a model, one of Jepsen's smaller checkers, which count what went "
-            "wrong: set, set-full, set-full-linearizable, queue, total-queue, "
+            "wrong: set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
             "total-queue-exactly-once, counter or unique-ids.",
             metavar="NAME",
             show_default=False,
@@ -91,13 +95,23 @@ def check(
     format: Annotated[
         str,
         typer.Option(
-            help="jsonl (ours), edn (Jepsen, Knossos), json (its twin) or porcupine. Default: "
-            "found out by looking at it.",
+            help="jsonl (ours), edn (Jepsen, Knossos), json (the same as an array), txt (Jepsen's "
+            "history.txt) or porcupine. Default: detected from the content.",
             metavar="NAME",
             show_default=False,
             rich_help_panel=INPUT,
         ),
     ] = "",
+    keyed: Annotated[
+        bool | None,
+        typer.Option(
+            "--keyed/--no-keyed",
+            help="Whether each value is a pair of a key and a value, as jepsen.independent writes "
+            "them. Default: guessed, with a note.",
+            show_default=False,
+            rich_help_panel=INPUT,
+        ),
+    ] = None,
     initial: Annotated[
         str | None,
         typer.Option(
@@ -120,8 +134,9 @@ def check(
     budget_s: Annotated[
         float,
         typer.Option(
-            help="Seconds that the search for an order may take; after that it is undecided. And "
-            "as many to find the fewest operations that show why it is not consistent.",
+            help="Seconds for the search, whose step limit grows with them; then the history is "
+            "undecided. A violation gets as long again for its explanation, and for finding an "
+            "--initial that would make it valid.",
             rich_help_panel=INPUT,
         ),
     ] = 10.0,
@@ -161,8 +176,8 @@ def check(
 ) -> int:
     """Check that a history is linearizable, or keeps a weaker promise, and say why if not.
 
-    Exit status 0: it is. 1: it is not. 2: the file is malformed. 3: undecided within the budget. Of
-    a spectrum it is that of linearizable.
+    Exit status 0: it is. 1: it is not. 2: the file is malformed or empty. 3: undecided within the
+    budget. A spectrum has the status of linearizable.
     """
     from concur.files import check_target, write_whole
     from concur.histories.formats import writer
@@ -180,7 +195,7 @@ def check(
             budget_s=budget_s,
         )
     )
-    case = _Case(file, format, asked)
+    case = _Case(file, format, keyed, asked)
     with ExitStack() as stack:
         targets = {"certificate": certificate, "explanation": html, "history": write}
         taken = [] if file == "-" else [Path(file).resolve()]
@@ -200,8 +215,8 @@ def check(
                 print(f"concur: stopped after {case.events} events", file=sys.stderr)
                 raise typer.Exit(INTERRUPTED) from None
             verdict = case.stopped()
-    if case.events == 0 and not case.interrupted:
-        print(f"concur: {file} has no operations", file=sys.stderr)
+    for note in case.notes:
+        print(f"concur: {note}", file=sys.stderr)
     if not json:
         _headline(case, verdict)
     explanation = case.explain(verdict)
@@ -225,10 +240,13 @@ def check(
 class _Case:
     """One file and its verdict."""
 
-    def __init__(self, file: str, format: str, question: Question) -> None:
+    def __init__(self, file: str, format: str, keyed: bool | None, question: Question) -> None:
         self.file = file
         self.format = format
+        self.keyed = keyed
         self.question = question
+        self.source: Source | None = None
+        self.valid_initial: str | None = None  # as JSON
         self.copy: HistoryWriter | None = None
         self.history: History | None = None  # as long as it is held
         self.events = 0
@@ -236,11 +254,17 @@ class _Case:
         self.streamed = False
         self.interrupted = False
 
+    @property
+    def notes(self) -> list[str]:
+        """What the reader ignored or guessed."""
+        return [] if self.source is None else self.source.report()
+
     def run(self) -> "Verdict":
-        from concur.histories.formats import format_of, open_history
+        from concur.histories.formats import format_of, open_history, plain
         from concur.histories.formats.reading import VALUES_BYTES_MAX, fitting, history_of
 
-        with open_history(self.file, self.format) as (source, events):
+        with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
+            self.source = source
             self.format = format_of(source, self.format).name
             started = perf_counter()
             with progress("reading") as advance:
@@ -256,6 +280,9 @@ class _Case:
                         f"{VALUES_BYTES_MAX >> 20:,} MB of values, expected less: only "
                         f"{LINEARIZABLE}, without a certificate, is checked while a file is read"
                     )
+        if not history:
+            only = " besides those of the nemesis" if source.nemesis_events else ""
+            raise BadInput(plain(f"{source.name}: no operations{only}, expected at least one"))
         self.history = history
         with self.working(f"checking {len(history):,} operations"):
             return self.question.decide(history)
@@ -276,6 +303,7 @@ class _Case:
     def working(self, what: str) -> "Iterator[None]":
         """Says what goes on, on a terminal. BadInput about an event gets its place in the file."""
         from concur.cli.terminal import err
+        from concur.histories.formats import plain
 
         console = err()
         try:
@@ -286,7 +314,7 @@ class _Case:
             if of_event is None:
                 raise
             rest = str(error)[of_event.end() :]
-            raise BadInput(self.place(int(of_event[1])) + rest) from None
+            raise BadInput(plain(self.place(int(of_event[1])) + rest)) from None
 
     def place(self, event: int) -> str:
         """Where that event is in the file, of which as much as it takes is read once more."""
@@ -296,15 +324,21 @@ class _Case:
             return f"standard input, event {event}"
         if not Path(self.file).is_file():  # what comes through a pipe cannot be read again
             return f"{self.file}, event {event}"
-        with open_history(self.file, self.format) as (source, events):
+        with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
             next(islice(events, event, None), None)
             return f"{self.file}, line {source.line} (event {event})"
 
     def explain(self, verdict: "Verdict") -> "Explanation | None":
-        """Why it is wrong; None if it is not, or too long to be held, or after Ctrl-C."""
+        """Return why the history is invalid, and set `valid_initial`.
+
+        None if it is not invalid, was too long to be held, or after Ctrl-C.
+        """
         if self.history is None or self.interrupted:
             return None
         try:
+            if verdict.valid is False:
+                with self.working("trying other initial values"):
+                    self.valid_initial = self.question.valid_initial(self.history, verdict)
             with self.working("looking for the fewest operations that show it"):
                 return self.question.explain(self.history, verdict)
         except KeyboardInterrupt:
@@ -320,9 +354,10 @@ class _Case:
             f"concur: more than {len(history):,} operations: checked while they are read",
             file=sys.stderr,
         )
-        machine, budget_s = self.question.machine, self.question.asked.budget_s
+        machine, asked = self.question.machine, self.question.asked
         with self.working("checking while it is read"):
-            verdict = check_stream(chain(history.events(), rest), machine, budget_s)
+            events = chain(history.events(), rest)
+            verdict = check_stream(events, machine, asked.budget_s, asked.steps_max)
         if self.copy is not None:
             for _ in rest:  # a copy is of all that was read, also behind what is wrong
                 pass
@@ -367,6 +402,19 @@ def _details(case: _Case, verdict: "Verdict", explanation: "Explanation | None")
             lines = ["", f"{explanation.title}:", *lines]
         picture = explanation.timeline(console.width)
         lines += ["", *picture.splitlines(), ""] if picture else []
+    source = case.source
+    assert source is not None
+    if names := source.process_names:
+        shown = sorted({int(n) for line in lines for n in PROCESS.findall(line)} & names.keys())
+        if shown:
+            lines.append(plain(", ".join(f"process {n} is {names[n]!r}" for n in shown)))
+    if case.valid_initial is not None:
+        option = f"--initial {shlex.quote(case.valid_initial)}"
+        lines.append(plain(f"The history is valid with {option}."))
+    if source.file_order:
+        lines.append("Events are ordered as in the file, and times are their positions in it.")
+    if source.nemesis_events:
+        lines.append(f"Nemesis events left out: {source.nemesis_events:,}.")
     for line in lines:
         console.print(line, soft_wrap=True)
     how = "while they were read" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
@@ -392,7 +440,13 @@ def _print_json(case: _Case, verdict: "Verdict", explanation: "Explanation | Non
         "algorithm": verdict.algorithm,
         "steps": verdict.steps,
         "anomalies": list(verdict.anomaly),
+        "notes": case.notes,
+        "valid_initial": case.valid_initial,
     }
+    if case.source is not None:
+        told["nemesis_events"] = case.source.nemesis_events
+        told["file_order"] = case.source.file_order
+        told["process_names"] = case.source.process_names
     if explanation is not None:
         told["explanation"] = {
             "lines": explanation.lines,

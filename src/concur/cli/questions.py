@@ -27,6 +27,13 @@ class Asked(NamedTuple):
     verify_certificate: Path | None
     budget_s: float
 
+    @property
+    def steps_max(self) -> int:
+        """The step limit that goes with `budget_s`."""
+        from concur.histories.check import steps_within
+
+        return steps_within(self.budget_s)
+
 
 class Question:
     """Is it linearizable? With a path for a certificate, which is written if it is."""
@@ -40,9 +47,25 @@ class Question:
         self.model = machine.name
 
     def decide(self, history: "History") -> "Verdict":
+        return self.judge(history, self.machine, self.asked.budget_s)
+
+    def judge(self, history: "History", machine: "Specification", budget_s: float) -> "Verdict":
+        """Return the verdict against any model, without side effects."""
         from concur.histories import check
 
-        return check(history, self.machine, self.asked.budget_s)
+        return check(history, machine, budget_s, self.asked.steps_max)
+
+    def valid_initial(self, history: "History", verdict: "Verdict") -> str | None:
+        """Return the JSON of an `--initial` that makes the history valid, if one is found."""
+        from functools import partial
+
+        from concur.histories.formats.values import json_text
+        from concur.histories.initial import find_initial
+        from concur.histories.models import UNSET
+
+        judge = partial(self.judge, history)
+        found = find_initial(history, self.machine, verdict, judge, self.asked.budget_s)
+        return None if found is UNSET else json_text(found)
 
     def explain(self, history: "History", verdict: "Verdict") -> "Explanation | None":
         """Why it is not so; None if it is."""
@@ -66,7 +89,8 @@ class Certified(Question):
         from concur.histories import check
         from concur.histories.certificate import write_certificate
 
-        verdict = check(history, self.machine, self.asked.budget_s, certificate=True)
+        asked = self.asked
+        verdict = check(history, self.machine, asked.budget_s, asked.steps_max, certificate=True)
         path = self.asked.certificate
         assert path is not None
         if verdict.certificate is not None:
@@ -109,11 +133,11 @@ class Weaker(Question):
 
     streams = False
 
-    def decide(self, history: "History") -> "Verdict":
+    def judge(self, history: "History", machine: "Specification", budget_s: float) -> "Verdict":
         from concur.histories.weaker import check_consistency
 
         asked = self.asked
-        return check_consistency(history, self.machine, asked.consistency, asked.budget_s)
+        return check_consistency(history, machine, asked.consistency, budget_s, asked.steps_max)
 
 
 class Placed(Question):
@@ -126,7 +150,7 @@ class Placed(Question):
         from concur.histories import Valid, Verdict
         from concur.histories.weaker import spectrum
 
-        self.spectrum = spectrum(history, self.machine, self.asked.budget_s)
+        self.spectrum = spectrum(history, self.machine, self.asked.budget_s, self.asked.steps_max)
         strongest, broken = self.spectrum[LINEARIZABLE], self.spectrum.first_broken
         statuses: dict[str, Valid] = {"holds": True, "broken": False}
         return Verdict(
@@ -177,7 +201,10 @@ class Counted(Question):
         return tally
 
     def explain(self, history: "History", verdict: "Verdict") -> None:
-        """What they count says it."""
+        """Return nothing: the figures are the explanation."""
+
+    def valid_initial(self, history: "History", verdict: "Verdict") -> None:
+        """Return nothing: these checkers take no initial value."""
 
     def keys(self) -> dict[str, Any]:
         return {"figures": self.figures}
@@ -221,16 +248,16 @@ def question(asked: Asked) -> Question:
 
 
 def _initial(text: str | None) -> Any:
-    import msgspec
-
-    from concur.histories.formats.jsonl import from_json
+    from concur.histories.formats.values import from_json
     from concur.histories.models import UNSET
+    from concur.inputs import parse_json
 
     if text is None:
         return UNSET
     try:
-        return from_json(msgspec.json.decode(text)) if text else ""
-    except (msgspec.DecodeError, UnicodeError, RecursionError, BadInput):
+        return from_json(parse_json(text, "--initial")) if text else ""
+    except BadInput:
         raise BadInput(
-            f'--initial: {text!r}, expected JSON such as 0, null, [1, 2], or "x" with its quotes'
+            f'--initial: {text[:60]!r}, expected JSON such as 0, null, [1, 2], or "x" with its '
+            "quotes"
         ) from None

@@ -9,10 +9,11 @@ pytest shows the explanation in the place of a traceback through our code. Needs
 ordinary AssertionError.
 """
 
+import warnings
 from typing import Any
 
-from concur.errors import BadInput
-from concur.histories.check import check
+from concur.errors import BadInput, InputWarning
+from concur.histories.check import check, steps_within
 from concur.histories.formats.base import plain
 from concur.histories.history import History
 from concur.histories.models import DROPPED, UNSET
@@ -36,9 +37,12 @@ def assert_consistent(
 
     `model` is a specification or the name of one (`concur.histories.models`, which also says what
     `initial` and `failed_cas` are); without it, the model that the history names. Raises BadInput
-    if there is none, or if an operation is not among the model's.
+    if there is none, or if an operation is not among the model's. An empty history passes, with an
+    InputWarning.
     """
     __tracebackhide__ = True
+    if not history:
+        warnings.warn("the history has no operations to check", InputWarning, stacklevel=2)
     if isinstance(model, str):
         found = named(model or history.model, initial=initial, failed_cas=failed_cas)
     elif initial is UNSET and failed_cas == DROPPED:
@@ -46,11 +50,11 @@ def assert_consistent(
     else:
         raise BadInput(f"model {model.name}: initial and failed_cas, expected with a name only")
     if consistency == "linearizable":
-        verdict = check(history, found, budget_s=budget_s)
+        verdict = check(history, found, budget_s, steps_within(budget_s))
     else:
         from concur.histories.weaker import check_consistency
 
-        verdict = check_consistency(history, found, consistency, budget_s)
+        verdict = check_consistency(history, found, consistency, budget_s, steps_within(budget_s))
     if verdict.valid is True:
         return verdict
     lines = verdict.details()

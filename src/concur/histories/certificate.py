@@ -31,6 +31,7 @@ from concur.histories.identity import identity
 from concur.histories.relevant import Relevant
 from concur.histories.specification import Specification
 from concur.histories.timeline import Timeline
+from concur.inputs import read_json
 
 SHOWN_MAX = 24
 """Lines about the faults of a certificate."""
@@ -156,17 +157,13 @@ def write_certificate(
 
 def read_certificate(path: Path, history: History, machine: Specification) -> tuple[int, ...]:
     """The order in that file. Raises BadInput if it is malformed, or of another history."""
-    try:
-        with open(path, "rb") as file:
-            text = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise BadInput(f"{path}: {error.strerror}, expected a certificate") from None
-    if len(text) > FILE_BYTES_MAX:
-        raise BadInput(f"{path}: expected a certificate of at most {FILE_BYTES_MAX} bytes")
-    try:
-        found = msgspec.json.decode(text, type=Certificate)
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise BadInput(f"{path}: expected a certificate of `concur check`: {error}") from None
+    found: Certificate = read_json(
+        path,
+        str(path),
+        Certificate,
+        bytes_max=FILE_BYTES_MAX,
+        expected="a certificate of `concur check`",
+    )
     if found.model != machine.name:
         raise BadInput(f"{path}: a certificate for model {found.model!r}, not {machine.name!r}")
     if found.operations != len(history) or found.digest != history.digest():

@@ -40,6 +40,12 @@ from concur.machines.queue import Queue
 
 STEPS_MAX = 5_000_000
 """A step takes about a microsecond and, when it finds something new, 300 bytes of memory."""
+STEPS_PER_S = 2_000_000
+
+
+def steps_within(budget_s: float) -> int:
+    """Return a step limit that grows with `budget_s`, for callers whose only budget is time."""
+    return max(STEPS_MAX, int(min(budget_s, 1e9) * STEPS_PER_S))
 
 
 @resting()

@@ -4,10 +4,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from concur.errors import BadInput
+from concur.errors import BadInput, InputWarning
 from concur.histories import Event, History, read_edn, read_history, write_edn, write_history
 from concur.histories.formats import base, edn, writer
 
@@ -44,6 +44,8 @@ def histories(draw: st.DrawFn) -> History:
 def test_reading_gives_back_what_was_written(
     tmp_path_factory: pytest.TempPathFactory, history: History, ending: str
 ) -> None:
+    events = list(history.events())  # where times say nothing, positions take their place
+    assume(len({e.time for e in events}) > 1 or len({e.process for e in events}) < 2)
     path = str(tmp_path_factory.getbasetemp() / f"round.{ending}")
     write_history(history, path)
     again = read_history(path)
@@ -113,10 +115,12 @@ def test_without_times_the_order_in_the_file_is_that_of_time(tmp_path: Path) -> 
 
 def test_a_time_that_goes_back_within_a_process_is_the_one_before(tmp_path: Path) -> None:
     one = INVOKE.replace("}", " :time 9}") + OK.replace("}", " :time 5}")
-    (op,) = read(one, tmp_path).operations()
+    with pytest.warns(InputWarning, match=r"times that go back .* \(1\)"):
+        (op,) = read(one, tmp_path).operations()
     assert (op.call_ns, op.return_ns) == (9, 9)
 
 
+@pytest.mark.filterwarnings("ignore:.*pairs are read")
 def test_keyed_values_are_taken_apart(tmp_path: Path) -> None:
     text = """
     {:process 0 :type :invoke :f :cas :value ["x" [1 2]]}
@@ -156,15 +160,14 @@ BAD = {
     "an unknown escape": (OK.replace("1", '"\\q"'), r"expected an escape such as .*found \\q"),
     "half a pair": (OK.replace("1", '"\\ud800"'), "expected Unicode text"),
     "an endless name": (INVOKE.replace(":read", ":" + "r" * 5000), "line 1: expected a name"),
-    "a float": (INVOKE.replace("nil", "1.5"), "line 1: expected a value .*, found 1.5"),
-    "a symbol": (INVOKE.replace("nil", "[foo]"), "line 1: expected a value .*, found foo"),
-    "a map": (INVOKE.replace("nil", "{:a 1}"), "line 1: expected a value .*, found a map"),
-    "a tag": (INVOKE.replace("nil", '#inst "2020"'), "found a value with the tag #inst"),
+    "a key twice": (INVOKE.replace("nil", "{:a 1 :a 2}"), "line 1: expected a map with different"),
+    "endless tags": (INVOKE.replace("nil", "#a " * 5000 + "1"), "expected at most 64 levels"),
+    "a namespace of nothing": (INVOKE.replace("nil", "#:db 1"), "expected a map after #:db"),
     "no base64": (INVOKE.replace("nil", '#base64 "%"'), "expected base64"),
     "a tag of nothing": (INVOKE.replace("nil}", "#inst}"), "expected a form after # and its name"),
     "an endless number": (INVOKE.replace("nil", "9" * 5000), "expected an integer of at most 4000"),
     "endless nesting": (INVOKE.replace("nil", "[" * 1000), "expected at most 64 levels of nesting"),
-    "no process": (INVOKE.replace(":process 0, ", ""), "expected an integer as :process, found no"),
+    "no process": (INVOKE.replace(":process 0, ", ""), "or a name as :process, found no"),
     "no type": (INVOKE.replace(":type :invoke, ", ""), "expected :invoke, :ok, :fail or :info"),
     "a list as type": (INVOKE.replace(":invoke", "[]"), "expected :invoke, :ok, :fail or :info"),
     "no f": (INVOKE.replace(":f :read, ", ""), "expected a keyword as :f"),
@@ -173,7 +176,7 @@ BAD = {
     "ok first": (OK, "line 1: expected an invoke of process 0 before its ok"),
     "two at a time": (f"{INVOKE}\n{INVOKE}", "line 2: expected process 0 to complete its read of"),
     "not UTF-8": (INVOKE.encode() + b"\n{:f \xff}", "line 2: expected UTF-8, found byte 0xff"),
-    "control characters": (INVOKE.replace("nil", "a\x1bc"), r"found a\\x1bc"),
+    "control characters": (INVOKE.replace(":read", "a\x1bc"), r"found a\\x1bc"),
 }
 
 

@@ -23,6 +23,7 @@ from concur.machines import machine
 
 SAMPLES = Path(__file__).parents[4] / "shared" / "data" / "histories"
 needs_samples = pytest.mark.skipif(not SAMPLES.is_dir(), reason="samples are not in the package")
+pytestmark = pytest.mark.filterwarnings("ignore::concur.errors.InputWarning")
 
 
 def sample() -> History:
@@ -49,6 +50,7 @@ HEADS = {
         "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n",
         "INFO  jepsen.core - Starting\nINFO  jepsen.util - 0\t:invoke\t:read\tnil\n",
     ],
+    "txt": ["0\t:invoke\t:read\tnil\n", ":nemesis\t:info\t:start\tnil\n"],
     "plume": ["w(0,1,1,1)\nr(0,4,1,-1)\n"],
     "awdit": ["w 0 0\n=====\nr 0 0\n---\n"],
     "dbcop": [b"".join(n.to_bytes(8, "little") for n in (0, 3, 1, 8, 15, 23)) + b"made by"],
@@ -186,7 +188,7 @@ BAD_JSON: dict[str, tuple[str, str]] = {
     "nothing after": (f"[{INVOKE},", "line 1: expected an event, found the end"),
     "more after": (f"[{INVOKE}]\n{OK}", "line 2: expected nothing after the array"),
     "a number": (f"[{INVOKE},\n7]", "line 2: expected an event, an object"),
-    "a float": (f"[{INVOKE.replace('null', '1.5')}]", "line 1: expected a value .*found 1.5"),
+    "nesting elsewhere": (f'[{INVOKE[:-1]}, "a": {"[" * 200}{"]" * 200}}}]', "nested too deeply"),
     "nesting": (f"[{INVOKE.replace('null', '[' * 99 + ']' * 99)}]", "arrays at most 64 deep"),
     "endless": (f"[{INVOKE.replace('null', '[' * 200_000)}]", "expected an event, found too deep"),
     "not UTF-8": (f"[{INVOKE},\n\udcff", "expected UTF-8"),
@@ -246,7 +248,6 @@ def test_porcupines_log_takes_a_failed_cas_for_evidence(tmp_path: Path) -> None:
         ("INFO  jepsen.util - 0\t:ok", "line 4: expected process, type, f and value"),
         ("INFO  jepsen.util - 0\t:ok\t:read\t(", "line 4: expected one value"),
         ("INFO  jepsen.util - 0\t:ok\t:read\t1 2", "line 4: expected one value"),
-        ("INFO  jepsen.util - 0\t:ok\t:read\t1.5", "line 4: .*, found 1.5"),
         ("hello", "line 4: expected process, type, f and value"),
     ],
 )

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from concur.errors import BadInput
+from concur.errors import BadInput, InputWarning
 from concur.histories import Event, History, JsonlWriter, read_jsonl, write_jsonl
 from concur.histories.formats import base
 
@@ -88,17 +88,10 @@ BAD = {
     "not JSON": ("get k 1\n", "line 1: expected an event, found: JSON is malformed"),
     "cut off": (INVOKE + "\n" + OK[:50], "line 2: expected an event, found half of one"),
     "no object": ("[1]\n", "line 1: expected an event, found: Expected `object`, got `array`"),
-    "no time": (INVOKE.replace("time", "tiem"), "line 1: .*missing required field `time`"),
+    "no time": (INVOKE.replace("time", "tiem"), "line 1: expected member 'time', found 'tiem'"),
     "unknown type": (INVOKE.replace("invoke", "begin"), r"line 1: .*'begin'"),
-    "text as process": (INVOKE.replace("0,", '"a",', 1), r"line 1: .*`int`, got `str`"),
-    "a float": (
-        INVOKE.replace('"time"', '"value": 1.5, "time"'),
-        "line 1: expected a value .*, found 1.5",
-    ),
-    "an object": (
-        INVOKE.replace('"time"', '"value": {"a": 1}, "time"'),
-        "line 1: expected a value .*, found an object",
-    ),
+    "a float as process": (INVOKE.replace("0,", "0.5,", 1), r"line 1: .*`int \| str`, got `float`"),
+    "one time": (INVOKE + "\n" + OK.replace('"time": 9, ', ""), "line 2: expected a time as in"),
     "no base64": (
         INVOKE.replace('"time"', '"value": {"base64": "%"}, "time"'),
         "line 1: expected base64, found '%'",
@@ -134,7 +127,7 @@ BAD = {
         INVOKE + "\n" + OK.replace('"index": 1', '"index": 0'),
         "line 2: expected an index above 0, found 0",
     ),
-    "not UTF-8": ("\udcff\udcfe\n", "line 1: expected an event"),
+    "not UTF-8": ("\udcff\udcfd\n", "line 1: expected an event"),
 }
 
 
@@ -171,7 +164,8 @@ def test_last_line_needs_no_newline_and_members_may_be_missing_or_unknown(tmp_pa
         '{"process":0,"type":"invoke","f":"get","key":"k","time":1,"node":"n1"}\n\n'
         '{"process":0,"type":"ok","f":"get","value":7,"time":2}'
     )
-    (op,) = read_jsonl(str(path)).operations()
+    with pytest.warns(InputWarning, match="h.jsonl: ignored member 'node'$"):
+        (op,) = read_jsonl(str(path)).operations()
     assert (op.key, op.value, op.result, op.return_ns) == ("k", None, 7, 2)
 
 

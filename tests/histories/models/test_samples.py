@@ -64,7 +64,7 @@ def test_the_options_reach_the_model(tmp_path: Path) -> None:
     assert concur_json(*evidence, status=1)["valid"] is False
     assert "--initial: 'x', expected JSON" in refused(*arguments, "x")
     assert "--initial: '[[', expected JSON" in refused(*arguments, "[[")
-    assert "model cas-register: initial (1,), expected null" in refused(*arguments, "[1]")
+    assert concur_json(*arguments, "[1]", status=1)["valid_initial"] == "1"
     assert "failed_cas 'maybe', expected" in refused(*arguments, "1", "--failed-cas", "maybe")
 
 

@@ -27,7 +27,11 @@ from concur.histories.formats.jsonl import (
     read_jsonl,
     write_jsonl,
 )
-from concur.histories.formats.porcupine import looks_like_porcupine_log, porcupine_events
+from concur.histories.formats.porcupine import (
+    looks_like_history_txt,
+    looks_like_porcupine_log,
+    porcupine_events,
+)
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.transactions import (
     looks_like_awdit,
@@ -64,6 +68,7 @@ FORMATS: dict[str, Format] = {
         Format("json", "its JSON twin, an array", looks_like_json_array, json_array_events),
         Format("jsonl", "our own JSON lines", looks_like_jsonl, jsonl_events),
         Format("porcupine", "Porcupine's etcd log", looks_like_porcupine_log, porcupine_events),
+        Format("txt", "Jepsen's history.txt", looks_like_history_txt, porcupine_events),
         Format("plume", "Plume's and PolySI's text", looks_like_plume, None),
         Format("awdit", "AWDIT's text", looks_like_awdit, None),
         Format("dbcop", "dbcop's bincode", looks_like_dbcop, None),
@@ -75,24 +80,33 @@ FORMATS: dict[str, Format] = {
 WRITERS: dict[str, type[HistoryWriter]] = {".jsonl": JsonlWriter, ".edn": EdnWriter}
 
 
-def read_history(path: str, format: str = "", model: str = "") -> History:
-    """The history in the file at `path`, plain or gzip; `-` is standard input.
+def read_history(
+    path: str, format: str = "", model: str = "", *, keyed: bool | None = None
+) -> History:
+    """Return the history in the file at `path`, plain or gzip; `-` is standard input.
 
-    `format` is a name out of FORMATS; without one it is found out. Raises BadInput, in one line
-    that names the file, the line in it and what was expected.
+    `format` is a name in FORMATS, detected by default. `model` becomes `History.model`. `keyed`
+    says whether values are `[key value]` pairs, which is guessed by default in Jepsen's formats.
+    Whatever is ignored or guessed gives an InputWarning. Raises BadInput, in one line that names
+    the file, the line in it and what was expected.
     """
-    with open_history(path, format) as (source, events):
+    with open_history(path, format, keyed=keyed) as (source, events):
         return whole(source, events, model)
 
 
 @contextmanager
-def open_history(path: str, format: str = "") -> Iterator[tuple[Source, Iterator[Event]]]:
-    """The events of a file while it is read, for a history longer than memory. Raises BadInput."""
+def open_history(
+    path: str, format: str = "", *, keyed: bool | None = None
+) -> Iterator[tuple[Source, Iterator[Event]]]:
+    """Give the source and the events of a file while it is read, for a history beyond memory.
+
+    The arguments are those of `read_history`. `Source.report` has the notes. Raises BadInput.
+    """
     if path != "-" and os.path.isdir(path):
         if any(name.startswith("T") and name.endswith(".log") for name in os.listdir(path)):
             raise _transactions(path, FORMATS["cobra"])
         raise BadInput(plain(f"{path}: is a folder, expected a history file"))
-    with opened(path) as source:
+    with opened(path, keyed) as source:
         yield source, admitted(source, events_of(source, format))
 
 

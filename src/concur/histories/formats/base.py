@@ -8,6 +8,7 @@ history is bounded by `reading`. What is wrong is said in one line that names th
 in it; characters that would control a terminal are written out (`plain`).
 """
 
+import codecs
 import gzip
 import io
 import os
@@ -23,6 +24,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.histories.history import Event
 from concur.histories.identity import identity
+from concur.inputs import encoding_of
 
 LINE_BYTES_MAX = 4 << 20
 """A longer line or event is nothing that a person or a client would produce."""
@@ -49,14 +51,23 @@ def plain(text: str) -> str:
 
 
 class Source:
-    """An open file of a history: its bytes a bounded piece at a time, and where the reader is.
+    """An open history file: its text in bounded pieces, and what the reader has to report.
 
     `line` counts from 1; a reader keeps it at the line of the event that it has just given.
+    `keyed` says whether pairs are `[key value]`; None leaves that to the reader. Once the file is
+    read, `nemesis_events` counts the events that were left out, `file_order` tells whether the
+    order of the file stands in for times, `process_names` has the name behind each number that
+    was assigned to a process, and `report()` lists everything else that was ignored or guessed.
     """
 
-    def __init__(self, name: str, file: BinaryIO) -> None:
+    def __init__(self, name: str, file: BinaryIO, keyed: bool | None = None) -> None:
         self.name = name
         self.line = 0
+        self.keyed = keyed
+        self.nemesis_events = 0
+        self.file_order = False
+        self.process_names: dict[int, str] = {}
+        self._notes: dict[str, int] = {}
         self._raw = file
         self._size = _size(file)
         start = file.read(2)
@@ -65,7 +76,23 @@ class Source:
             bytes_ = _Resumed(self, b"", gzip.GzipFile(fileobj=io.BufferedReader(bytes_)))
         self._file: Any = io.BufferedReader(bytes_, BLOCK_BYTES)
         self.head: bytes = self._file.read(HEAD_BYTES)
+        codec = encoding_of(self.head)
+        if codec != "utf-8-sig":
+            self._file = io.BufferedReader(_Resumed(self, b"", _Utf8(self, codec)), BLOCK_BYTES)
+            self.head = self._file.read(HEAD_BYTES)
+        self.head = self.head.removeprefix(codecs.BOM_UTF8)
         self._file = io.BufferedReader(_Resumed(self, self.head, self._file), BLOCK_BYTES)
+
+    def note(self, what: str, *, counted: bool = True) -> None:
+        """Record that input was ignored, defaulted or guessed; `counted` also reports how often."""
+        self._notes[what] = self._notes.get(what, 0) + counted
+
+    def report(self) -> list[str]:
+        """Return one line for each kind of note."""
+        return [
+            plain(f"{self.name}: {what}" + (f" ({count:,})" if count else ""))
+            for what, count in self._notes.items()
+        ]
 
     def lines(self) -> Iterator[bytes]:
         """The lines, their ends included. Keeps `line`."""
@@ -117,6 +144,29 @@ class _Resumed(io.RawIOBase):
         return len(block)
 
 
+class _Utf8:
+    """The rest of a source in UTF-16 or UTF-32, which PowerShell writes, converted to UTF-8."""
+
+    def __init__(self, source: Source, codec: str) -> None:
+        self._source = source
+        self._file = _Resumed(source, source.head, source._file)
+        self._decoder = codecs.getincrementaldecoder(codec)()
+        self._ready = io.BytesIO()
+
+    def read1(self, size: int) -> bytes:
+        while not (converted := self._ready.read(size)):
+            block = self._file.read(BLOCK_BYTES) or b""
+            try:
+                self._ready = io.BytesIO(self._decoder.decode(block, not block).encode())
+            except UnicodeDecodeError as error:
+                raise BadInput(
+                    plain(f"{self._source.name}: {error.reason}, expected {error.encoding} text")
+                ) from None
+            if not block:
+                break
+        return converted
+
+
 def _size(file: BinaryIO) -> int:
     try:
         return os.fstat(file.fileno()).st_size if file.seekable() else 0
@@ -125,14 +175,14 @@ def _size(file: BinaryIO) -> int:
 
 
 @contextmanager
-def opened(path: str) -> Iterator[Source]:
+def opened(path: str, keyed: bool | None = None) -> Iterator[Source]:
     """The file at `path`, unpacked if it is gzip; `-` is standard input. Raises BadInput."""
     try:
         if path == "-":
-            yield Source("standard input", sys.stdin.buffer)
+            yield Source("standard input", sys.stdin.buffer, keyed)
             return
         with open(path, "rb") as file:
-            yield Source(path, file)
+            yield Source(path, file, keyed)
     except OSError as error:
         reason = error.strerror or str(error)
         raise BadInput(plain(f"{path}: {reason}, expected a history file")) from None
@@ -169,29 +219,30 @@ class Rules:
             raise bad(f"expected a name of an operation of at most {NAME_CHARS_MAX} characters")
         if time < self.clock.get(process, time):
             raise bad(
-                f"expected process {process} not to go back in time, "
+                f"expected process {self.name(process)} not to go back in time, "
                 f"from {self.clock[process]} to {time}"
             )
         self.clock[process] = time
         if process in self.gone:
             raise bad(
-                f"expected nothing of process {process}, which never returns after the info "
-                f"in line {self.gone[process]}"
+                f"expected nothing of process {self.name(process)}, which never returns after "
+                f"the info in line {self.gone[process]}"
             )
         if event.type == "invoke":
             if process in self.open:
                 raise bad(
-                    f"expected process {process} to complete its {self.of(process)} "
+                    f"expected process {self.name(process)} to complete its {self.of(process)} "
                     "before it invokes again"
                 )
             self.open[process] = event.f, event.key, self.source.line
             return
         if process not in self.open:
-            raise bad(f"expected an invoke of process {process} before its {event.type}")
+            raise bad(f"expected an invoke of process {self.name(process)} before its {event.type}")
         f, key, _ = self.open[process]
         if event.f != f:
             raise bad(f'expected f "{f}" to complete the {self.of(process)}, found "{event.f}"')
-        if event.key is not None and identity(event.key) != identity(key):
+        same = event.key is None or (type(key) is str and event.key == key)
+        if not same and identity(event.key) != identity(key):
             raise bad(
                 f"expected key {text(key)} to complete the {self.of(process)}, "
                 f"found {text(event.key)}"
@@ -201,6 +252,9 @@ class Rules:
             self.gone[process] = self.source.line
             del self.clock[process]
 
+    def name(self, process: int) -> str:
+        return self.source.process_names.get(process, str(process))
+
     def of(self, process: int) -> str:
         f, _, line = self.open[process]
         return f"{f} of line {line}"
@@ -208,5 +262,7 @@ class Rules:
 
 def text(value: Any) -> str:
     """`value` as JSON would have it, cut to a readable length."""
-    shown = msgspec.json.encode(value).decode()
+    from concur.histories.formats.values import json_text
+
+    shown = json_text(value)
     return shown if len(shown) <= 60 else shown[:57] + "..."

@@ -3,11 +3,10 @@
     {:process 3, :type :invoke, :f :put, :key "x", :value 1, :time 1200, :index 0}
     {:process 3, :type :ok, :f :put, :key "x", :value 1, :time 5300, :index 1}
 
-What the members mean is said in `concur.histories.formats.jepsen`. Here is the text: maps, vectors
-and lists, sets, strings, integers, keywords, nil, true, false, comments, `#_`. Other things
-(floats, symbols, tagged values) may stand where we do not look, such as in `:error`; as a value of
-an operation they are refused. A keyword that is a value keeps its colon, so that `:x` and `"x"`
-stay two values. Bytes are `#base64 "AAEC"`. A set is a tuple, in the file's order.
+What the members mean is said in `concur.histories.formats.jepsen`. This module parses all of EDN,
+and what Clojure prints beyond it: namespaced maps, `##Inf`, ratios, regular expressions and
+`#object[...]`. A keyword that is a value keeps its colon, so that `:x` and `"x"` stay two values.
+Bytes are `#base64 "AAEC"`. See `concur.histories.formats.values` for the other values.
 
 **Why a reader of our own.** There is one library that is kept up, edn_format 0.8.0. It took 333 us
 of processor time for a line like the ones above, where this one takes 10 (100,000 events: 33 s and
@@ -25,6 +24,7 @@ import base64
 import binascii
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
@@ -38,10 +38,13 @@ from concur.histories.formats.base import (
     Source,
     opened,
 )
-from concur.histories.formats.jepsen import Opaque, jepsen_events
+from concur.histories.formats.jepsen import jepsen_events
 from concur.histories.formats.reading import admitted, whole
+from concur.histories.formats.values import MAP, SYMBOL, EdnSet, Form
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, History
+from concur.histories.opaque import Opaque
+from concur.inputs import parse_json
 
 CHUNK_EVENTS = 4096
 ATOMS_MAX = 50_000
@@ -49,15 +52,21 @@ ATOMS_MAX = 50_000
 ATOM_CHARS_MAX = 40
 
 TOKENS = re.compile(
-    r"""\n|:[^\s,()\[\]{}";]+|[()\[\]}]|\#?\{|"[^"\\]*(?:\\.[^"\\]*)*"|;[^\n]*|\#_|\\\S\w*|"""
+    r"""\n|:[^\s,()\[\]{}";]+|[()\[\]}]|\#?\{|\#?"[^"\\]*(?:\\.[^"\\]*)*"|;[^\n]*|\#_|\\\S\w*|"""
     r"""[^\s,()\[\]{}";\\]+|["\\]""",
     re.DOTALL,
 )
 """Whatever lies between tokens is blank. A lone quote begins a string that does not end."""
 INTEGER = re.compile(r"[+-]?[0-9]+N?")
+FLOAT = re.compile(r"[+-]?[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?")
+DECIMAL = re.compile(r"[+-]?[0-9]+\.[0-9]*M")
+CHARACTERS = {
+    "newline": "\n", "return": "\r", "space": " ", "tab": "\t", "backspace": "\b", "formfeed": "\f",
+}  # fmt: skip
 ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
 ESCAPED = {"t": "\t", "r": "\r", "n": "\n", "b": "\b", "f": "\f", "\\": "\\", '"': '"', "/": "/"}
 CLOSES = {"]": "[", ")": "(", "}": "{"}
+ONLY_STR = frozenset({str})
 WORDS = {"nil": None, "true": True, "false": False}
 
 HEAD = re.compile(rb"(?:[\s,]|;[^\n]*\n)*[\[(]?(?:[\s,]|;[^\n]*\n)*(?:#[\w.\-/]+\s*)?\{\s*:")
@@ -195,14 +204,18 @@ class _Parser:
                     self.marked = True
                     continue
                 else:
-                    if first == '"' and "\n" in token:
+                    if first in '"#' and "\n" in token:
                         self.line += token.count("\n")
                     items.append(self.atom(token))
             if not stack and type(items[-1]) is not _Tag:
                 value = items.pop()
-                if items and items.pop() is _DISCARD:
+                while items and items[-1] is not _DISCARD:
+                    tag = items.pop()
+                    if self.one:
+                        value = self.tagged(tag, value)
+                if items:
+                    items.pop()
                     continue
-                items.clear()
                 if self.outer == ")" or not (self.one or type(value) is dict):
                     raise self.bad("expected an event, a map such as {:process 0, :type :invoke}")
                 if not self.one:
@@ -215,18 +228,17 @@ class _Parser:
         if self.marked:
             items = self.fold(items)
         if opener != "{":
-            return tuple(items)
+            return EdnSet(items) if opener == "#{" else tuple(items)
         if len(items) % 2:
             raise self.bad("expected a map of pairs, found a key without a value")
         if not event:
-            return Opaque("a map")
-        members = {}
-        for key, value in zip(items[::2], items[1::2], strict=True):
-            if type(key) is not str:
-                raise self.bad("expected an event, a map such as {:process 0, :type :invoke}")
-            if key in members:
-                raise self.bad(f"expected one {key}, found two")
-            members[key] = value
+            return Form("a map", MAP, tuple(items))
+        keys = items[::2]
+        if not ONLY_STR.issuperset(map(type, keys)):
+            raise self.bad("expected an event, a map such as {:process 0, :type :invoke}")
+        members = dict(zip(keys, items[1::2], strict=True))
+        if len(members) < len(keys):
+            raise self.bad(f"expected one {Counter(keys).most_common(1)[0][0]}, found two")
         return members
 
     def fold(self, items: list[Any]) -> list[Any]:
@@ -239,17 +251,28 @@ class _Parser:
             if not kept:
                 raise self.bad("expected a form after # and its name, or after #_")
             form = kept.pop()
-            if item is _DISCARD:
-                continue
-            if item == "#base64" and type(form) is str:
-                try:
-                    kept.append(base64.b64decode(form, validate=True))
-                except (binascii.Error, ValueError):
-                    raise self.bad(f"expected base64, found {form[:40]!r}") from None
-            else:
-                kept.append(Opaque(f"a value with the tag {item[:40]}"))
+            if item is not _DISCARD:
+                kept.append(self.tagged(item, form))
         kept.reverse()
         return kept
+
+    def tagged(self, tag: str, form: Any) -> Any:
+        if tag == "#base64" and type(form) is str:
+            try:
+                return base64.b64decode(form, validate=True)
+            except (binascii.Error, ValueError):
+                raise self.bad(f"expected base64, found {form[:40]!r}") from None
+        if tag == MAP:
+            return Form("a map", MAP, (MAP, form))
+        if not tag.startswith("#:"):
+            return Form(f"a value with the tag {tag[:40]}", str(tag), form)
+        if type(form) is not Form or form.tag != MAP:
+            raise self.bad(f"expected a map after {tag[:40]}")
+        items = list(form.content)  # #:db{:a 1} is short for {:db/a 1}
+        for at, key in enumerate(items[::2]):
+            if type(key) is str and key.startswith(":"):
+                items[2 * at] = key.replace(":_/", ":") if "/" in key else f"{tag[1:]}/{key[1:]}"
+        return Form("a map", MAP, tuple(items))
 
     def atom(self, token: str) -> Any:
         value = self.value(token)
@@ -266,16 +289,26 @@ class _Parser:
             return token
         if first == '"':
             return self.string(token)
+        if len(token) < 20 and token.isdigit() and token.isascii():  # times never repeat
+            return int(token)
         if INTEGER.fullmatch(token):
             if len(token) > INTEGER_DIGITS_MAX:
                 raise self.bad(f"expected an integer of at most {INTEGER_DIGITS_MAX} digits")
             return int(token.rstrip("N"))
-        if first == "#" and token[1:2].isalpha():
+        if first == "#" and (token[1:2].isalpha() or token[1:2] == ":"):
             self.marked = True
             return _Tag(token)
         if first == "\\" and len(token) == 2:
             return token[1]
-        return Opaque(token[:40])
+        if first == "\\" and token[1:] in CHARACTERS:
+            return CHARACTERS[token[1:]]
+        if first == "\\" and len(token) == 6 and ESCAPE.fullmatch(token):
+            return self.string(f'"{token}"')
+        if FLOAT.fullmatch(token):
+            return Form(token[:40], "", token)
+        if DECIMAL.fullmatch(token):  # 1.50M equals 1.5M
+            return Form(token[:40], SYMBOL, token[:-1].rstrip("0").rstrip(".") + "M")
+        return Form(token[:40], SYMBOL, token)
 
     def string(self, token: str) -> str:
         if len(token) < 2:
@@ -360,6 +393,20 @@ def to_edn(value: Any) -> str:
         return f'#base64 "{base64.b64encode(value).decode()}"'
     if kind is tuple or kind is list:
         return f"[{' '.join(map(to_edn, value))}]"
+    if kind is Opaque:
+        return _json_to_edn(parse_json(value.text, "a value of the history"))
     raise BadInput(
         f"a history cannot hold {value!r}: expected None, bool, int, str, bytes or tuples of them"
     )
+
+
+def _json_to_edn(value: Any) -> str:
+    if type(value) is float:
+        return repr(value)
+    if type(value) is list:
+        return f"[{' '.join(map(_json_to_edn, value))}]"
+    if type(value) is not dict:
+        return to_edn(value)
+    if len(value) == 1 and (tag := next(iter(value))) in ("#uuid", "#inst"):
+        return f"{tag} {_json_to_edn(value[tag])}"
+    return "{" + ", ".join(f"{to_edn(k)} {_json_to_edn(v)}" for k, v in value.items()) + "}"

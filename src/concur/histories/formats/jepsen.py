@@ -1,18 +1,17 @@
 """What the members of Jepsen's operations mean, in EDN and in its JSON twin.
 
-* `:process` is an integer. Events of other processes, such as `:nemesis`, are no operations of
-  clients and are left out.
+* `:process` is an integer or a name (`members`). Only `:nemesis` is left out, and counted.
 * `:type`, `:f`, `:value` as in our own files. Without an `:f`, a value that is a list of reads and
   writes makes a transaction, `txn`. What is done in a micro-operation loses its colon.
-* `:key` is optional. Without it, values `[key value]` are taken apart if the first invocation shows
-  that all have a key (`jepsen.independent`): it is no transaction, and its value is a pair, for a
-  compare-and-set one of a key and a pair.
+* `:key` is optional. Without it, values may be `[key value]` (`keys`).
+* A set becomes a sorted tuple, so that equal sets are equal values. After an `add` it keeps the
+  order of the file: the set checkers ignore the order, and their reads are large.
 * `:time` in nanoseconds. If the first event has none, no event needs one, and an event comes after
   all those before it in the file: no two are at the same time. Jepsen stamps an event in the
   process's own thread, so a time that goes back within one process is taken for the time before.
 * `:error` may be anything and is kept as text. An `info` whose value is a keyword, as `:timed-out`
   in old logs, has that as its error, unless there is a `:key`.
-* `:index` and all other members are not looked at: the file has its own order.
+* `:index` is not used: the file has its own order. Other members are ignored, with a note.
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,67 +19,73 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source
-from concur.histories.formats.jsonl import from_json
+from concur.histories.formats.keys import guess_keys
+from concur.histories.formats.members import STANDARD, TIMES_IGNORED, Members, needs_value
+from concur.histories.formats.values import SCALARS, Form, from_edn, from_json
 from concur.histories.history import Event, EventType
 
 ERROR_CHARS_MAX = 200
 TYPES: dict[Any, EventType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
 TYPES |= {f":{name}": kind for name, kind in TYPES.items()}
-SCALARS = (str, int, bytes, bool, type(None))
-
-
-class Opaque:
-    """Something of a file that is no value of an operation; `text` says what."""
-
-    __slots__ = ("text",)
-
-    def __init__(self, text: str) -> None:
-        self.text = text
-
-    def __repr__(self) -> str:
-        return self.text
+USED = {name: f":{name}" for name in STANDARD if name != "index"}
+NO_PROCESS = Form("none")
+ABSENT: Any = object()
 
 
 def jepsen_events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
-    """The events that `maps` stand for; their members are called `:process` and so on."""
-    keyed: bool | None = None  # unknown before the first invocation
+    """Yield the events that `maps` stand for; their members are called `:process` and so on."""
+    yield from guess_keys(source, _events(source, maps))
+
+
+def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
+    reader = Members(source, ":")
+    numbers, seen = reader.numbers, reader.seen
     timed: bool | None = None
+    sort_sets = True
     clock: dict[int, int] = {}
     index = 0
     for members in maps:
-        process = members.get(":process", Opaque("no :process"))
-        if type(process) is not int:
-            if type(process) is str:
-                continue
-            raise source.bad(f"expected an integer as :process, found {process!r}")
-        kind = TYPES.get(_hashable(members.get(":type")))
+        name = members.get(":process", NO_PROCESS)
+        process = numbers.get(name) if type(name) is int or type(name) is str else None
+        if process is None and (process := reader.process(name)) is None:
+            continue
+        kind = TYPES.get(found) if type(found := members.get(":type")) is str else None
         if kind is None:
-            found = members.get(":type")
             raise source.bad(f"expected :invoke, :ok, :fail or :info as :type, found {found!r}")
-        f, value = _f(source, members), members.get(":value")
+        f, value = _f(source, members), members.get(":value", ABSENT)
+        if value is ABSENT:
+            value = None
+            if needs_value(kind, f):
+                reader.no_value(kind, f, members)
+        if not seen.issuperset(members):
+            reader.ignore(members)
         time = members.get(":time")
         if timed is None:
             timed = time is not None
-        time = _time(source, time, clock.get(process)) if timed else index
+            source.file_order = not timed
+            if source.keyed is None and ":key" in members:
+                source.keyed = False
+        if timed:
+            time = clock[process] = _time(source, time, clock.get(process))
+        else:
+            if time is not None:
+                source.note(TIMES_IGNORED)
+            time = index
         error = members.get(":error")
-        told = type(value) is str and value.startswith(":") and ":key" not in members
-        if kind == "info" and told:
+        if kind == "info" and type(value) is str and value[:1] == ":" and ":key" not in members:
             error, value = value, None
+        key = members.get(":key")
+        if f == "add":
+            sort_sets = False
+        try:
+            if type(value) not in SCALARS:
+                value = from_edn(value, sort_sets)
+            if type(key) not in SCALARS:
+                key = from_edn(key)
+        except BadInput as wrong:
+            raise source.bad(str(wrong)) from None
         if f == "txn":
             value = _transaction(value)
-        key = members.get(":key")
-        if keyed is None and kind == "invoke":
-            keyed = ":key" not in members and _has_key(f, value)
-        if keyed and (kind != "info" or value is not None):
-            if type(value) is not tuple or len(value) != 2:
-                raise source.bad(f"expected [key value] as in the events before, found {value!r}")
-            key, value = value
-        if type(value) not in SCALARS:
-            _check(source, value)
-        if type(key) not in SCALARS:
-            _check(source, key)
-        if timed:
-            clock[process] = time
         yield Event(
             process=process,
             type=kind,
@@ -106,14 +111,11 @@ def _f(source: Source, members: dict[str, Any]) -> str:
 
 def _time(source: Source, time: Any, before: int | None) -> int:
     if type(time) is not int or not TIME_MIN <= time <= TIME_MAX:
-        raise source.bad(f"expected nanoseconds, in 64 bits, as :time, found {str(time)[:40]}")
-    return time if before is None or before <= time else before
-
-
-def _has_key(f: str, value: Any) -> bool:
-    if f == "txn" or type(value) is not tuple or len(value) != 2:
-        return False
-    return f != "cas" or (type(value[1]) is tuple and len(value[1]) == 2)
+        raise source.bad(f"expected nanoseconds, in 64 bits, as :time, found {repr(time)[:40]}")
+    if before is None or before <= time:
+        return time
+    source.note("times that go back within a process are read as the time before")
+    return before
 
 
 def _transaction(value: Any) -> Any:
@@ -127,37 +129,22 @@ def _transaction(value: Any) -> Any:
     )
 
 
-def _check(source: Source, value: Any) -> None:
-    """Raise BadInput unless `value` is one that a history may hold. As deep as it was parsed."""
-    kind = type(value)
-    if kind is tuple:
-        for item in value:
-            _check(source, item)
-    elif kind not in SCALARS:
-        raise source.bad(
-            "expected a value (nil, a boolean, an integer, a string, a keyword or a vector of "
-            f"them), found {value!r}"
-        )
-
-
 def _error(error: Any) -> str:
     if type(error) is str:
         return error.removeprefix(":")
     return repr(error)[:ERROR_CHARS_MAX]
 
 
-def _hashable(value: Any) -> Any:
-    return value if type(value) is str else None
-
-
 def from_json_members(members: Any) -> dict[str, Any]:
     """A JSON object as the maps that `jepsen_events` takes. Raises BadInput."""
     if type(members) is not dict:
         raise BadInput("expected an event, an object")
-    found = {}
+    found: dict[str, Any] = {}
     for name, value in members.items():
         if name == "error" and type(value) is not str:
-            found[":error"] = None if value is None else Opaque(repr(value)[:ERROR_CHARS_MAX])
-        elif name in ("process", "type", "f", "key", "value", "time", "error"):
-            found[f":{name}"] = from_json(value)
+            found[":error"] = None if value is None else Form(repr(value)[:ERROR_CHARS_MAX])
+        elif name in USED:
+            found[USED[name]] = value if type(value) is int else from_json(value)
+        else:
+            found[f":{name}"] = None
     return found

@@ -19,6 +19,7 @@ from concur.errors import BadInput
 from concur.histories.formats.base import LINE_BYTES_MAX, Source
 from concur.histories.formats.jepsen import from_json_members, jepsen_events
 from concur.histories.history import Event
+from concur.inputs import DEPTH_MAX, check_json_depth
 
 HEAD = re.compile(rb"\s*\[\s*(?:\{\s*(?:\"|\})|\])")
 BLANK = re.compile(r"[\s]*")
@@ -91,6 +92,8 @@ class _Text:
         while True:
             try:
                 found, end = self._decoder.raw_decode(self._text, self._at)
+                if end - self._at > 2 * DEPTH_MAX:
+                    check_json_depth(self._text[self._at : end], "expected an event, found JSON")
                 members = from_json_members(found)
                 break
             except BadInput as error:

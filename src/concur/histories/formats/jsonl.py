@@ -6,18 +6,19 @@
 * `type` is invoke, ok, fail or info. `time` is in nanoseconds; `index` counts the events.
 * No `key` (or null) means that there is only one object. Keys and values differ if their JSON
   types do: `1`, `true` and `"1"` are three keys.
-* A value is null, a boolean, an integer, a string, or an array of values, which is a tuple here.
-  Bytes are `{"base64": "AAEC"}`, an object with that one member. Nothing else is a value.
+* A value is any JSON value (`values`); an array is a tuple here. Bytes are `{"base64": "AAEC"}`.
+* `process` is an integer or a name (`members`). If the first event has no `time`, the order of the
+  file decides.
 * `error` is optional and tells why an operation failed or why its outcome is unknown.
 
 A reader takes events in any order of time across processes, but within one process the file's
 order is the order of events: an operation at a time, time never backwards, and nothing after an
-`info`. Members that this version does not know are ignored; a missing `index` is fine.
+`info`. Members that this version does not know are ignored, with a note; `index` is optional.
 """
 
 import base64
-import binascii
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Annotated, Any
 
@@ -25,20 +26,25 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.formats.base import (
-    HALF_A_PAIR,
-    NESTING_MAX,
     TIME_MAX,
     TIME_MIN,
     Source,
     opened,
 )
+from concur.histories.formats.keys import split_keys
+from concur.histories.formats.members import STANDARD, TIMES_IGNORED, Members, needs_value
 from concur.histories.formats.reading import admitted, whole
+from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, EventType, History
+from concur.histories.opaque import Opaque
+from concur.inputs import DEPTH_MAX, check_json_depth
 
 NAMES_MAX = 1000
 """Of so many different names of operations one copy is kept; a real history has a handful."""
 CHUNK_EVENTS = 4096
+PLAIN_NAME = re.compile(r"[\w?./:@ -]+")
+"""msgspec cannot give a field a name that JSON would escape."""
 
 _Time = Annotated[int, msgspec.Meta(ge=TIME_MIN, le=TIME_MAX)]
 
@@ -46,17 +52,31 @@ _Time = Annotated[int, msgspec.Meta(ge=TIME_MIN, le=TIME_MAX)]
 class _Line(msgspec.Struct, kw_only=True, omit_defaults=True):
     """An event as a line has it: `value` always, `key` and `error` only if there is one."""
 
-    process: int
+    process: int | str
     type: EventType
     f: str
     key: Any = None
     value: Any = msgspec.UNSET
-    time: _Time
+    time: _Time | None = None
     index: int | None = None
     error: str | None = None
 
 
-_decoder = msgspec.json.Decoder(_Line)
+def _strict(ignored: Collection[str]) -> "msgspec.json.Decoder[Any]":
+    """Return a decoder that rejects members other than the standard ones and those `ignored`.
+
+    A line that it accepts has nothing new to report, so it is decoded only once.
+    """
+    names = {f"_{n}": name for n, name in enumerate(ignored) if PLAIN_NAME.fullmatch(name)}
+    fields = [(field, msgspec.Raw, None) for field in names]
+    line = msgspec.defstruct(
+        "Line", fields, bases=(_Line,), rename=names, kw_only=True, forbid_unknown_fields=True
+    )
+    return msgspec.json.Decoder(line)
+
+
+_lenient = msgspec.json.Decoder(_Line)
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _encoder = msgspec.json.Encoder()
 
 
@@ -108,32 +128,68 @@ def read_jsonl(path: str, model: str = "") -> History:
 
 
 def jsonl_events(source: Source) -> Iterator[Event]:
-    """The events of a file, as they come."""
+    """Return the events of a file, which are read on demand."""
+    return split_keys(source, _events(source)) if source.keyed else _events(source)
+
+
+def _events(source: Source) -> Iterator[Event]:
+    reader = Members(source)
+    numbers, seen = reader.numbers, reader.seen
     names: dict[str, str] = {}  # one copy of each f
+    decoder = _strict(())
+    members: Collection[str]
+    timed = False
     last = -1
     count = 0
     for line in source.lines():
         if line.isspace():
             continue
         try:
-            event = _decoder.decode(line)
+            if len(line) > 2 * DEPTH_MAX:
+                check_json_depth(line, "JSON")
+            try:
+                event, members = decoder.decode(line), ()
+            except msgspec.ValidationError:
+                event, members = _lenient.decode(line), _members.decode(line)
         except (msgspec.MsgspecError, RecursionError, ValueError) as error:
-            if not line.endswith(b"\n") and not isinstance(error, msgspec.ValidationError):
+            if not line.endswith(b"\n") and "truncated" in str(error):
                 raise source.bad(
                     "expected an event, found half of one: the file is cut off"
                 ) from None
             raise source.bad(f"expected an event, found: {error}") from None
+        process = numbers.get(event.process)
+        if process is None and (process := reader.process(event.process)) is None:
+            continue
+        value, time = event.value, event.time
+        if value is msgspec.UNSET:
+            value = None
+            if needs_value(event.type, event.f):
+                reader.no_value(event.type, event.f, _members.decode(line))
+        if members:
+            known = len(seen)
+            reader.ignore(members)
+            if len(seen) > known:
+                decoder = _strict(sorted(seen.difference(STANDARD)))
+        if not count:
+            timed = time is not None
+            source.file_order = not timed
+        if not timed:
+            if time is not None:
+                source.note(TIMES_IGNORED)
+            time = count
+        elif time is None:
+            raise source.bad("expected a time as in the events before, found none")
         if event.index is not None:
             if event.index <= last:
                 raise source.bad(f"expected an index above {last}, found {event.index}")
             last = event.index
         yield Event(
-            process=event.process,
+            process=process,
             type=event.type,
             f=names.setdefault(event.f, event.f),
-            key=_value(source, event.key),
-            value=None if event.value is msgspec.UNSET else _value(source, event.value),
-            time=event.time,
+            key=event.key if type(event.key) in SCALARS else _value(source, event.key),
+            value=value if type(value) in SCALARS else _value(source, value),
+            time=time,
             index=count,
             error=event.error,
         )
@@ -148,9 +204,6 @@ def looks_like_jsonl(head: bytes) -> bool:
 
 
 def _value(source: Source, value: Any) -> Any:
-    kind = type(value)
-    if kind is str or kind is int or value is None or kind is bool:
-        return value
     try:
         return from_json(value)
     except BadInput as error:
@@ -163,33 +216,10 @@ def _to_json(value: Any) -> Any:
         return value
     if kind is tuple or kind is list:
         return [_to_json(item) for item in value]
+    if kind is Opaque:
+        return msgspec.Raw(value.text.encode())
     if kind is bytes:
         return {"base64": base64.b64encode(value).decode()}
     raise BadInput(
         f"a history cannot hold {value!r}: expected None, bool, int, str, bytes or tuples of them"
-    )
-
-
-def from_json(value: Any, depth: int = 0) -> Any:
-    """The value that decoded JSON stands for. Raises BadInput."""
-    kind = type(value)
-    if kind is int or value is None or kind is bool:
-        return value
-    if kind is str:
-        if not value.isascii() and HALF_A_PAIR.search(value):
-            raise BadInput("expected Unicode text, found half of a surrogate pair")
-        return value
-    if kind is list:
-        if depth == NESTING_MAX:
-            raise BadInput(f"expected arrays at most {NESTING_MAX} deep, found more")
-        return tuple([from_json(item, depth + 1) for item in value])
-    if kind is dict and value.keys() == {"base64"} and type(value["base64"]) is str:
-        try:
-            return base64.b64decode(value["base64"], validate=True)
-        except (binascii.Error, ValueError):
-            raise BadInput(f"expected base64, found {value['base64'][:40]!r}") from None
-    found = "an object" if kind is dict else repr(value)
-    raise BadInput(
-        'expected a value (null, boolean, integer, string, array or {"base64": "..."}), '
-        f"found {found}"
     )

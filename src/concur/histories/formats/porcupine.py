@@ -1,12 +1,15 @@
-"""The logs of a Jepsen test of etcd that come with the checker Porcupine: tab-separated lines.
+"""Jepsen's histories as text: `history.txt`, and the etcd logs that come with Porcupine.
 
-    INFO  jepsen.util - 3	:invoke	:cas	[1 4]
+    3	:invoke	:cas	[1 4]
+    3	:info	:cas	[1 4]	:timeout
     INFO  jepsen.util - 3	:fail	:cas	[1 4]
 
-Process, type, f, value. There are no times: an event comes after those before it. `:timed-out`
-stands for a value that nobody knows. What other loggers wrote, and what is said of `:nemesis`, is
-passed over. A compare-and-set that failed found another value, which is evidence: its error is
-`mismatch`, as in our own files. The register is initially nil.
+The columns are process, type, f, value and an optional error. There are no times, so file order
+decides. Jepsen prints an error as it is, which may take several lines. Lines of other loggers are
+skipped and counted.
+
+In Porcupine's logs a failed compare-and-set without an error found another value, which is
+evidence: it gets the error `mismatch`, as in our own files.
 """
 
 import re
@@ -16,42 +19,65 @@ from typing import Any
 from concur.histories.formats.base import Source
 from concur.histories.formats.edn import parse_edn
 from concur.histories.formats.jepsen import jepsen_events
+from concur.histories.formats.members import NEMESIS
 from concur.histories.history import Event
 
-LINE = re.compile(
-    r"INFO\s+jepsen\.util - (:?\w+)[\t ]+(:invoke|:ok|:fail|:info)[\t ]+(:[\w-]+)[\t ]+(\S.*)"
-)
-OTHER = re.compile(r"[A-Z]+\s+(?!jepsen\.util )\S+ - |INFO\s+jepsen\.util - :nemesis\b")
+TYPE = r":(?:invoke|ok|fail|info)\b"
+LINE = re.compile(rf"(INFO\s+jepsen\.util - )?(\S+)[\t ]+({TYPE})[\t ]+(\S+)[\t ]+(\S.*)")
+ANY_TYPE = re.compile(TYPE)
+OTHER = re.compile(r"[A-Z]+\s+(?!jepsen\.util )\S+ - ")
 HEAD = re.compile(rb"\s*(?:[A-Z]+\s+\S+ - [^\n]*\n)*?INFO\s+jepsen\.util - ")
-INTEGER = re.compile(r"[0-9]{1,18}")
+TEXT_HEAD = re.compile(rb"\s*\S+[\t ]+" + TYPE.encode())
 
 
 def looks_like_porcupine_log(head: bytes) -> bool:
     return HEAD.match(head) is not None
 
 
+def looks_like_history_txt(head: bytes) -> bool:
+    return TEXT_HEAD.match(head) is not None
+
+
 def porcupine_events(source: Source) -> Iterator[Event]:
-    """The events of a file, as they come."""
+    """Return the events of a log or a `history.txt`, which are read on demand."""
     return jepsen_events(source, _maps(source))
 
 
 def _maps(source: Source) -> Iterator[dict[str, Any]]:
+    error = ""
     for line in source.lines():
         try:
             text = line.decode().strip()
         except UnicodeDecodeError:
             raise source.bad("expected UTF-8") from None
-        if not text or OTHER.match(text):
+        if not text:
+            continue
+        if OTHER.match(text):
+            source.note("skipped lines of other loggers")
             continue
         found = LINE.fullmatch(text)
-        if found is None or not INTEGER.fullmatch(found[1]):
+        if found is None and error and not ANY_TYPE.search(text) and not text[0].isdigit():
+            source.note("skipped lines that continue an error")
+            continue
+        if found is None:
             raise source.bad(
-                "expected process, type, f and value, as in INFO  jepsen.util - 3 :ok :read 1, "
-                f"found {text[:60]!r}"
+                f"expected process, type, f and value, as in 3 :ok :read 1, found {text[:60]!r}"
             )
-        process, kind, f, value = found.groups()
-        members = {":process": int(process), ":type": kind, ":f": f}
+        logged, process, kind, f, rest = found.groups()
+        value, _, error = rest.partition("\t")
+        if process in NEMESIS:
+            yield {":process": process}
+            continue
+        members = {":process": _name(source, process), ":type": kind, ":f": _name(source, f)}
         members[":value"] = parse_edn(source, value)
-        if kind == ":fail" and f == ":cas":
+        if error:
+            members[":error"] = error.strip()
+        elif logged and kind == ":fail" and f == ":cas":
             members[":error"] = "mismatch"
         yield members
+
+
+def _name(source: Source, column: str) -> Any:
+    if column.isdecimal() and len(column) < 19:
+        return int(column)
+    return parse_edn(source, column) if column[0] in '"-' else column

@@ -1,21 +1,68 @@
 """From events to a history, as long as there is room for it in memory."""
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
+import warnings
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
 from sys import getsizeof
 from typing import Any
 
-from concur.errors import BadInput
+import msgspec
+
+from concur.errors import BadInput, InputWarning
 from concur.histories.formats.base import Rules, Source, plain
 from concur.histories.history import Event, History
+from concur.histories.opaque import FileHistory
+
+PEEK_EVENTS_MAX = 1_000_000
+"""Events that are read ahead to find out what times and pairs mean: about 200 MB."""
 
 
 def admitted(source: Source, events: Iterable[Event]) -> Iterator[Event]:
-    """The same events, once every process has been seen to keep the rules. Raises BadInput."""
+    """Yield the events, and raise BadInput at the first that breaks the rules of processes.
+
+    If all have the same time, their positions in the file become their times.
+    """
+    head, events = peeked(source, iter(events), lambda event, first: event.time != first.time)
+    if head and head[-1].time == head[0].time and len({event.process for event in head}) > 1:
+        events = _in_file_order(source, events, head[0].time)
+    del head
     rules = Rules(source)
     for event in events:
         rules.admit(event)
         yield event
+
+
+def _in_file_order(source: Source, events: Iterable[Event], time: int) -> Iterator[Event]:
+    source.file_order = True
+    source.note(f"every event has time {time}, so the order of the file decides", counted=False)
+    for index, event in enumerate(events):
+        if event.time != time:
+            raise source.bad(f"expected time {time} as in the {index:,} events before")
+        yield msgspec.structs.replace(event, time=index)
+
+
+def peeked(
+    source: Source, events: Iterator[Event], enough: Callable[[Event, Event], bool]
+) -> tuple[list[Event], Iterator[Event]]:
+    """Read ahead until `enough(event, first event)` holds, the file ends or a limit is reached.
+
+    Returns what was read, and all events from the start. `source.line` follows those as usual.
+    """
+    head: list[Event] = []
+    held: deque[tuple[Event, int]] = deque()
+    for event in fitting(events, PEEK_EVENTS_MAX):
+        head.append(event)
+        held.append((event, source.line))
+        if enough(event, head[0]):
+            break
+
+    def again() -> Iterator[Event]:
+        while held:
+            event, source.line = held.popleft()
+            yield event
+
+    return head, chain(again(), events)
 
 
 VALUES_BYTES_MAX = 2 << 30
@@ -23,12 +70,19 @@ VALUES_BYTES_MAX = 2 << 30
 
 
 def whole(source: Source, events: Iterator[Event], model: str = "") -> History:
-    """The history of all `events`, which keep the rules. Raises BadInput if it is too large."""
+    """Return the history of all `events`, with an InputWarning for each note of the reader.
+
+    Raises BadInput if it is too large.
+    """
     history = history_of(fitting(events), model)
     if next(events, None) is not None:
         raise BadInput(
             plain(f"{source.name}: more than {VALUES_BYTES_MAX} bytes of values, expected less")
         )
+    if not history:
+        source.note("no operations", counted=False)
+    for note in source.report():
+        warnings.warn(note, InputWarning, stacklevel=3)
     return history
 
 
@@ -37,7 +91,9 @@ def fitting(events: Iterator[Event], events_max: int | None = None) -> Iterator[
     room = VALUES_BYTES_MAX
     for event in islice(events, events_max):
         yield event
-        room -= _bytes(event.key) + _bytes(event.value)
+        key, value = event.key, event.value
+        room -= _bytes(key) if key.__class__ is tuple else key.__sizeof__()
+        room -= _bytes(value) if value.__class__ is tuple else value.__sizeof__()
         if event.error is not None:
             room -= getsizeof(event.error)
         if room < 0:
@@ -52,7 +108,7 @@ def _bytes(value: Any) -> int:
 def history_of(events: Iterable[Event], model: str = "") -> History:
     """All events in memory: about 100 bytes for each. They must keep the rules, as `admitted`
     ones do."""
-    history = History(model)
+    history = FileHistory(model)
     open_: dict[int, int] = {}
     for event in events:
         process = event.process

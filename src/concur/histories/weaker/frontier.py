@@ -19,8 +19,11 @@ from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.specification import Specification
 from concur.histories.weaker.accesses import INITIAL, Accesses
-from concur.histories.weaker.budget import Budget
+from concur.histories.weaker.budget import Budget, OutOfBudget
 from concur.histories.weaker.order import Order
+
+TRIED_MAX = 5_000_000
+"""Frontiers that are remembered. The step limit grows with the time budget; memory must not."""
 
 Position = tuple[int, ...]
 
@@ -109,6 +112,8 @@ def advance(
         if name in tried:
             continue
         tried.add(name)
+        if len(tried) > TRIED_MAX:
+            raise OutOfBudget(f"memory ({TRIED_MAX:,} frontiers)")
         if sum(position) > sum(best):
             best = position
         stack.append(successors(position, state))
