@@ -39,6 +39,7 @@ def histories(draw: st.DrawFn) -> History:
     return history
 
 
+@pytest.mark.filterwarnings("ignore:.*no operations")
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(history=histories(), ending=st.sampled_from(["jsonl", "edn"]))
 def test_reading_gives_back_what_was_written(

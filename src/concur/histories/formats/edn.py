@@ -284,13 +284,13 @@ class _Parser:
         return value
 
     def value(self, token: str) -> Any:
+        if len(token) < 20 and token.isdigit() and token.isascii():  # times never repeat
+            return int(token)
         first = token[0]
         if first == ":":
             return token
         if first == '"':
             return self.string(token)
-        if len(token) < 20 and token.isdigit() and token.isascii():  # times never repeat
-            return int(token)
         if INTEGER.fullmatch(token):
             if len(token) > INTEGER_DIGITS_MAX:
                 raise self.bad(f"expected an integer of at most {INTEGER_DIGITS_MAX} digits")

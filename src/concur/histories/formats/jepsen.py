@@ -66,7 +66,9 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
             if source.keyed is None and ":key" in members:
                 source.keyed = False
         if timed:
-            time = clock[process] = _time(source, time, clock.get(process))
+            if type(time) is not int or not clock.get(process, TIME_MIN) <= time <= TIME_MAX:
+                time = _earlier_time(source, time, clock.get(process, TIME_MIN))
+            clock[process] = time
         else:
             if time is not None:
                 source.note(TIMES_IGNORED)
@@ -109,11 +111,10 @@ def _f(source: Source, members: dict[str, Any]) -> str:
     raise source.bad("expected a keyword as :f" + ("" if f is None else f", found {f!r}"))
 
 
-def _time(source: Source, time: Any, before: int | None) -> int:
+def _earlier_time(source: Source, time: Any, before: int) -> int:
+    """Return `before` for a time that goes back. Raises BadInput for one that is no time."""
     if type(time) is not int or not TIME_MIN <= time <= TIME_MAX:
         raise source.bad(f"expected nanoseconds, in 64 bits, as :time, found {repr(time)[:40]}")
-    if before is None or before <= time:
-        return time
     source.note("times that go back within a process are read as the time before")
     return before
 
