@@ -26,6 +26,13 @@ def test_a_compacted_log_restarts_the_search_without_symmetry(name, strategy):
     assert "symmetry" not in found.reductions
 
 
+def test_a_snapshot_that_lists_interchangeable_members_restarts_the_search_too():
+    raft = protocol("raft")(snapshot_every=1)
+    elected = {"prologue": ("r1 timer election", "quiet"), "timeouts_max": "election=1"}
+    found = verify(raft, clients=1, commands=1, states_max=300, **elected)
+    assert "without symmetry, since a snapshot lists the members" in found.covered
+
+
 def test_a_snapshot_in_transfer_is_not_renamed():
     chunk = SnapshotChunk(1, (1, ""), 9, b"digest", 0, b"\x92\xa2c")
     with pytest.raises(NotRenamed, match="snapshot in transfer"):

@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 
 from concur.base import Protocol
+from concur.effects import Snapshot
 from concur.errors import ConcurError
 from concur.logs import Log
 from concur.machines import Machine
@@ -116,6 +117,9 @@ class Renaming:
             raise NotRenamed("the state of a host is renamed by `host`, which knows its nodes")
         if kind in (SnapshotChunk, Incoming, Outgoing) and value.digest and self.names:
             raise NotRenamed("a snapshot in transfer holds a hash that depends on names")
+        if kind is Snapshot and self.value(value.members) != value.members:
+            # Each protocol has its own encoding, so the order after a renaming is unknown.
+            raise NotRenamed("a snapshot lists the members in a fixed order")
         before = msgspec.structs.astuple(value)
         after = [self.value(item) for item in before]
         for field in getattr(kind, "unordered_", ()):
