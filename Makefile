@@ -6,20 +6,22 @@
 
 PYTEST_ARGS ?=
 BIN := .venv/bin
+LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test verify lint fix bench campaign clean env-plots env-dev
+.PHONY: help demo test test-lowest verify lint fix bench campaign clean env-plots env-dev
 
 help:
-	@echo "make demo      compare the protocols under faults, write concur-report.html"
-	@echo "make test      run the tests"
-	@echo "make verify    ruff, mypy and the tests; changes no file of yours"
-	@echo "make lint      the first half of verify: ruff and mypy"
-	@echo "make fix       format, and repair what ruff can"
-	@echo "make bench     measure: speed, and the simulator against theory"
-	@echo "make campaign  a swarm of short runs with faults, for each protocol"
-	@echo "make clean     remove .venv, caches, build output and the demo's report"
+	@echo "make demo         compare the protocols under faults, write concur-report.html"
+	@echo "make test         run the tests"
+	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
+	@echo "make verify       ruff, mypy and the tests; changes no file of yours"
+	@echo "make lint         the first half of verify: ruff and mypy"
+	@echo "make fix          format, and repair what ruff can"
+	@echo "make bench        measure: speed, and the simulator against theory"
+	@echo "make campaign     a swarm of short runs with faults, for each protocol"
+	@echo "make clean        remove virtualenvs, caches, build output and the demo's report"
 
 demo: env-plots
 	$(BIN)/concur compare --network wan-5 --workload ycsb-a \
@@ -28,6 +30,15 @@ demo: env-plots
 # Tests that must not run side by side share @pytest.mark.xdist_group("processes").
 test: env-dev
 	$(BIN)/python -m pytest -n auto --dist loadgroup $(PYTEST_ARGS)
+
+# In a virtualenv of its own. The oldest Python by default: old releases have no wheels for new ones.
+test-lowest:
+	@"$(or $(PYTHON),python3.11)" -m venv --clear $(LOWEST) || { \
+	  echo "error: name a Python 3.11: make test-lowest PYTHON=/path/to/python3.11" >&2; exit 1; }
+	$(LOWEST)/bin/python tests/lowest.py pins > $(LOWEST)/pins.txt
+	CONCUR_PURE=1 $(LOWEST)/bin/python -m pip install -qq --disable-pip-version-check \
+	  --no-compile -e '.[all]' -c $(LOWEST)/pins.txt
+	CONCUR_PURE=1 $(LOWEST)/bin/python tests/lowest.py run
 
 verify: lint test
 
@@ -59,7 +70,7 @@ campaign: env-plots
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
 
 clean:
-	rm -rf .venv build dist .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
+	rm -rf .venv $(LOWEST) build dist .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
 	rm -f src/concur/compiled/*.so
 	find src tests benchmarks examples -type d \( -name __pycache__ -o -name '*.egg-info' \) \
 	  -prune -exec rm -rf {} + 2>/dev/null || true

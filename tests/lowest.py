@@ -1,0 +1,95 @@
+"""The two steps of `make test-lowest`, which checks the lower bounds in pyproject.toml.
+
+`python tests/lowest.py pins` prints the lowest declared version of every runtime dependency and
+extra, as pip constraints. `python tests/lowest.py run` runs the main commands with the packages of
+that Python, and fails on an unexpected exit status or a traceback.
+"""
+
+import re
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+
+PYPROJECT = Path(__file__).parents[1] / "pyproject.toml"
+CONCUR = str(Path(sys.executable).with_name("concur"))
+TIMEOUT_S = 300
+
+COMMANDS = """
+--version
+list
+compare raft multi-paxos --network lan --seconds 0.3 --clients 2 --jobs 2 --html report.html
+simulate raft --seconds 2 --clients 1 --workload mixed:think_s=0.1 --faults leader-crash \
+  --trace run.trace --history history.jsonl
+replay run.trace --diagram run.svg --to 60
+verify paxos --clients 1 --commands 1 --timeouts 0
+check history.jsonl --model kv
+"""
+
+
+def pins(pyproject: str) -> list[str]:
+    """Return `name==lower bound` for each requirement outside the `dev` extra."""
+    project = tomllib.loads(pyproject)["project"]
+    extras = [group for name, group in project["optional-dependencies"].items() if name != "dev"]
+    found = []
+    for requirement in (one for group in (project["dependencies"], *extras) for one in group):
+        if requirement.startswith(f"{project['name']}["):
+            continue
+        bound = re.match(r"([\w.-]+)(?:\[.*?\])?>=([\w.]+)", requirement)
+        if bound is None:
+            sys.exit(f"error: {requirement!r} has no lower bound, expected name>=version")
+        found.append(f"{bound[1]}=={bound[2]}")
+    return found
+
+
+def run(folder: str, *command: str, status: int = 0) -> None:
+    print(Path(command[0]).name, *command[1:], flush=True)
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=TIMEOUT_S)
+    if done.returncode != status or re.search(r"Traceback|\w+Warning: ", done.stderr):
+        sys.exit(f"{done.stdout}{done.stderr}error: failed, with exit status {done.returncode}")
+
+
+def command_names(command, *path):
+    """Yield the words that name a command and each of its subcommands."""
+    yield path
+    for name, subcommand in getattr(command, "commands", {}).items():
+        yield from command_names(subcommand, *path, name)
+
+
+def run_cluster(folder: str) -> None:
+    print("concur up raft --dir data", flush=True)
+    command = [CONCUR, "up", "raft", "--dir", "data"]
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as up:
+        try:
+            if not up.stdout.readline().startswith("ready redis://127.0.0.1:"):
+                sys.exit("error: the cluster did not start")
+            run(folder, CONCUR, "status", "--dir", "data")
+        finally:
+            up.terminate()
+
+
+def run_all(folder: str) -> None:
+    from typer.main import get_command
+
+    from concur.cli.app import app
+
+    for words in command_names(get_command(app)):
+        run(folder, CONCUR, *words, "--help")
+    run(folder, CONCUR, "simulate", "--no-such-option", status=2)
+    for line in COMMANDS.strip().splitlines():
+        run(folder, CONCUR, *line.split())
+    if "<svg" not in Path(folder, "report.html").read_text("utf-8"):
+        sys.exit("error: the report has no charts")
+    run(folder, sys.executable, "-c", "import concur.testing.strategies")
+    run_cluster(folder)
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] == ["pins"]:
+        print(*pins(PYPROJECT.read_text("utf-8")), sep="\n")
+    elif sys.argv[1:] == ["run"]:
+        with tempfile.TemporaryDirectory() as scratch:
+            run_all(scratch)
+    else:
+        sys.exit(__doc__)
