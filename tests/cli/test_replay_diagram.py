@@ -219,17 +219,15 @@ def test_with_json_the_file_is_named_on_stdout(busy: Path, tmp_path: Path) -> No
     assert file.read_text().endswith("</svg>\n")
 
 
-def test_a_run_that_differs_from_its_trace_is_not_drawn(
+def test_a_run_that_differs_from_its_trace_is_drawn_from_the_file(
     busy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
         MultiPaxos, "validate", lambda self, replicas: self.set_params(heartbeat_s=0.0123)
     )
-    file = tmp_path / "run.svg"
-    done = concur("replay", str(busy), "--diagram", str(file))
-    assert done.exit_code == 1
-    assert "no diagram was written" in done.stderr
-    assert not file.exists()
+    assert concur("replay", str(busy)).exit_code == 1
+    assert "drawn from the trace file" in drawn(busy, tmp_path, "--to", "140")
+    assert "at most 400 can be read" in refused("replay", str(busy), "--diagram", f"{busy}.svg")
 
 
 # --- wrong input ----------------------------------------------------------------------------------

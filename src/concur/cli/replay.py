@@ -1,9 +1,10 @@
 """`concur replay`: run a trace again, stop where you like, look inside, draw what happened."""
 
 import re
+from collections import deque
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
@@ -34,6 +35,14 @@ DIAGRAM = "The diagram"
 
 STATE_MAX = 400
 """Characters of one field that are shown to people; --json has all of it."""
+
+
+class FromFile(NamedTuple):
+    """The part of a trace that was read instead of run: its steps, end time and last lines."""
+
+    steps: int
+    time_ns: int
+    last: list[bytes]
 
 
 def replay(
@@ -143,14 +152,15 @@ def replay(
 
     A counter-example of concur verify is told event by event, as real nodes go through it.
 
-    Exit status 1 if the run differs from its trace.
-    """
-    from collections import deque
+    If the run differs from its trace, --diagram, --steps and --stop-at read the file instead.
 
-    from concur.cli.terminal import print_json
+    Exit status 1 if the run differs from its trace, unless a diagram was drawn from the file.
+    """
+    from concur.cli.terminal import err, print_json
+    from concur.plot.recorded import FileWitness
     from concur.plot.witness import Witness
     from concur.protocols import protocol as find
-    from concur.simulate.trace import Recorder, read_header
+    from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
     from concur.verify.stories.files import is_story
 
@@ -180,36 +190,81 @@ def replay(
     header = read_header(trace)
     given = None if protocol is None else find(protocol)()
     last: deque[bytes] = deque(maxlen=steps)
-    _check_show(header, given, show or [])
-    witness = None
+    reads_file = diagram is not None or steps > 0 or stop_at is not None
+    obstacle = _obstacle(header, given) if reads_file else ""
+    if not obstacle:
+        _check_show(header, given, show or [])
+    first, until = _part(begin, end)
+    chosen, hidden = _names("--nodes", nodes), _names("--hide", hide)
+    witness = Witness(begin=first, end=until, nodes=chosen, hide=hidden)
     if diagram is not None:
         _check_diagram(diagram, trace)
-        first, until = _part(begin, end)
-        chosen = _names("--nodes", nodes)
-        _check_nodes(header, given, chosen)
+        if not obstacle:
+            _check_nodes(header, given, chosen)
         _check_part(trace, stop_at, first, until)
-        witness = Witness(begin=first, end=until, nodes=chosen, hide=_names("--hide", hide))
-    done = run(
-        trace,
-        stop_at=stop_at,
-        protocol=given,
-        on_step=last.append,
-        recorder=Recorder if witness is None else witness.attend,
-    )
-    states = {name: _state(done, name) for name in show or ()}
-    drawn = diagram if done.same else None
-    if witness is not None and drawn is not None:
-        _draw(done, witness, drawn)
-    if json:
-        found = _as_json(done, states, list(last))
-        print_json(found if diagram is None else found | {"diagram": drawn and str(drawn)})
+    if obstacle:
+        done = Replay(header, 0, False, f"from the start, it cannot be run: {obstacle}", None)
     else:
-        _print(done, states, list(last), stop_at)
+        recorder = Recorder if diagram is None else witness.attend
+        done = run(trace, stop_at=stop_at, protocol=given, on_step=last.append, recorder=recorder)
+    from_file = _read(trace, stop_at, steps) if reads_file and not done.same else None
+    shown = from_file.last if from_file else list(last)
+    states = {name: _state(done, name) for name in show or () if done.same}
+    if diagram is not None:
+        if not done.same:
+            witness = FileWitness(begin=first, end=until, nodes=chosen, hide=hidden)
+            witness.read(trace, header, stop_at)
+        _draw(done, witness, diagram)
+    if json:
+        found = _as_json(done, states, shown, from_file)
+        print_json(found if diagram is None else found | {"diagram": str(diagram)})
+    else:
+        _print(done, states, shown, stop_at, from_file)
+    if show and not done.same:
+        err().print(f"concur: {_no_state(done)}", soft_wrap=True)
     if diagram is not None and not json:
-        from concur.cli.terminal import err
+        source = "" if done.same else ", drawn from the trace file"
+        err().print(f"wrote {diagram}{source}", soft_wrap=True)
+    return 0 if done.same or diagram is not None else 1
 
-        err().print(f"wrote {drawn}" if drawn else "concur: no diagram was written", soft_wrap=True)
-    return 0 if done.same else 1
+
+# --- a run that has changed -----------------------------------------------------------------------
+
+
+def _obstacle(header: "Header", given: "Protocol | None") -> str:
+    """Return why the header can no longer be run, such as a renamed parameter; "" if it can."""
+    from concur.simulate.trace import simulation_of, workload_of
+
+    try:
+        simulation_of(header, given).protocol.validate(header.replicas)
+        workload_of(header)
+    except BadInput as error:
+        if given is None and ":" in header.protocol:
+            raise  # it asks for --protocol
+        return str(error)
+    return ""
+
+
+def _read(trace: Path, stop_at: int | None, keep: int) -> FromFile:
+    """Read a trace up to step `stop_at`, and keep the last `keep` lines. Raises BadInput."""
+    from concur.plot.recorded import parse_step
+    from concur.simulate.trace import lines
+
+    steps = 0
+    last: deque[bytes] = deque(maxlen=max(keep, 1))
+    for line in lines(trace):
+        if steps != stop_at:  # later lines are only checked for damage
+            steps += 1
+            last.append(line)
+    times = [parse_step(trace, i, line).t for i, line in enumerate(last, steps - len(last) + 1)]
+    return FromFile(steps, times[-1] if times else 0, list(last) if keep else [])
+
+
+def _no_state(done: "Replay") -> str:
+    what = "--show: a trace does not hold the state of nodes, and this run differs from it"
+    if not done.steps:
+        return f"{what} from the start"
+    return f"{what} after step {done.steps}; use --stop-at {done.steps} or less"
 
 
 # --- the diagram ----------------------------------------------------------------------------------
@@ -254,16 +309,9 @@ def _check_part(
     trace: Path, stop_at: int | None, first: "Bound | None", last: "Bound | None"
 ) -> None:
     """Refuse a part that begins, or is to end, after the trace or where the replay stops."""
-    from concur.inputs import parse_json
-    from concur.simulate.trace import Timed, lines
-
     if not first and not last:
         return
-    steps, line = 0, b'{"t": 0}'
-    for taken in lines(trace):
-        if steps != stop_at:  # what comes later is only looked through for damage
-            steps, line = steps + 1, taken
-    end_ns = parse_json(line, f"trace {trace}, step {steps}", Timed, expected="a step").t
+    steps, end_ns, _ = _read(trace, stop_at, 0)
     for option, bound in (("--from", first), ("--to", last)):
         late = bound is not None and bound.step is not None and bound.step > steps
         late |= bound is first and bound is not None and bound.ns is not None and bound.ns > end_ns
@@ -336,6 +384,8 @@ def _draw(done: "Replay", witness: "Witness", path: Path) -> None:
         f"{told.to_ns / 1e9:.6f} s, steps {told.steps[0]} to {told.steps[1]}"
     )
     facts = [f"{header.replicas} replicas and {_clients(header)} on {header.network.name}"]
+    if not done.same:
+        facts.append("drawn from the trace file, because the run has changed")
     if told.hidden:
         hidden = ", ".join(f"{count} {name}" for name, count in sorted(told.hidden.items()))
         facts.append(f"not shown: {hidden}")
@@ -372,15 +422,19 @@ def _state(done: "Replay", name: str) -> "dict[str, Any] | None":
 
 
 def _as_json(
-    done: "Replay", states: "dict[str, dict[str, Any] | None]", last: list[bytes]
+    done: "Replay",
+    states: "dict[str, dict[str, Any] | None]",
+    last: list[bytes],
+    from_file: FromFile | None,
 ) -> dict[str, Any]:
-    import msgspec
+    from concur.inputs import parse_json
 
     return {
         "same": done.same,
         "steps": done.steps,
         "divergence": done.divergence,
-        "time_ns": done.simulation.world_.now,
+        "time_ns": done.simulation.world_.now if done.simulation else 0,
+        "from_file": from_file and {"steps": from_file.steps, "time_ns": from_file.time_ns},
         "protocol": done.header.protocol,
         "seed": done.header.seed,
         "concur": done.header.concur,
@@ -388,7 +442,7 @@ def _as_json(
             name: fields and {key: repr(value) for key, value in fields.items()}
             for name, fields in states.items()
         },
-        "last_steps": [msgspec.json.decode(line) for line in last],
+        "last_steps": [parse_json(line, "trace", expected="a step") for line in last],
     }
 
 
@@ -397,6 +451,7 @@ def _print(
     states: "dict[str, dict[str, Any] | None]",
     last: list[bytes],
     stop_at: int | None,
+    from_file: FromFile | None,
 ) -> None:
     from concur.cli.terminal import out
 
@@ -416,6 +471,12 @@ def _print(
             f"{done.steps:,} steps, the same as in the trace, up to {where} at "
             f"{done.simulation.world_.now / 1e9:.6f} s",
             style="green",
+        )
+    if from_file:
+        console.print(
+            f"read from the trace file, not run again: {from_file.steps:,} steps, up to "
+            f"{from_file.time_ns / 1e9:.6f} s",
+            soft_wrap=True,
         )
     for name, fields in states.items():
         console.print()

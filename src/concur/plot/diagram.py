@@ -91,7 +91,8 @@ class _Drawing:
         """What is written on an arrow: its name, the flags that are set in it, and whoever of those
         on a shared line it is."""
         message = arrow.message
-        flags = [f for f in message.__struct_fields__ if getattr(message, f) is True]
+        fields = getattr(message, "__struct_fields__", ())  # a trace file has no field names
+        flags = [f for f in fields if getattr(message, f) is True]
         who = [end for end in (arrow.source, arrow.target) if end in self.shared]
         return " ".join([arrow.name, *flags, *who])
 

@@ -124,7 +124,7 @@ class Told(msgspec.Struct, frozen=True):
 def refuse_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> NoReturn:
     """Raise the BadInput for a node that does not exist."""
     known = [id for id in nodes if id not in clients]
-    known += [f"{clients[0]} to {clients[-1]}" if len(clients) > 1 else clients[0]]
+    known += [f"{clients[0]} to {clients[-1]}"] if len(clients) > 1 else clients
     raise BadInput(
         f"--nodes {name}: no such node, expected some of {', '.join(known)}, or {CLIENTS} for all "
         "of those"
@@ -152,7 +152,7 @@ class Witness(Recorder):
         self.from_ns = NEVER if begin and begin.ns is None else (begin and begin.ns) or 0
         self.to_ns = NEVER if end is None or end.ns is None else end.ns
         self._steps = [0, 0]
-        self._time = 0
+        self._time = self._step = 0
         self._items = 0
         self._counted: Counter[str] = Counter()
         self._names: set[str] = {DECIDED}
@@ -184,7 +184,8 @@ class Witness(Recorder):
         world: World = simulation.world_
         self._world = world
         self._write = Renderer(world.machine)
-        self._nodes = self._wanted(world)
+        asking = [place.id for place in world.places.values() if place.role.place == "client"]
+        self._select(tuple(world.places), asking, world.config.role("client"))
         world.on_transmit, world.on_observe = self._transmitted, self._observed
         _listen(world, "crash", self._crashed)
         _listen(world, "break_stream", self._stream_broke)
@@ -192,15 +193,18 @@ class Witness(Recorder):
         for place in world.places.values():
             _listen(place, "arrive", self._arrived, before=True)
 
-    def _wanted(self, world: "World") -> frozenset[str]:
-        """The ids of the nodes whose doings are wanted. Raises BadInput for an unknown one."""
-        clients = world.config.role("client")
+    def _select(self, ids: tuple[str, ...], asking: list[str], clients: tuple[str, ...]) -> None:
+        """Choose the nodes to draw among `ids`; `asking` are the clients and operators.
+
+        Raises BadInput for an unknown node.
+        """
         wanted: list[str] = []
-        for name in self._chosen or world.places:
-            if name != CLIENTS and name not in world.places:
-                refuse_node(name, world.places, clients)
+        for name in self._chosen or ids:
+            if name != CLIENTS and name not in ids:
+                refuse_node(name, ids, clients)
             wanted += clients if name == CLIENTS else (name,)
-        return frozenset(wanted)
+        self._nodes = frozenset(wanted)
+        self._ids, self._asking, self._clients = ids, frozenset(asking), clients
 
     def end(self, simulation: Any) -> None:
         super().end(simulation)
@@ -210,9 +214,9 @@ class Witness(Recorder):
         self._notes(world, place, event, effects)
         super().step(world, place, event, effects)  # where a replay stops, this does not return
 
-    def _notes(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
-        at = self._time = place.host.clock
-        number = world.steps
+    def _reach(self, number: int, at: int) -> None:
+        """Advance to a step, and resolve the bounds that name it."""
+        self._step, self._time = number, at
         begin, end = self._first, self._last
         if begin and begin.step == number:
             self.from_ns = at
@@ -221,31 +225,39 @@ class Witness(Recorder):
         if self.from_ns <= at <= self.to_ns:
             self._steps[0] = self._steps[0] or number
             self._steps[1] = number
+
+    def _notes(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
+        number, at = world.steps, place.host.clock
+        self._reach(number, at)
         lead = self._leading.get(place.id)
         if lead and isinstance(place.node, Batching) and not place.node.leads():
             self._stops_leading(place.id, at)
         for effect in effects:
             if type(effect) is Send or type(effect) is Multicast:
                 self._said[id(effect.message)] = number
-        kind = type(event)
-        if kind is Deliver:
-            to = f"{place.id}/{event.path}" if event.path else place.id  # type: ignore[union-attr]
-            key = (id(event.message), event.source, to)  # type: ignore[union-attr]
+        if type(event) is Deliver:
+            to = f"{place.id}/{event.path}" if event.path else place.id
+            key = (id(event.message), event.source, to)
             waiting = self._in_inbox.get(key)
             if waiting:
                 waiting.popleft().handled_step = number
                 if not waiting:
                     del self._in_inbox[key]
-        elif kind is Timer:
-            name = event.name  # type: ignore[union-attr]
+        else:
+            self._event(place.id, event, at)
+
+    def _event(self, node: str, event: Event, at: int) -> None:
+        """Mark a timer, a client's command or a restart."""
+        if type(event) is Timer:
+            name = event.name
             label = str(name[0]) if isinstance(name, tuple) else name
-            words = self._write.timer(event.path, name)  # type: ignore[union-attr]
-            self._mark("timer", place.id, at, label, words, f"timer {words} fires")
-        elif kind is Invoke:
-            asked = self._write.body(event.body)  # type: ignore[union-attr]
-            self._mark("asked", place.id, at, "Invoke", asked, f"is asked to {asked}")
-        elif kind is Start and event.kind != "new":  # type: ignore[union-attr]
-            self._starts(place.id, at, event.kind)  # type: ignore[union-attr]
+            words = self._write.timer(event.path, name)
+            self._mark("timer", node, at, label, words, f"timer {words} fires")
+        elif type(event) is Invoke:
+            asked = self._write.body(event.body)
+            self._mark("asked", node, at, "Invoke", asked, f"is asked to {asked}")
+        elif type(event) is Start and event.kind != "new":
+            self._starts(node, at, event.kind)
 
     # --- messages ---------------------------------------------------------------------------------
 
@@ -317,7 +329,11 @@ class Witness(Recorder):
     # --- what nodes do ----------------------------------------------------------------------------
 
     def _observed(self, place: "Place", effect: Any, at: int) -> None:
-        kind, node = type(effect), place.id
+        self._visible(place.id, effect, at)
+
+    def _visible(self, node: str, effect: Any, at: int) -> None:
+        """Mark a decision, a completed command or an observation."""
+        kind = type(effect)
         if kind is Decide:
             self._decides(node, effect, at)
         elif kind is Complete:
@@ -343,7 +359,7 @@ class Witness(Recorder):
         follows = (
             last is not None
             and last.slots is not None
-            and (last.node, last.ns, last.step) == (node, at, self._world.steps)
+            and (last.node, last.ns, last.step) == (node, at, self._step)
             and last.slots[1] in (effect.slot, effect.slot - 1)
         )
         if follows and last is not None and last.slots is not None:
@@ -411,7 +427,7 @@ class Witness(Recorder):
         if name in self._hide:
             self._hides(name, at)
         elif self.from_ns <= at <= self.to_ns:
-            mark = Mark(kind, node, at, self._world.steps, label, title, slots)
+            mark = Mark(kind, node, at, self._step, label, title, slots)
             self._add(self._marks, mark, name, at)
 
     def _hides(self, name: str, at: int) -> None:
@@ -424,7 +440,7 @@ class Witness(Recorder):
         if self._items <= ITEMS_MAX:
             items.append(item)
         if self._items <= ITEMS_MAX * 3 // 4:  # what is sent by then has still to arrive
-            self._fits = (self._world.steps, at)
+            self._fits = (self._step, at)
 
     # --- telling ----------------------------------------------------------------------------------
 
@@ -505,10 +521,10 @@ class Witness(Recorder):
         """
         active = {end for arrow in arrows for end in (arrow.source, arrow.target)}
         active |= {mark.node for mark in self._marks}
-        known = [place for place in self._world.places.values() if place.id in self._nodes]
-        asking = [p.id for p in known if p.role.place == "client" and p.id in active]
-        serving = [p.id for p in known if p.role.place != "client"]
-        clients = [id for id in asking if id in self._world.config.role("client")]
+        known = [id for id in self._ids if id in self._nodes]
+        asking = [id for id in known if id in self._asking and id in active]
+        serving = [id for id in known if id not in self._asking]
+        clients = [id for id in asking if id in self._clients]
         together = [id for id in clients if id not in self._chosen]
         if len(together) <= CLIENTS_MAX:
             together = []
