@@ -12,6 +12,7 @@ from concur.protocols.raft import Raft
 from concur.verify import Budget, Scenario, growth
 from concur.verify.growth import SCRIPTS, STEPS, WRITE_THEN_READ, Step, grow
 from tests.cli.helpers import concur, concur_json
+from tests.mutants.raft import UnboundedLease
 
 SMALL = ("--max-states", "600", "--budget-s", "1000")
 """A budget whose outcome does not depend on the speed of the machine."""
@@ -68,6 +69,12 @@ def test_a_violation_ends_the_growth_and_is_explained():
     assert found["property"] == "terms_never_decrease_along_the_log"
     assert found["trace"] == ["r1: r1 timer election", "r1: crash", "r1: restart"]
     assert found["searches"][-1]["verdict"] == "violated"
+
+
+def test_the_random_walks_find_a_stale_read_at_a_deposed_leader(monkeypatch):
+    monkeypatch.setattr(growth, "STEPS", ())
+    found = grow(Scenario(protocol=UnboundedLease()), Budget(states=20_000)).result.found
+    assert (found.verdict, found.property) == ("violated", "linearizability")
 
 
 @pytest.mark.parametrize("option", [("--no-grow",), ("--replicas", "3"), ("--faults", "none")])

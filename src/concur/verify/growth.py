@@ -27,7 +27,7 @@ from concur.verify.verify import WALKS, Attack, Verification, verify_scenario
 
 FIRST_PASS_SHARE = 1 / 40
 """Of the time budget, for each search of the first phase."""
-WALKS_SHARE = 1 / 8
+WALKS_SHARE = 1 / 10
 """Of the time budget, for each step of `SAMPLED`."""
 
 ELECTION = "election"
@@ -42,13 +42,14 @@ READ, WRITE_THEN_READ, WRITE_AND_READ, TWO_WRITERS = range(len(SCRIPTS))
 
 class Step(NamedTuple):
     """One set of bounds. `script` indexes `SCRIPTS`. An `elected` step starts after `ELECTED`, and
-    only election timers fire in it."""
+    only election timers and `retries` retry timers of clients fire in it."""
 
     replicas: int
     script: int
     timeouts: int
     crashes: int = 0
     elected: bool = False
+    retries: int = 0
 
     def within(self, other: "Step") -> bool:
         """Return whether `other` is of the same kind, and at least as large in every bound."""
@@ -56,6 +57,7 @@ class Step(NamedTuple):
             self.script <= other.script
             and self.timeouts <= other.timeouts
             and self.crashes <= other.crashes
+            and self.retries <= other.retries
         )
 
 
@@ -87,7 +89,11 @@ STEPS = (
     Step(3, TWO_WRITERS, 2, 1),
 )
 """Roughly by cost; a step comes after every step that is `within` it."""
-SAMPLED = (Step(3, TWO_WRITERS, 2), Step(3, TWO_WRITERS, 3, 1))
+SAMPLED = (
+    Step(3, WRITE_AND_READ, 2, elected=True, retries=1),  # enough for a read at a deposed leader
+    Step(3, TWO_WRITERS, 2),
+    Step(3, TWO_WRITERS, 3, 1),
+)
 """The bounds of the random walks."""
 
 
@@ -243,7 +249,8 @@ def _scenarios(
         if "timeouts" in fixed:
             step = step._replace(timeouts=0)
         elif step.elected:
-            changes |= {"timeouts_max": f"{ELECTION}={step.timeouts}", "prologue": ELECTED}
+            retries = f",retry={step.retries}" if step.retries else ""
+            changes |= {"timeouts_max": f"{ELECTION}={step.timeouts}{retries}", "prologue": ELECTED}
         else:
             changes["timeouts_max"] = step.timeouts
         if "faults" in fixed:
