@@ -1,10 +1,16 @@
-"""The application: its verbs, and what becomes of errors."""
+"""The command line: its commands, and how errors and notes reach the user."""
 
+import io
+import re
 import sys
+import traceback
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 
 from concur.cli import (
     admin,
@@ -19,7 +25,7 @@ from concur.cli import (
     up,
     verify,
 )
-from concur.errors import BadInput
+from concur.errors import BadInput, InputWarning
 from concur.parallel import unwinding
 
 UsageError: type[Exception] = next(
@@ -29,11 +35,41 @@ UsageError: type[Exception] = next(
 )
 """Typer brings click in its own package or as a dependency; this is the class in both."""
 
+INTERNAL_ERROR = 70
+"""EX_SOFTWARE. Python's own status for an exception is 1, which here means a violation."""
 INTERRUPTED = 130
 
+PLACEHOLDERS = {"int": "N", "float": "NUMBER", "path": "FILE", "file": "FILE"}
 
-class Verbs(TyperGroup):
-    """Turns every error that a person can make into one line on stderr and a status."""
+
+class _PlainHelp:
+    """Shows placeholders such as `N` in --help, where typer would show Python types."""
+
+    def get_params(self, ctx: Any) -> Any:
+        params = super().get_params(ctx)  # type: ignore[misc]
+        for param in params:
+            shown = None
+            if param.param_type_name == "option" and not param.is_flag:
+                kind = param.bare_type().lower() if hasattr(param, "bare_type") else ""
+                shown = param.metavar or PLACEHOLDERS.get(kind, "TEXT")
+            param.display_type_rich = lambda ctx, shown=shown: shown
+        return params
+
+
+class Command(_PlainHelp, TyperCommand):
+    """A command of `concur`. Its help is wrapped at the terminal's width, not the docstring's."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self.help = re.sub(r"(?<=\S)\n(?=[^\s*-])", " ", self.help or "")
+
+
+class Group(_PlainHelp, TyperGroup):
+    """A group of commands."""
+
+
+class Verbs(Group):
+    """Turns every error in the user's input into one line on stderr and an exit status."""
 
     def list_commands(self, ctx: Any) -> "Any":
         return self.commands.keys()  # in the order of this file
@@ -47,14 +83,34 @@ class Verbs(TyperGroup):
 
     def main(self, *args: Any, **extra: Any) -> Any:
         try:
-            status = super().main(*args, **extra | {"standalone_mode": False})
+            with _notes():
+                status = super().main(*args, **extra | {"standalone_mode": False})
         except UsageError as error:
             status = _refuse(_usage(error))
         except BadInput as error:
-            status = _refuse(" ".join(str(error).split()))
+            status = _refuse(_one_line(str(error)))
         if extra.get("standalone_mode", True):
             sys.exit(status or 0)
         return status
+
+
+@contextmanager
+def _notes() -> Iterator[None]:
+    """Print each distinct `InputWarning` as one line on stderr."""
+    seen: set[str] = set()
+    with warnings.catch_warnings():
+        show_other = warnings.showwarning
+
+        def show(message: Warning | str, category: type[Warning], *rest: Any, **more: Any) -> None:
+            if category is not InputWarning:
+                show_other(message, category, *rest, **more)
+            elif str(message) not in seen:
+                seen.add(str(message))
+                print(f"concur: note: {_one_line(str(message))}", file=sys.stderr)
+
+        warnings.showwarning = show
+        warnings.simplefilter("always", InputWarning)
+        yield
 
 
 app = typer.Typer(
@@ -91,18 +147,19 @@ def concur(
         print(context.get_help())
 
 
-app.command("list", epilog=list.EXAMPLES)(list.list_protocols)
-app.command("compare", epilog=compare.EXAMPLES)(compare.compare)
-app.command("simulate", epilog=simulate.EXAMPLES)(simulate.simulate)
-app.command("replay", epilog=replay.EXAMPLES)(replay.replay)
-app.command("verify", epilog=verify.EXAMPLES)(verify.verify)
-app.command("check", epilog=check.EXAMPLES)(check.check)
-app.command("up", epilog=up.EXAMPLES)(up.up)
-app.command("serve", epilog=serve.EXAMPLES)(serve.serve)
-app.command("status", epilog=status.EXAMPLES)(status.status)
-app.command("bench", epilog=bench.EXAMPLES)(bench.bench)
+app.command("list", cls=Command, epilog=list.EXAMPLES)(list.list_protocols)
+app.command("compare", cls=Command, epilog=compare.EXAMPLES)(compare.compare)
+app.command("simulate", cls=Command, epilog=simulate.EXAMPLES)(simulate.simulate)
+app.command("replay", cls=Command, epilog=replay.EXAMPLES)(replay.replay)
+app.command("verify", cls=Command, epilog=verify.EXAMPLES)(verify.verify)
+app.command("check", cls=Command, epilog=check.EXAMPLES)(check.check)
+app.command("up", cls=Command, epilog=up.EXAMPLES)(up.up)
+app.command("serve", cls=Command, epilog=serve.EXAMPLES)(serve.serve)
+app.command("status", cls=Command, epilog=status.EXAMPLES)(status.status)
+app.command("bench", cls=Command, epilog=bench.EXAMPLES)(bench.bench)
 
 admins = typer.Typer(
+    cls=Group,
     help="Have nodes of a real cluster do something.",
     epilog=admin.EXAMPLES,
     callback=admin.show_help,
@@ -110,9 +167,9 @@ admins = typer.Typer(
     rich_markup_mode="rich",
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-admins.command("leader", epilog=admin.LEADER_EXAMPLES)(admin.leader)
-admins.command("members", epilog=admin.MEMBERS_EXAMPLES)(admin.members)
-admins.command("snapshot", epilog=admin.SNAPSHOT_EXAMPLES)(admin.snapshot)
+admins.command("leader", cls=Command, epilog=admin.LEADER_EXAMPLES)(admin.leader)
+admins.command("members", cls=Command, epilog=admin.MEMBERS_EXAMPLES)(admin.members)
+admins.command("snapshot", cls=Command, epilog=admin.SNAPSHOT_EXAMPLES)(admin.snapshot)
 app.add_typer(admins, name="admin")
 
 
@@ -121,8 +178,13 @@ def main() -> None:
 
     The current folder is searched for `package.module:Class`, as `python -m` would.
     """
+    from concur.cli.terminal import TRANSLITERATE
+
     if "" not in sys.path:
         sys.path.insert(0, "")
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(errors=TRANSLITERATE)
     try:
         with unwinding():
             app(prog_name="concur")
@@ -132,6 +194,10 @@ def main() -> None:
         sys.stdout = None  # what is left in its buffer would fail again at exit
         where = f" {error.filename}" if error.filename else ""
         sys.exit(_refuse(f"cannot write{where}: {error.strerror}, expected room for the output"))
+    except Exception:
+        traceback.print_exc()
+        _refuse("internal error; please report it with the command and the traceback above")
+        sys.exit(INTERNAL_ERROR)
     finally:
         _flush()
 
@@ -151,6 +217,10 @@ def _refuse(line: str) -> int:
     except OSError:  # a full disk, say: the status must still tell
         sys.stderr = None
     return 2
+
+
+def _one_line(text: str) -> str:
+    return "".join(c if c.isprintable() else "?" for c in " ".join(text.split()))
 
 
 def _usage(error: Any) -> str:

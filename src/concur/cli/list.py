@@ -1,51 +1,89 @@
-"""`concur list`: the protocols, what each needs and what it gives."""
+"""`concur list`: the protocols, and the parameters of each."""
+
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
 
 from concur.cli.options import Json, plain_parameters
 
-EXAMPLES = "Example: concur list --json"
+if TYPE_CHECKING:
+    from concur.base import Protocol
+
+EXAMPLES = """Examples:
+
+concur list
+
+concur list raft"""
 
 
-def list_protocols(json: Json = False) -> int:
-    """The protocols, and what each needs and gives."""
+def list_protocols(
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="PROTOCOL",
+            help="Show these protocols with the default and the meaning of each parameter.",
+            show_default=False,
+        ),
+    ] = None,
+    json: Json = False,
+) -> int:
+    """List the protocols, or explain the parameters of one."""
+    from concur.cli.terminal import print_json
+    from concur.protocols import all_protocols, as_protocol, exhibits
+
+    found = [as_protocol(name) for name in names or (*all_protocols(), *exhibits())]
+    if json:
+        print_json({"protocols": [_as_json(protocol) for protocol in found]})
+    else:
+        for protocol in found:
+            _print(protocol, explain=bool(names))
+    return 0
+
+
+def _as_json(protocol: "Protocol") -> dict[str, Any]:
     import msgspec
 
+    return {
+        "name": protocol.label,
+        "summary": protocol.summary,
+        "paper": protocol.paper,
+        "roles": [
+            {"name": role.name, "count": role.count, "place": role.place, "links": role.links}
+            for role in protocol.roles()
+        ],
+        "tags": msgspec.to_builtins(protocol.tags),
+        "parameters": plain_parameters(protocol),
+    }
+
+
+def _print(protocol: "Protocol", *, explain: bool) -> None:
+    import msgspec
+    from rich.padding import Padding
+
     from concur.card import traits
-    from concur.cli.terminal import out, print_json
-    from concur.protocols import all_protocols, exhibits
+    from concur.cli.terminal import out
 
-    found = [kind() for kind in (*all_protocols(), *exhibits())]
-    if json:
-        print_json(
-            {
-                "protocols": [
-                    {
-                        "name": p.label,
-                        "summary": p.summary,
-                        "paper": p.paper,
-                        "roles": [
-                            {"name": r.name, "count": r.count, "place": r.place, "links": r.links}
-                            for r in p.roles()
-                        ],
-                        "tags": msgspec.to_builtins(p.tags),
-                        "parameters": plain_parameters(p),
-                    }
-                    for p in found
-                ]
-            }
-        )
-        return 0
-    console = out()
-    for protocol in found:
-        console.print(protocol.label, style="bold")
-        lines = [
-            protocol.summary,
-            protocol.paper,
-            "; ".join(traits(protocol.tags)),
-            "parameters: " + (", ".join(type(protocol).parameters) or "none"),
-        ]
-        from rich.padding import Padding
+    console, parameters = out(), type(protocol).parameters
 
-        for line in filter(None, lines):
-            console.print(Padding(line, (0, 0, 0, 2)))
+    def indented(text: str, by: int, style: str = "") -> None:
+        console.print(Padding(text, (0, 0, 0, by), expand=False), style=style)
+
+    console.print(protocol.label, style="bold")
+    for line in filter(None, (protocol.summary, protocol.paper, "; ".join(traits(protocol.tags)))):
+        indented(line, 2)
+    if not explain or not parameters:
+        indented("parameters: " + (", ".join(parameters) or "none"), 2)
         console.print()
-    return 0
+        return
+    console.print()
+    for name, declared in parameters.items():
+        value = getattr(protocol, name)
+        typed = value if isinstance(value, str) else msgspec.json.encode(value, enc_hook=repr)
+        indented(f"{name}={typed if isinstance(typed, str) else typed.decode()}", 2, "bold")
+        if declared.doc:
+            indented(declared.doc, 6)
+        indented(f"accepts {declared.describe()}", 6, "dim")
+    console.print()
+    example = f"{protocol.label}:{next(iter(parameters))}=VALUE"
+    indented(f"To set one: concur compare {example}", 2)
+    console.print()

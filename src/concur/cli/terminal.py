@@ -1,14 +1,18 @@
-"""What verbs print, and where: results on stdout, progress and remarks on stderr."""
+"""Terminal output: results go to stdout, progress and notes to stderr."""
 
+import codecs
+import json
 import os
 import sys
 import time
+import unicodedata
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import msgspec
 from rich.console import Console
+from rich.text import Text
 
 Advance = Callable[[int, int, str], None]
 
@@ -34,10 +38,36 @@ def err() -> Console:
     return Console(stderr=True, highlight=False, markup=False, emoji=False)
 
 
+TRANSLITERATE = "concur-transliterate"
+_ASCII = {"µ": "u", "±": "+/-", "–": "-", "—": "-", "─": "-", "→": "->", "×": "x"}  # noqa: RUF001
+
+
+def _transliterate(error: UnicodeError) -> tuple[str, int]:
+    if not isinstance(error, UnicodeEncodeError):
+        raise error
+    text = "".join(
+        _ASCII.get(c) or unicodedata.normalize("NFKD", c).encode("ascii", "ignore").decode() or "?"
+        for c in error.object[error.start : error.end]
+    )
+    return text, error.end
+
+
+codecs.register_error(TRANSLITERATE, _transliterate)
+
+
+def printable(text: str, encoding: str) -> str:
+    """Return text as a terminal with this encoding can show it, without control characters."""
+    text = "".join(c if c.isprintable() else " " if c.isspace() else "?" for c in text)
+    return text.encode(encoding, TRANSLITERATE).decode(encoding)
+
+
 def print_json(value: Any) -> None:
-    """One JSON object on stdout, and nothing else."""
+    """Print one JSON object on stdout, with escapes for what its encoding may not have."""
+    text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
+    if not text.isascii() and codecs.lookup(sys.stdout.encoding or "ascii").name != "utf-8":
+        text = json.dumps(msgspec.json.decode(text), indent=2)
     try:
-        sys.stdout.write(msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n")
+        sys.stdout.write(text + "\n")
         sys.stdout.flush()
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for what is left at exit
@@ -64,14 +94,15 @@ def progress(what: str) -> Iterator[Advance]:
     )
 
     columns = (
-        TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn(),
-        TextColumn("left"), TimeRemainingColumn(), TextColumn("{task.fields[last]}"),
+        TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn(),
+        TimeElapsedColumn(), TextColumn("left"), TimeRemainingColumn(),
+        TextColumn("{task.fields[last]}", markup=False),
     )  # fmt: skip
     with Progress(*columns, console=console, transient=True) as bar:
         task = bar.add_task(what, total=None, last="")
 
         def advance(done: int, total: int, last: str) -> None:
-            bar.update(task, completed=done, total=total, last=last)
+            bar.update(task, completed=done, total=total, last=printable(last, console.encoding))
 
         yield advance
 
@@ -84,8 +115,8 @@ def ticking(what: str) -> Iterator[Callable[[str], None]]:
     if not console.is_terminal:
         yield _Lines(what).say
         return
-    with console.status(what, refresh_per_second=4) as status:
-        yield status.update
+    with console.status(Text(what), refresh_per_second=4) as status:
+        yield lambda text: status.update(Text(printable(text, console.encoding)))
 
 
 LINE_EVERY_S = 30.0
