@@ -24,8 +24,8 @@ help:
 	@echo "make clean        remove virtualenvs, caches, build output and the demo's report"
 
 demo: env-plots
-	$(BIN)/concur compare --network wan-5 --workload ycsb-a \
-	  --faults leader-crash,partition --html concur-report.html
+	$(BIN)/concur compare --network wan-5 --workload ycsb-a:rate_total=200 \
+	  --faults leader-crash --seconds 20 --seeds 0:4 --html concur-report.html
 
 # Tests that must not run side by side share @pytest.mark.xdist_group("processes").
 test: env-dev

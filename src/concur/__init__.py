@@ -17,8 +17,12 @@ if TYPE_CHECKING:
     from concur.node import Node, durable, invariant, on
     from concur.protocols import all_protocols, protocol
     from concur.protocols.hydra import Hydra
+    from concur.protocols.jit_paxos import JITPaxos
+    from concur.protocols.jit_paxos_2020 import JITPaxos2020
     from concur.protocols.mrtom import MRTOM
+    from concur.protocols.mu import Mu
     from concur.protocols.multi_paxos import MultiPaxos
+    from concur.protocols.nezha import Nezha
     from concur.protocols.nopaxos import NOPaxos
     from concur.protocols.paxos import Paxos
     from concur.protocols.raft import Raft
@@ -27,19 +31,26 @@ if TYPE_CHECKING:
         ViewstampedReplication,
         ViewstampedReplicationOnDisk,
     )
+    from concur.score.compare import compare
+    from concur.score.results import Comparison
     from concur.simulate.simulation import Simulation
     from concur.values import Map, Set
 
 compiled.prefer()
 
 _HOME = {
+    "Comparison": "concur.score.results",
     "History": "concur.histories",
     "Hydra": "concur.protocols.hydra",
+    "JITPaxos": "concur.protocols.jit_paxos",
+    "JITPaxos2020": "concur.protocols.jit_paxos_2020",
     "MRTOM": "concur.protocols.mrtom",
     "Machine": "concur.machines",
     "Map": "concur.values",
+    "Mu": "concur.protocols.mu",
     "MultiPaxos": "concur.protocols.multi_paxos",
     "NOPaxos": "concur.protocols.nopaxos",
+    "Nezha": "concur.protocols.nezha",
     "Node": "concur.node",
     "Paxos": "concur.protocols.paxos",
     "Protocol": "concur.base",
@@ -54,6 +65,7 @@ _HOME = {
     "ViewstampedReplicationOnDisk": "concur.protocols.viewstamped_replication",
     "all_machines": "concur.machines",
     "all_protocols": "concur.protocols",
+    "compare": "concur.score.compare",
     "durable": "concur.node",
     "invariant": "concur.node",
     "machine": "concur.machines",
@@ -65,13 +77,18 @@ _HOME = {
 __all__ = [
     "MRTOM",
     "BadInput",
+    "Comparison",
     "ConcurError",
     "History",
     "Hydra",
+    "JITPaxos",
+    "JITPaxos2020",
     "Machine",
     "Map",
+    "Mu",
     "MultiPaxos",
     "NOPaxos",
+    "Nezha",
     "Node",
     "Paxos",
     "Protocol",
@@ -86,6 +103,7 @@ __all__ = [
     "ViewstampedReplicationOnDisk",
     "all_machines",
     "all_protocols",
+    "compare",
     "durable",
     "invariant",
     "machine",

@@ -14,7 +14,7 @@ import inspect
 import math
 import sys
 import typing
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from types import UnionType
 from typing import TYPE_CHECKING, Any, ClassVar, Self, Union, dataclass_transform
 
@@ -165,6 +165,8 @@ class Protocol(_Described):
     summary: ClassVar[str] = ""
     paper: ClassVar[str] = ""
     tags: ClassVar[Tags] = Tags()
+    fast_path: ClassVar[str] = ""
+    """What a write needs to take the fast path, if there is one; see `fast_path_commits`."""
     parameters: ClassVar[dict[str, Parameter]] = {}
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
@@ -214,6 +216,13 @@ class Protocol(_Described):
         majorities: no more than n less the largest quorum that anything needs.
         """
         return (replicas - 1) // 2 if self.tags.crash_tolerant else 0
+
+    def fast_path_commits(self, observed: Mapping[str, int]) -> int | None:
+        """Return how many writes took the fast path, given how often each name was observed.
+
+        None, the default, means that the protocol has only one path.
+        """
+        return None
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Groups of nodes in which it does not matter which is which; none unless a protocol says.

@@ -82,12 +82,12 @@ def test_every_chart_is_there_and_has_words(text: str) -> None:
     drawn = tags(text, "svg")
     titles = [words(e) for svg in drawn for e in svg if e.tag.endswith("title")]
     assert titles == [
-        "Completed commands through the faults",
-        "Throughput against latency",
-        "Time without any answer",
-        "Messages for a command",
-        "CPU for a command, all nodes summed",
-        "How long commands took",
+        "Throughput over time",
+        "Latency distribution",
+        "Downtime",
+        "Modelled CPU per command",
+        "Messages per command",
+        "Bytes per command",
     ]
     for svg in drawn:
         assert svg.get("role") == "img"
@@ -104,14 +104,14 @@ def test_a_protocol_has_one_colour_everywhere(text: str) -> None:
         assert "var(--hue0)" in drawn
         assert "var(--hue1)" in drawn
         assert "var(--hue2)" not in drawn
-        assert not re.search("#0a0[bc]", drawn), "every stand-in colour became a variable"
+        assert not any(colour in drawn for colour in VARIABLES), "each became a variable"
 
 
 def test_both_themes_give_every_colour() -> None:
     style = (Path(charts.__file__).parent / "palette.css").read_text()
     light, dark = style.split("@media (prefers-color-scheme: dark)")
-    for variable in VARIABLES.values():
-        assert f"{variable}: #" in light
+    for colour, variable in VARIABLES.items():
+        assert f"{variable}: {colour};" in light
         assert f"{variable}: #" in dark
 
 
@@ -132,7 +132,7 @@ def test_two_dozen_rows_have_quantiles_for_curves_and_sorted_bars() -> None:
     report = html(found)
     drawn = {svg.get("aria-labelledby", "").split("-title")[0]: svg for svg in tags(report, "svg")}
     assert drawn.keys() == {
-        "timeline", "scatter", "latency", "unavailable-s", "messages-per-command",
+        "timeline", "latency", "unavailable-s", "messages-per-command",
         "cpu-us-per-command", "bytes-per-command",
     }  # fmt: skip
     by_latency = sorted(found.rows, key=lambda row: row.figures["latency_ms_p50"] or 0.0)
@@ -198,7 +198,7 @@ def test_an_inconsistent_protocol_has_no_number_and_no_bar() -> None:
     line = next(words(r) for r in tags(report, "tr") if "wrong" in words(r))
     assert "not linearizable" in line
     assert not re.search(r"\d", line)
-    assert "Not drawn, because what it did was wrong: wrong" in report
+    assert "Not drawn, because of a violation: wrong" in report
     assert not any("wrong: " in words(svg) for svg in tags(report, "svg"))
 
 

@@ -7,7 +7,7 @@ from concur.histories import Verdict
 from concur.properties import Violation
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.unreplicated import Unreplicated
-from concur.score.compare import Comparison, Row, _row
+from concur.score.results import Comparison, Row, row_of
 from concur.score.run import BINS, LATENCY_STEPS, Run
 from concur.score.setting import setting
 from concur.score.story import Shown
@@ -73,13 +73,13 @@ def run(
 
 def row(name: str, index: int, runs: list[Run], *, baseline: bool = False) -> Row:
     protocol = Unreplicated() if baseline else MultiPaxos()
-    return _row(name, protocol, tuple(runs))
+    return row_of(name, protocol, tuple(runs))
 
 
 def configurations(count: int) -> list[Row]:
     """Rows of one protocol with so many values of a parameter."""
     return [
-        _row(
+        row_of(
             f"multi-paxos (batch_max={index + 1})",
             MultiPaxos(batch_max=index + 1),
             (run(index, 0, throughput=100.0 + index),),

@@ -13,10 +13,11 @@ from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.score.compare import Comparison, Stopped, compare, execute, prepare
+from concur.score.formatting import figure, listed
 from concur.score.metrics import METRICS, metric
 from concur.score.setting import default_seconds, load_and_machine, seeds_of, setting
 from concur.score.story import fitted, hosts, shown, story, withheld
-from concur.score.words import figure, findings, listed
+from concur.score.words import findings
 from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
@@ -64,7 +65,7 @@ def test_what_the_network_cannot_offer_is_skipped_unless_it_is_named(
     monkeypatch.setattr("concur.protocols.all_protocols", lambda: (Ordered, Unreplicated))
     monkeypatch.setattr("concur.protocols.exhibits", lambda: ())
     far = prepare(network="wan-3")
-    assert far.skipped == {"ordered": "needs what wan-3 has not: sequencer"}
+    assert far.skipped == {"ordered": "needs what only a single site has: sequencer"}
     assert far.labels == ("unreplicated",)
     assert prepare(network="lan").labels == ("ordered", "unreplicated")
     assert prepare([Ordered], network="wan-3").labels == ("ordered",)
@@ -296,17 +297,22 @@ def pair(first: list[float], second: list[float]) -> Comparison:
 def test_a_difference_within_the_spread_is_not_ranked() -> None:
     found = pair([100, 110, 120, 130], [90, 95, 98, 105])
     assert not found.separated(found.rows[0], found.rows[1], "throughput")
-    (line,) = [text for text in findings(found) if "throughput" in text]
-    assert line == (
-        "Highest throughput: ape with 115 commands/s, not told apart from bee by these seeds."
-    )
+    (line,) = [text for text in findings(found) if "hroughput" in text]
+    assert line == "Throughput: 96.5 to 115 commands/s, no difference beyond the noise of 4 seeds."
+
+
+def test_more_seeds_separate_protocols_whose_ranges_overlap() -> None:
+    found = pair([91, *range(110, 117)], [*range(90, 97), 111])
+    assert found.separated(found.rows[0], found.rows[1], "throughput")
+    mixed = pair([*range(90, 106, 2)], [*range(93, 109, 2)])
+    assert not mixed.separated(mixed.rows[0], mixed.rows[1], "throughput")
 
 
 def test_a_difference_beyond_the_spread_is_ranked() -> None:
     found = pair([100, 110, 120, 130], [40, 50, 60, 70])
     assert found.separated(found.rows[0], found.rows[1], "throughput")
     (line,) = [text for text in findings(found) if "throughput" in text]
-    assert line == "Highest throughput: ape with 115 commands/s; ahead of bee by a factor of 2.1."
+    assert line == "Highest throughput: ape, 115 commands/s (seeds: 100 to 130); 2.1 times bee."
 
 
 def test_three_seeds_rank_nothing() -> None:
@@ -359,7 +365,7 @@ def test_no_command_means_no_latency() -> None:
 
 def test_a_baseline_wins_nothing() -> None:
     for line in findings(many(3, SEEDS)):
-        assert not line.split(":")[-1].strip().startswith("unreplicated with")
+        assert not line.partition(":")[2].strip().startswith("unreplicated,")
 
 
 def test_long_lists_of_names_are_cut() -> None:

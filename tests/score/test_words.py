@@ -4,7 +4,8 @@ import pytest
 
 from concur.cli.compare import print_comparison
 from concur.score.compare import Row
-from concur.score.words import findings, numbered, spread
+from concur.score.formatting import numbered, spread
+from concur.score.words import findings
 from tests.score.made import comparison, configurations, many, row, run
 
 
@@ -35,8 +36,8 @@ def test_few_seeds_rank_nothing_and_differences_below_a_percent_are_none() -> No
     assert any("nothing is ranked" in line for line in few)
     many = comparison(rows(4, 100.0, 99.9, 50.0), seeds=(0, 1, 2, 3))
     (said,) = [line for line in findings(many) if line.startswith("Highest throughput")]
-    assert "not told apart from p1" in said
-    assert "ahead of p2 by a factor of 2.0" in said
+    assert "tied with p1" in said
+    assert "2.0 times p2" in said
 
 
 def test_two_long_labels_are_numbered_and_defaults_are_named() -> None:

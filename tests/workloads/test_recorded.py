@@ -287,7 +287,7 @@ def test_files_run_from_the_command_line(write: Any, tmp_path: Path) -> None:
     path = write("f,key,value_bytes,time_s\nenqueue,q,30,0\ndequeue,q,,0.1\n")
     world = ("unreplicated", "--workload", path, "--replicas", "1", "--seconds", "1")
     found = concur_json("compare", *world)
-    assert [row["commands"] for row in found["rows"]] == [1]  # the other one was in the warm-up
+    assert [row["commands"] for row in found["rows"]] == [2]
     trace = str(tmp_path / "run.trace")
     assert concur_json("simulate", *world, "--trace", trace)["commands"] == 2
     assert concur("replay", trace).exit_code == 0

@@ -229,8 +229,8 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
 
     from concur.cli.terminal import out
     from concur.histories.formats import plain
+    from concur.score.formatting import figure
     from concur.score.metrics import METRICS
-    from concur.score.words import figure
 
     console = out()
     console.print(

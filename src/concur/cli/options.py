@@ -1,4 +1,4 @@
-"""Options that several verbs share, and how what was typed is read."""
+"""Options that several commands share, and the parsing of their values."""
 
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -16,7 +16,8 @@ OUTPUT = "Output"
 Network = Annotated[
     str,
     typer.Option(
-        help="rack, lan, datacenter, wan-3, wan-5, aws-15, or a .toml or .csv file of your own.",
+        help="rack, lan, datacenter, wan-3, wan-5, aws-15, or your own round-trip times: a "
+        "table, a .toml file or a folder of ping output (docs/networks.md).",
         rich_help_panel=WORLD,
         metavar="NAME|FILE",
     ),
@@ -26,8 +27,8 @@ Workload = Annotated[
     typer.Option(
         help="ycsb-a to ycsb-f, twitter-read-heavy, -mixed, -write-heavy, -counters or -hot, zipf, "
         "uniform, hot-key, mixed, counter, lock, queue, register, or a .toml file; parameters as "
-        "in hot-key:conflict=0.5. Or your own operations, a .csv with a header such as "
-        "time_s,client,f,key,value_bytes or a .jsonl file, as in ops.csv:speed=2 "
+        "in ycsb-b:rate_total=200. Or a YCSB property file, or a trace: a table with columns such "
+        "as time_s,client,region,f,key,value_bytes, or JSON lines, as in ops.csv:speed=2 "
         "(docs/workloads.md). Default: ycsb-a to compare, mixed to simulate, or what fits "
         "--machine.",
         rich_help_panel=WORLD,
@@ -39,8 +40,8 @@ Faults = Annotated[
     str,
     typer.Option(
         help="none, all (a random schedule from the seed), kind=count,... such as "
-        "leader-crash,partition=2, or a .json schedule. A kind that the protocol cannot have is "
-        "refused, or left out of a comparison, which says so.",
+        "leader-crash,partition=2 or region-down:tokyo, or a .json schedule (docs/faults.md). A "
+        "kind that a protocol cannot have is rejected, or left out of a comparison with a note.",
         rich_help_panel=WORLD,
         metavar="FAULTS",
     ),
@@ -49,8 +50,8 @@ Replicas = Annotated[int, typer.Option(help="How many replicas.", rich_help_pane
 Spares = Annotated[
     int | None,
     typer.Option(
-        help="Replicas beside those, which may become members, where a protocol can change them. "
-        "Default: 2 if members are to change.",
+        help="Extra replicas that a membership change can add. Default: 2 if the faults include "
+        "such a change.",
         rich_help_panel=WORLD,
         show_default=False,
     ),
@@ -72,7 +73,7 @@ Machine = Annotated[
 Seed = Annotated[
     int | None,
     typer.Option(
-        help="Decides everything left to chance. Default: 0.",
+        help="The random seed. Default: 0.",
         rich_help_panel=RUN,
         show_default=False,
     ),

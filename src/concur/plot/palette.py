@@ -1,7 +1,7 @@
 """Colours that stay apart for colour-blind readers, on light and on dark paper.
 
-Charts are drawn with stand-in colours, which become CSS variables of the page: one SVG serves both
-themes. The six hues were searched for the greatest least distance (CIE76: 29 on light, 24 on dark)
+Charts are drawn in the light theme's colours. In the report these become CSS variables, so one SVG
+serves both themes. The six hues maximise the smallest distance (CIE76: 29 on light, 24 on dark)
 with normal vision, protanopia, deuteranopia and tritanopia (Machado et al. 2009), at a contrast of
 at least 3.3 to the paper. After six protocols, hues come again with another dash.
 """
@@ -9,9 +9,9 @@ at least 3.3 to the paper. After six protocols, hues come again with another das
 from importlib.resources import files
 from typing import Literal
 
-INK, MUTED, GRID, PAPER, FAULT = "#0a0b0c", "#0a0b0d", "#0a0b0e", "#0a0b0f", "#0a0b10"
-BASELINE = "#0a0b11"
-HUES = tuple(f"#0a0c0{i}" for i in range(6))
+INK, MUTED, GRID, PAPER, FAULT = "#171a1f", "#59616d", "#e6e9ed", "#ffffff", "#d08700"
+BASELINE = "#7b8492"
+HUES = ("#098bfd", "#d55e00", "#356652", "#b65da9", "#322752", "#630202")
 DASHES: tuple[tuple[float, ...], ...] = ((), (5, 2), (1.5, 1.5), (6, 2, 1.5, 2))
 MARKERS = ("o", "s", "^", "D")
 
@@ -24,7 +24,7 @@ VARIABLES = {
     BASELINE: "--baseline",
     **{hue: f"--hue{i}" for i, hue in enumerate(HUES)},
 }
-"""What each stand-in becomes; `palette.css` gives the values for both themes."""
+"""The variable for each colour; `palette.css` gives the values for both themes."""
 
 
 def style_of(name: str) -> str:

@@ -1,44 +1,40 @@
-"""The HTML report of a comparison: one file that needs nothing else, made to be shown around.
+"""The HTML report of a comparison: one self-contained file.
 
 It is well-formed XML as well as HTML, loads nothing from anywhere, holds no date and no wall time
 (equal comparisons give equal files), and appears under its name only once it is whole.
 """
 
-import importlib.util
 from html import escape
 from importlib.resources import files
 from pathlib import Path
 
 import concur
-from concur.errors import BadInput
 from concur.files import write_whole
 from concur.plot import charts
+from concur.plot.canvas import Chart, require_matplotlib, svg
 from concur.plot.palette import DASHES, Look, style_of
 from concur.properties import STANDARD
-from concur.score.compare import Comparison, Row
+from concur.score import conditions
+from concur.score.formatting import figure, listed, names, numbered, spread
 from concur.score.metrics import METRICS
-from concur.score.words import favours_the_near, figure, findings, listed, names, numbered, spread
+from concur.score.results import Comparison, Row
+from concur.score.words import favours_the_near, findings, ranks
+from concur.simulate.liveness import PROPERTY
+from concur.simulate.simulation import LIVENESS_S
+
+__all__ = ["html", "require_matplotlib", "write_report"]
 
 COLUMNS = (
     ("throughput", "commands/s"),
     ("latency_ms_p50", "latency p50, ms"),
     ("latency_ms_p99", "p99, ms"),
-    ("latency_ms_p999", "p99.9, ms"),
-    ("unanswered", "never answered"),
-    ("unavailable_s", "no answer, s"),
+    ("read_latency_ms_p50", "reads p50, ms"),
+    ("write_latency_ms_p50", "writes p50, ms"),
+    ("unavailable_s", "downtime, s"),
+    ("rejected", "rejected"),
     ("messages_per_command", "messages per command"),
-    ("bytes_per_command", "bytes per command"),
-    ("cpu_us_per_command", "CPU per command, µs"),
+    ("cpu_us_per_command", "modelled CPU per command, µs"),
 )
-
-
-def require_matplotlib() -> None:
-    """Raise BadInput, saying what to install, if there is no matplotlib."""
-    if importlib.util.find_spec("matplotlib") is None:
-        raise BadInput(
-            "report: matplotlib draws its charts and is not installed, expected "
-            "pip install 'concur-consensus[plots]'"
-        )
 
 
 def write_report(found: Comparison, path: str | Path, *, command: str = "") -> None:
@@ -55,6 +51,7 @@ def html(found: Comparison, *, command: str = "") -> str:
         "<main>",
         _verdict(found),
         _table(found, meant),
+        _regions(found),
         _charts(found),
         _checked(found),
         _conditions(found),
@@ -94,12 +91,10 @@ def _header(found: Comparison) -> str:
     )
     facts = {
         "network": given.network.name,
-        "workload": given.workload.name,
+        "workload": conditions.load(found),
         "machine": given.machine.name,
         "faults": found.faults,
-        "replicas": str(given.replicas),
-        "clients": str(given.clients),
-        "measured": f"{given.seconds - given.warmup_s:g} s after {given.warmup_s:g} s of warm-up",
+        "measured": conditions.measured(found),
         "seed" if len(found.seeds) == 1 else "seeds": seeds.removeprefix("seed "),
         "concur": concur.__version__,
     }
@@ -109,7 +104,9 @@ def _header(found: Comparison) -> str:
     )
     return (
         '<header>\n<p class="kicker">CONSENSUS PROTOCOLS, SIDE BY SIDE</p>\n'
-        f'<h1>{escape(_title(found))}</h1>\n<dl class="facts">{listed}</dl>\n</header>'
+        f'<h1>{escape(_title(found))}</h1>\n<dl class="facts">{listed}</dl>\n'
+        + "".join(f'<p class="note">{escape(line)}</p>' for line in conditions.placements(found))
+        + "</header>"
     )
 
 
@@ -137,19 +134,17 @@ def _table(found: Comparison, meant: dict[str, str]) -> str:
         _row(row, look[row.protocol], best, most, meant.get(row.protocol)) for row in found.rows
     )
     several = (
-        f" Each figure is the median of {len(found.seeds)} seeds, below it how far they are from "
-        "it at most; ★ marks a lead beyond all of that."
+        f" Each metric is the median of {len(found.seeds)} seeds, with their spread below it; "
+        "★ marks a lead over all others beyond that spread."
         if len(found.seeds) > 1
         else ""
     )
-    skipped = "".join(
-        f'<p class="note">Skipped: {escape(name)} {escape(reason)}.</p>'
-        for name, reason in found.skipped.items()
-    )
+    reasons = "; ".join(f"{name} {reason}" for name, reason in found.skipped.items())
+    skipped = f'<p class="note">Skipped: {escape(reasons)}.</p>' if reasons else ""
     return (
-        '<section aria-label="Figures"><h2>Figures</h2>\n'
+        '<section aria-label="Metrics"><h2>Metrics</h2>\n'
         f'<p class="note">Press a heading to sort. Bars compare a column.{several}</p>'
-        '<div class="wide" tabindex="0" role="region" aria-label="Table of figures">'
+        '<div class="wide" tabindex="0" role="region" aria-label="Table of metrics">'
         '<table class="sortable"><caption>One row for each protocol.</caption>\n'
         f"<thead><tr>{head}</tr></thead>\n<tbody>\n{body}\n</tbody></table>"
         f"</div>{skipped}</section>"
@@ -205,19 +200,45 @@ def _mark(row: Row) -> str:
         return f'<span class="yes">✓ {escape(row.consistency)}</span>'
     if row.valid == "unknown":
         return '<span class="maybe">? undecided</span>'
-    what = row.consistency if row.consistency.startswith("not ") else "property broken"
+    what = row.consistency if row.consistency.startswith("not ") else "property violated"
     return f'<span class="no">✗ {escape(what)}</span>'
 
 
 def _best(found: Comparison, name: str) -> str:
     """The protocol that leads the others beyond the spread, or ""."""
     rows = [r for r in found.rows if not r.baseline and r.figures.get(name) is not None]
-    if len(rows) < 2:
+    if len(rows) < 2 or not ranks(found, name):
         return ""
     sign = -1 if METRICS[name].better == "higher" else 1
     rows.sort(key=lambda row: sign * (row.figures[name] or 0.0))
     ahead = all(found.separated(rows[0], other, name) for other in rows[1:])
     return rows[0].protocol if ahead else ""
+
+
+def _regions(found: Comparison) -> str:
+    rows = [(row, row.latency_ms_by_region) for row in found.rows]
+    regions = sorted({region for _, latencies in rows for region in latencies})
+    if not regions or len(found.setting.network.regions) == 1:
+        return ""
+    head = "".join(f'<th scope="col">{escape(region)}</th>' for region in regions)
+    body = []
+    for row, latencies in rows:
+        cells = "".join(
+            f'<td>{figure(one.get("p50"))}<span class="spread">{figure(one.get("p99"))}</span></td>'
+            for one in (latencies.get(region, {}) for region in regions)
+        )
+        leader = escape(row.leader_region or "none")
+        body.append(
+            f'<tr><th scope="row">{escape(row.protocol)}</th>'
+            f'<td class="text">{leader}</td>{cells}</tr>'
+        )
+    return (
+        '<section aria-label="Latency by region"><h2>Latency by region</h2>'
+        '<div class="wide" tabindex="0" role="region" aria-label="Table of latency by region">'
+        "<table><caption>Median latency in ms for the clients in each region, with p99 below it."
+        '</caption><thead><tr><th scope="col">Protocol</th><th scope="col" class="text">leader</th>'
+        f"{head}</tr></thead><tbody>{''.join(body)}</tbody></table></div></section>"
+    )
 
 
 # --- the charts -----------------------------------------------------------------------------------
@@ -226,100 +247,58 @@ def _best(found: Comparison, name: str) -> str:
 BARS = (
     (
         "unavailable_s",
-        "Time without any answer",
-        "The gaps of half a second and more in which no client got an answer, added up.",
+        "Downtime",
+        "Gaps of 0.5 s or more in which waiting requests got no answer.",
         "seconds",
     ),
     (
-        "messages_per_command",
-        "Messages for a command",
-        "Sent by all nodes, clients among them.",
-        "messages per command",
-    ),
-    (
         "cpu_us_per_command",
-        "CPU for a command, all nodes summed",
-        "Efficiency: what a command costs altogether, wherever it is spent; clients are free.",
+        "Modelled CPU per command",
+        "Summed over all servers.",
         "µs of CPU per command",
     ),
-    (
-        "bytes_per_command",
-        "Bytes for a command",
-        "Sent by all nodes, clients among them.",
-        "bytes per command",
-    ),
+    ("messages_per_command", "Messages per command", "Clients included.", "messages per command"),
+    ("bytes_per_command", "Bytes per command", "Clients included.", "bytes per command"),
 )
+SWEEP = "The offered load rises along each line, without faults. A ring marks the knee."
+TIMELINE = (
+    "Answered commands per second in seed {seed}; each panel has its own scale. Faults are shaded "
+    "amber and the warm-up grey."
+)
+CURVES = "The share of commands answered within a latency. The slowest tenth shows the faults."
+LADDER = (
+    "Fastest first. The mark is the median, the thick part holds the middle 80 %, and the ticks "
+    "are at 99 % and 99.9 %."
+)
+NEAR = " In a closed loop, clients near the leader send more commands and so count for more."
 
 
 def _charts(found: Comparison) -> str:
     rows = charts.drawable(found)
     if not rows:
         return ""
-    missing = [row.protocol for row in found.rows if not row.figures]
-    left_out = (
-        f'<p class="note">Not drawn, because what it did was wrong: {escape(", ".join(missing))}.'
-        "</p>"
-        if missing
-        else ""
-    )
-    several = len(found.seeds) > 1
-    drawn = _drawn(
-        "Completed commands through the faults" + (f" (seed {found.seeds[0]})" if several else ""),
-        "Commands answered a second, one panel for each protocol with a scale of its own. "
-        "What is shaded in amber is a fault; every protocol went through the same ones.",
-        charts.timeline(found) + _faults(found),
-        full=True,
-    )
+    missing = ", ".join(row.protocol for row in found.rows if not row.figures)
+    parts = [f'<p class="note">Not drawn, because of a violation: {escape(missing)}.</p>']
+    parts = [*parts[: bool(missing)], '<div class="charts">']
+    if any(row.sweep for row in rows):
+        parts.append(_drawn(charts.sweep(found), SWEEP))
+    timeline = TIMELINE.format(seed=found.seeds[0])
+    parts.append(_drawn(charts.timeline(found), timeline, below=_faults(found)))
     if any(row.figures["latency_ms_p50"] is not None for row in rows):
-        few = len(rows) <= charts.FEW
-        scatter = _drawn(
-            "Throughput against latency",
-            "The mark is the median latency, the line reaches up to the 99th percentile."
-            + (" Small dots are single seeds." if several else "")
-            + (NEAR if favours_the_near(found) else ""),
-            charts.throughput_latency(found),
-            full=not few,
-        )
-        ladder = len(rows) > charts.CURVES_MAX
-        latencies = _drawn(
-            "How long commands took",
-            LADDER if ladder else CURVES,
-            charts.ladder(found) if ladder else charts.latencies(found),
-            full=True,
-        )
-        bars = [
-            _drawn(title, caption, charts.bars(found, name, title, unit))
-            for name, title, caption, unit in BARS[: 3 if few else 4]
-        ]
-        if few:
-            drawn += f'{scatter}<div class="stack">{"".join(bars)}</div>{latencies}'
+        near = NEAR if favours_the_near(found) else ""
+        if len(rows) > charts.CURVES_MAX:
+            parts.append(_drawn(charts.ladder(found), LADDER + near))
         else:
-            drawn += scatter + latencies + "".join(bars)
+            parts.append(_drawn(charts.latencies(found), CURVES + near))
+        for name, title, caption, unit in BARS:
+            parts.append(_drawn(charts.bars(found, name, title, unit), caption, full=False))
+    return f'<section aria-label="Charts"><h2>Charts</h2>{"".join(parts)}</div></section>'
+
+
+def _drawn(chart: Chart, caption: str, *, full: bool = True, below: str = "") -> str:
     return (
-        '<section aria-label="Charts"><h2>Charts</h2>'
-        f'{left_out}<div class="charts">{drawn}</div></section>'
-    )
-
-
-CURVES = (
-    "The share of commands answered within a latency. On the right the slowest tenth: what faults "
-    "do to clients is found there."
-)
-LADDER = (
-    "One line for each, fastest first. The mark is the median, the thick part holds the middle "
-    "80 %, the ticks are where 99 % and 99.9 % were answered: what faults do to clients is found "
-    "there."
-)
-NEAR = (
-    " Clients ask again as soon as they are answered, so those near the server that answers them "
-    "count for more."
-)
-
-
-def _drawn(title: str, caption: str, content: str, *, full: bool = False) -> str:
-    return (
-        f"<figure{_class('full' if full else '')}><h3>{escape(title)}</h3>"
-        f"<figcaption>{escape(caption)}</figcaption>{content}</figure>\n"
+        f"<figure{_class('full' if full else '')}><h3>{escape(chart.title)}</h3>"
+        f"<figcaption>{escape(caption)}</figcaption>{svg(chart)}{below}</figure>\n"
     )
 
 
@@ -355,11 +334,11 @@ def _checked(found: Comparison) -> str:
     bound = figure(LIVENESS_S)
     return (
         '<section aria-label="What was checked"><h2>What was checked</h2>'
-        "<p>Every operation that a client began and what it was told is in the history of its run, "
-        "and every history was checked in full. While the run went on, these properties were "
-        "evaluated at every step:</p>"
-        f"<ul>{sentences}<li><code>every_command_completes_after_healing</code>: once all faults "
-        f"are over, every command is answered within {bound} s.</li></ul>"
+        "<p>The history of each run holds every request and its outcome, and is checked for "
+        "linearizability. These properties are checked at every step of a run:</p>"
+        f"<ul>{sentences}<li><code>{PROPERTY}</code>: once all faults "
+        f"are over, every command is answered within {bound} s, unless a configured limit "
+        "rejects it.</li></ul>"
         '<div class="wide" tabindex="0" role="region" aria-label="Table of verdicts"><table>'
         "<caption>Verdicts: operations are summed over the seeds.</caption><thead><tr>"
         '<th scope="col">Protocol</th><th scope="col" class="text">history</th>'
@@ -367,9 +346,6 @@ def _checked(found: Comparison) -> str:
         '<th scope="col" class="text">properties</th><th scope="col" class="text">remarks</th>'
         f"</tr></thead><tbody>\n{rows}\n</tbody></table></div></section>"
     )
-
-
-LIVENESS_S = 15.0
 
 
 def _algorithms(row: Row) -> list[str]:
@@ -389,9 +365,19 @@ def _first_line(text: str | None) -> str:
 
 
 def _conditions(found: Comparison) -> str:
-    from concur.simulate.costs import Costs
-
-    given, costs = found.setting, Costs()
+    given = found.setting
+    lines = [
+        f"{_capital(given.network.describe().splitlines()[0])}.",
+        f"Workload {given.workload.describe()}.",
+        *given.workload.notes(),
+        *found.notes,
+        "Measurement starts when a leader is elected, sessions are open and records are loaded. In "
+        "an open loop, latency counts from the time at which a request was due.",
+        conditions.modelled(found),
+        "In each seed all protocols get the same faults at the same times. A fault on the leader "
+        "hits whichever replica leads then.",
+        *(f"Not injected: {line}." for line in found.left_out),
+    ]
     alike: dict[str, list[Row]] = {}
     for row in found.rows:
         alike.setdefault(row.summary, []).append(row)
@@ -400,22 +386,10 @@ def _conditions(found: Comparison) -> str:
         for summary, rows in alike.items()
         if summary
     )
-    left_out = "".join(
-        f'<p class="note">Not inflicted: {escape(line)}.</p>' for line in found.left_out
-    )
+    items = "".join(f"<li>{escape(line)}</li>" for line in lines)
     return (
         '<section aria-label="Conditions"><h2>Conditions</h2>'
-        f"<ul><li>{escape(_capital(given.network.describe().splitlines()[0]))}.</li>"
-        f"<li>Workload {escape(given.workload.describe())}; "
-        f"{given.clients} clients, spread over the network's regions.</li>"
-        f"<li>A server spends {costs.server.receive_ns / 1000:g} µs of CPU on each message it "
-        f"receives and {costs.server.send_ns / 1000:g} µs on each it sends, plus "
-        f"{costs.server.byte_ps / 1000:g} ns a byte; a disk syncs in "
-        f"{costs.disk.sync_ns / 1000:g} µs, and nothing leaves a node before what it rests on is "
-        "synced.</li>"
-        "<li>All protocols meet the same faults at the same times, for each seed; what hits "
-        "“the leader” hits whoever leads then. A protocol that lacks a host is spared what would "
-        f"have hit it.</li></ul>{left_out}<ul>{about}</ul></section>"
+        f"<ul>{items}</ul><ul>{about}</ul></section>"
     )
 
 
@@ -427,6 +401,5 @@ def _again(command: str) -> str:
     if not command:
         return ""
     return (
-        '<section aria-label="Reproduce"><h2>Make it again</h2>'
-        f"<pre>{escape(command)}</pre></section>"
+        f'<section aria-label="Reproduce"><h2>Reproduce</h2><pre>{escape(command)}</pre></section>'
     )

@@ -1,1 +1,1 @@
-"""Scores: metrics by name (`concur.score.metrics`), protocols side by side (`.compare`)."""
+"""Compare protocols under the same network, load and faults. The entry point is `compare`."""

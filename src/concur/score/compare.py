@@ -1,192 +1,143 @@
-"""`compare`: protocols side by side, on one network, under one load and one story of faults.
+"""`compare` runs protocols side by side under the same network, load and faults.
 
-    found = compare(["unreplicated", "multi-paxos"], network="wan-5", faults="leader-crash")
-    found.rows[0].figures["throughput"]
-
-A figure is the median over the seeds and its spread the range from the least to the greatest. Two
-protocols are ranked only if their spreads do not overlap, and only with four seeds or more: with n
-seeds each, ranges of equals lie apart with chance 2 / C(2n, n), which is 10 % for three seeds and
-3 % for four.
+`prepare` checks the arguments and returns a `Plan`; `execute` runs it and collects the rows.
 """
 
-import statistics
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Literal
+import os
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
+from typing import Any
 
 import msgspec
 
 from concur.base import Protocol
-from concur.errors import BadInput, whole
+from concur.errors import BadInput, InputWarning, whole
+from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
 from concur.parallel import in_processes
-from concur.score.metrics import METRICS
+from concur.score.candidates import Named, chosen
+from concur.score.placement import Placement, place
+from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Comparison, Row, row_of
 from concur.score.run import Run, Task, run
-from concur.score.setting import CLIENTS, REPLICAS, Setting, cores, seeds_of, setting
+from concur.score.setting import REPLICAS, Setting, cores, seeds_of, setting
 from concur.score.story import Shown, fitted, shown, story, withheld
+from concur.score.sweep import Sweep, at_rate, rate_range
 from concur.simulate.networks import Network
-from concur.workloads import Workload
+from concur.workloads import Recorded, Workload
 
-SEEDS_TO_RANK = 4
-EXHIBIT = "is an exhibit, known to be wrong"
-NO_LOG = "decides single values and runs no log of commands"
+__all__ = [
+    "ROW_METRICS",
+    "SEEDS_TO_RANK",
+    "Comparison",
+    "Plan",
+    "Row",
+    "Stopped",
+    "compare",
+    "execute",
+    "prepare",
+]
 
 Progress = Callable[[int, int, str], None]
-"""Called with how many runs are done, how many there are, and what was done last."""
-
-ROW_METRICS = tuple(name for name in METRICS if name != "latency_ms_mean")
-
-
-class Row(msgspec.Struct, frozen=True):
-    """One protocol: its figures, or why there are none.
-
-    `figures` is empty if a history was inconsistent or a property broke: such a protocol has no
-    speed. `spread` holds the least and the greatest of several seeds. `baseline` says that the
-    protocol does not go on when a replica is down, so that it cannot win anything.
-    """
-
-    protocol: str
-    summary: str
-    parameters: dict[str, Any]
-    baseline: bool
-    valid: "bool | Literal['unknown']"
-    consistency: str
-    reason: str
-    figures: dict[str, float | None]
-    spread: dict[str, tuple[float, float]]
-    runs: tuple[Run, ...]
-
-    def as_json(self) -> dict[str, Any]:
-        """The row as scripts read it; a figure that does not exist is null."""
-        row: dict[str, Any] = {"protocol": self.protocol}
-        row |= {name: self.figures.get(name) for name in ROW_METRICS}
-        row["commands"] = None if row["commands"] is None else round(row["commands"])
-        row |= {"consistency": self.consistency, "valid": self.valid, "reason": self.reason}
-        row |= {"operations_checked": sum(found.verdict.operations for found in self.runs)}
-        row |= {"seeds": [found.seed for found in self.runs]}
-        row |= {"parameters": self.parameters, "spread": self.spread}
-        return row
-
-
-class Comparison(msgspec.Struct, frozen=True):
-    """What a comparison found. `stories` are the faults by seed; `complete` is False if it was
-    stopped before all runs were done."""
-
-    setting: Setting
-    faults: str
-    seeds: tuple[int, ...]
-    rows: tuple[Row, ...]
-    skipped: dict[str, str]
-    stories: dict[int, tuple[Shown, ...]]
-    left_out: tuple[str, ...] = ()
-    complete: bool = True
-
-    def separated(self, one: Row, other: Row, name: str) -> bool:
-        """Whether two figures differ by more than the seeds' spread."""
-        if len(self.seeds) < SEEDS_TO_RANK or not {name} <= one.spread.keys() & other.spread.keys():
-            return False
-        (low, high), (least, most) = one.spread[name], other.spread[name]
-        return high < least or most < low
-
-    @property
-    def valid(self) -> "bool | Literal['unknown']":
-        """False if a row is inconsistent; otherwise "unknown" if one could not be decided."""
-        if any(row.valid is False for row in self.rows):
-            return False
-        return "unknown" if any(row.valid == "unknown" for row in self.rows) else True
-
-    def as_json(self) -> dict[str, Any]:
-        """The comparison as `concur compare --json` prints it."""
-        import concur
-        from concur.score.words import findings
-
-        given = self.setting
-        return {
-            "rows": [row.as_json() for row in self.rows],
-            "findings": findings(self),
-            "skipped": [{"protocol": k, "reason": v} for k, v in self.skipped.items()],
-            "complete": self.complete,
-            "concur": concur.__version__,
-            "network": given.network.name,
-            "workload": given.workload.name,
-            "machine": given.machine.name,
-            "faults": self.faults,
-            "faults_left_out": list(self.left_out),
-            "replicas": given.replicas,
-            "spares": given.spares,
-            "clients": given.clients,
-            "seconds": given.seconds,
-            "warmup_s": given.warmup_s,
-            "seeds": list(self.seeds),
-            "fault_stories": {
-                str(seed): [msgspec.structs.asdict(fault) for fault in told]
-                for seed, told in self.stories.items()
-            },
-        }
-
-
-class Stopped(KeyboardInterrupt):
-    """Ctrl-C: `comparison` holds the runs that were done."""
-
-    def __init__(self, comparison: Comparison) -> None:
-        super().__init__("stopped")
-        self.comparison = comparison
-
-
-class Plan(msgspec.Struct, frozen=True):
-    """A comparison that was checked and has not been run."""
-
-    protocols: tuple[Protocol, ...]
-    labels: tuple[str, ...]
-    skipped: dict[str, str]
-    setting: Setting
-    faults: str
-    seeds: tuple[int, ...]
-    schedules: tuple[Schedule, ...]
-    left_out: tuple[str, ...]
-
-    @property
-    def runs(self) -> int:
-        return len(self.protocols) * len(self.seeds)
-
-    def tasks(self) -> Iterator[Task]:
-        """Seed by seed, so that what there is when it is stopped compares all protocols."""
-        given = self.setting
-        for seed, told in zip(self.seeds, self.schedules, strict=True):
-            for index, protocol in enumerate(self.protocols):
-                mine = fitted(
-                    told,
-                    protocol,
-                    replicas=given.replicas,
-                    clients=given.clients,
-                    spares=given.spares,
-                )
-                yield Task(index, protocol, seed, mine, given)
+"""Called with the number of finished runs, the number known so far, and the last one's name."""
 
 
 def compare(
-    protocols: "Sequence[str | Protocol | type[Protocol]] | None" = None,
+    protocols: "Named | Sequence[Named] | None" = None,
     *,
-    network: "str | Network" = "lan",
-    workload: "str | Workload | None" = None,
-    faults: "str | Schedule" = "none",
+    network: "str | os.PathLike[str] | Network" = "lan",
+    workload: "str | os.PathLike[str] | Workload | None" = None,
+    faults: "str | os.PathLike[str] | Schedule" = "none",
     replicas: int = REPLICAS,
-    clients: int = CLIENTS,
+    clients: int | None = None,
     seconds: float | None = None,
     warmup_s: float | None = None,
-    seeds: "int | Sequence[int]" = 0,
+    seeds: "int | Iterable[int]" = 0,
     machine: "str | Machine[Any, Any] | None" = None,
     spares: int | None = None,
+    leader: str | None = None,
+    replica_regions: "str | Sequence[str] | None" = None,
+    client_regions: "str | Sequence[str] | None" = None,
+    disk_sync_ms: float | None = None,
+    sweep: bool = False,
+    sweep_max: float | None = None,
     jobs: int | None = None,
     check_s_max: float = 60.0,
     progress: Progress | None = None,
 ) -> Comparison:
-    """Run each protocol once for each seed, check every history, and put the figures side by side.
+    """Simulate each protocol once for each seed, check every history, and compare the results.
 
-    Protocols are names, classes or instances; None means all that run a log. `spares` are replicas
-    beside those of protocols that can change their members; None: two if members are to change.
-    `jobs` is how many processes run at once, by default as many as there are cores. Raises BadInput
-    before anything runs, and `Stopped`, with what there is so far, on Ctrl-C.
+    Measurement starts when a leader is elected, sessions are open and the records are loaded.
+
+    Parameters
+    ----------
+    protocols : str, Protocol, class, or a list of these, optional
+        A string is a name, `package.module:Class` or `file.py:Class`, optionally followed by
+        `:key=value,...` with the protocol's parameters, `replicas` or `leader`. Default: every
+        protocol that replicates a log and can run on the network.
+    network : str, path or Network, default "lan"
+        A preset such as "wan-5", or a file of round-trip times (docs/networks.md).
+    workload : str, path or Workload, optional
+        A preset such as "ycsb-b:rate_total=500", a YCSB property file, or a trace
+        (docs/workloads.md). Default: "ycsb-a" in a closed loop, or what fits `machine`.
+    faults : str, path or Schedule, default "none"
+        "all", kinds such as "leader-crash,region-down:virginia", or a JSON schedule
+        (docs/faults.md). All protocols get the same faults at the same times.
+    replicas : int, default 5
+        The number of replicas of each protocol that does not name its own.
+    clients : int, optional
+        Default: 50, more if `rate_total` needs them, or as many as a trace names.
+    seconds : float, optional
+        The length of the load in simulated seconds. Default: all of a trace; otherwise 30, or 5
+        if messages take under a millisecond.
+    warmup_s : float, optional
+        Seconds at the start of the load that metrics leave out. Default: 0 for a trace, otherwise
+        a tenth of the load and at most 2.
+    seeds : int or iterable of int, default 0
+        One seed, or several such as `range(4)`. Protocols are ranked from four seeds on.
+    machine : str or Machine, optional
+        The replicated state machine. Default: the one that the workload is for.
+    spares : int, optional
+        Extra replicas that a membership change can add. Default: 2 if `faults` has such a change.
+    leader : str, optional
+        The leader's region. Default: the best one for the clients by round-trip arithmetic.
+    replica_regions : list of str, optional
+        Where replicas go, round robin. Default: as the network says, or else the leader's region
+        and the others, nearest first.
+    client_regions : list of str, optional
+        Where clients go, round robin. Default: as the trace or the network says, or else all.
+    disk_sync_ms : float, optional
+        How long a disk sync takes, in milliseconds. Default: 0.1.
+    sweep : bool, default False
+        Also raise the offered load until each protocol saturates, and find its knee. A closed-loop
+        workload then runs in an open loop, at the lowest load of the sweep.
+    sweep_max : float, optional
+        The highest load of the sweep, in commands per second. Implies `sweep`.
+    jobs : int, optional
+        How many processes run at once. Default: one for each core. It changes no result.
+    check_s_max : float, default 60
+        Seconds of real time for checking one history, after which its verdict is "unknown".
+    progress : callable, optional
+        Called as `progress(done, total, name)` after each run.
+
+    Returns
+    -------
+    Comparison
+        Its `rows`, `findings()`, `to_pandas()` and `plot_*()` methods hold the results.
+
+    Raises
+    ------
+    BadInput
+        For an invalid argument or file, before anything runs.
+    Stopped
+        On Ctrl-C; its `comparison` holds the finished runs.
+
+    Examples
+    --------
+    >>> result = compare(["raft", "raft:reads=lease"], network="wan-3", seconds=3, jobs=1)
+    >>> [row.leader_region for row in result.rows]
+    ['virginia', 'virginia']
     """
     plan = prepare(
         protocols,
@@ -200,199 +151,234 @@ def compare(
         seeds=seeds,
         machine=machine,
         spares=spares,
+        leader=leader,
+        replica_regions=replica_regions,
+        client_regions=client_regions,
+        disk_sync_ms=disk_sync_ms,
+        sweep=sweep,
+        sweep_max=sweep_max,
         check_s_max=check_s_max,
     )
     return execute(plan, jobs=jobs, progress=progress)
 
 
+class Stopped(KeyboardInterrupt):
+    """Raised on Ctrl-C; `comparison` holds the runs that were finished."""
+
+    def __init__(self, comparison: Comparison) -> None:
+        super().__init__("stopped")
+        self.comparison = comparison
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """A comparison that was checked and has not been run."""
+
+    protocols: tuple[Protocol, ...]
+    labels: tuple[str, ...]
+    placements: tuple[Placement, ...]
+    skipped: dict[str, str]
+    setting: Setting
+    faults: str
+    seeds: tuple[int, ...]
+    schedules: dict[tuple[int, int], Schedule]
+    """By the number of replicas and the seed."""
+    left_out: tuple[str, ...]
+    sweep: tuple[float, float] | None
+    """The first and the highest load of the sweep."""
+    notes: tuple[str, ...]
+
+    @property
+    def runs(self) -> int:
+        return len(self.protocols) * len(self.seeds)
+
+    def tasks(self) -> Iterator[Task]:
+        """Yield the runs seed by seed, so that an interrupted comparison covers all protocols."""
+        given = self.setting
+        for seed in self.seeds:
+            for index, protocol in enumerate(self.protocols):
+                placement = self.placements[index]
+                replicas = len(placement.replicas)
+                faults = fitted(
+                    self.schedules[replicas, seed],
+                    protocol,
+                    replicas=replicas,
+                    clients=given.clients,
+                    spares=given.spares,
+                )
+                yield Task(index, protocol, seed, faults, given, placement)
+
+    def sweep_task(self, index: int, rate: float) -> Task:
+        """Return one step of a protocol's sweep; it keeps the placement of the replicas."""
+        given = at_rate(self.setting, rate)
+        placement = Placement(self.placements[index].replicas, given.region_of_clients())
+        return Task(index, self.protocols[index], self.seeds[0], Schedule(), given, placement)
+
+
 def prepare(
-    protocols: "Sequence[str | Protocol | type[Protocol]] | None" = None,
+    protocols: "Named | Sequence[Named] | None" = None,
     *,
-    faults: "str | Schedule" = "none",
-    seeds: "int | Sequence[int]" = 0,
-    **given: Any,
+    faults: "str | os.PathLike[str] | Schedule" = "none",
+    seeds: "int | Iterable[int]" = 0,
+    sweep: bool = False,
+    sweep_max: float | None = None,
+    **conditions: Any,
 ) -> Plan:
-    """Check everything that `compare` is asked for, and run nothing. Raises BadInput."""
-    where = setting(**given)
-    wanted, skipped = _chosen(protocols, where)
-    for protocol in wanted:
-        protocol.validate(where.replicas)
-    if where.spares and not any(protocol.tags.membership for protocol in wanted):
+    """Check the arguments of `compare`, and run nothing. Raises BadInput."""
+    numbers = seeds_of(seeds)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", InputWarning)
+        given = setting(**conditions)
+    for warning in caught:
+        warnings.warn(warning.message, stacklevel=3)
+    rates = rate_range(given, sweep_max) if sweep or sweep_max is not None else None
+    if rates is not None and not given.workload.open_loop:
+        given = msgspec.structs.replace(given, workload=at_rate(given, rates[0]).workload)
+    candidates, skipped = chosen(protocols, given)
+    wanted = tuple(one.protocol for one in candidates)
+    if given.spares and not any(protocol.tags.membership for protocol in wanted):
         names = ", ".join(dict.fromkeys(protocol.label for protocol in wanted))
         raise BadInput(
-            f"spares: {where.spares}, but {names} never change their members, expected others or 0"
+            f"spares: {given.spares}, but {names} never change their members, expected others or 0"
         )
-    numbers = seeds_of(seeds)
-    schedules = tuple(
-        story(
-            faults,
-            wanted,
-            seed=seed,
-            replicas=where.replicas,
-            clients=where.clients,
-            seconds=where.seconds,
-            spares=where.spares,
-            network=where.network,
+    placements = tuple(
+        place(
+            given,
+            one.replicas or given.replicas,
+            given.leader if one.leader is None else given.network.region(one.leader),
         )
-        for seed in numbers
+        for one in candidates
     )
-    left_out = withheld(
-        faults,
-        wanted,
-        replicas=where.replicas,
-        clients=where.clients,
-        spares=where.spares,
+    spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
+    schedules = {}
+    left_out: list[str] = []
+    for replicas in dict.fromkeys(len(placement.replicas) for placement in placements):
+        sizes: dict[str, Any] = {"replicas": replicas, "clients": given.clients}
+        sizes["spares"] = given.spares
+        for seed in numbers:
+            schedules[replicas, seed] = story(
+                spec, wanted, seed=seed, seconds=given.seconds, network=given.network, **sizes
+            )
+        left_out += withheld(spec, wanted, **sizes)
+    labels = tuple(one.label for one in candidates)
+    for label, placement in zip(labels, placements, strict=True):
+        for fault in schedules[len(placement.replicas), numbers[0]].faults:
+            if isinstance(fault, RegionDown) and fault.region not in placement.replicas:
+                left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
+    notes = [str(w.message) for w in caught if w.category is InputWarning]
+    if (
+        isinstance(given.workload, Recorded)
+        and given.workload.client_regions(given.clients) is None
+    ):
+        regions = sorted(set(placements[0].clients))
+        if len(given.network.regions) > 1:
+            notes.append(f"The trace has no region column; clients are in {', '.join(regions)}.")
+    return Plan(
+        protocols=wanted,
+        labels=labels,
+        placements=placements,
+        skipped=skipped,
+        setting=given,
+        faults=spec.removeprefix("@") if isinstance(spec, str) else "written by hand",
+        seeds=numbers,
+        schedules=schedules,
+        left_out=tuple(dict.fromkeys(left_out)),
+        sweep=rates,
+        notes=tuple(dict.fromkeys(notes)),
     )
-    named = faults if isinstance(faults, str) else "written by hand"
-    return Plan(tuple(wanted), _labels(wanted), skipped, where, named, numbers, schedules, left_out)
 
 
 def execute(plan: Plan, *, jobs: int | None = None, progress: Progress | None = None) -> Comparison:
-    """Run a plan. Raises `Stopped` on Ctrl-C, with the runs that were done."""
+    """Run a plan. Raises `Stopped` on Ctrl-C, with the runs that were finished."""
     jobs = cores() if jobs is None else jobs
     whole("jobs", jobs, 1, 1024)
-    done: list[Run] = []
-    stream = in_processes(run, plan.tasks(), min(jobs, plan.runs), ordered=False)
+    execution = _Execution(plan, min(jobs, plan.runs), progress)
     try:
-        for found in stream:
-            done.append(found)
-            if progress is not None:
-                what = f"{plan.labels[found.index]}, seed {found.seed}"
-                progress(len(done), plan.runs, what)
+        execution.run_seeds()
+        if plan.sweep is not None:
+            execution.run_sweeps(*plan.sweep)
     except KeyboardInterrupt:
-        raise Stopped(_collected(plan, done)) from None
-    finally:
-        stream.close()
-    return _collected(plan, done)
+        raise Stopped(execution.collect(complete=False)) from None
+    return execution.collect(complete=True)
 
 
-def _collected(plan: Plan, done: list[Run]) -> Comparison:
-    """Rows in the order asked for, whichever run ended first.
+class _Execution:
+    """The runs of a plan that have finished."""
 
-    Of a comparison that was stopped, only seeds that all protocols went through, if there are any.
-    """
-    everyone = len(plan.protocols)
-    complete = len(done) == plan.runs
-    by_all = {s for s in plan.seeds if sum(r.seed == s for r in done) == everyone}
-    if by_all:
-        done = [r for r in done if r.seed in by_all]
-    rows = []
-    for index, protocol in enumerate(plan.protocols):
-        mine = sorted((r for r in done if r.index == index), key=lambda r: plan.seeds.index(r.seed))
-        if mine:
-            rows.append(_row(plan.labels[index], protocol, tuple(mine)))
-    return Comparison(
-        setting=plan.setting,
-        faults=plan.faults,
-        seeds=plan.seeds,
-        rows=tuple(rows),
-        skipped=plan.skipped,
-        stories={
-            seed: tuple(shown(told)) for seed, told in zip(plan.seeds, plan.schedules, strict=True)
-        },
-        left_out=plan.left_out,
-        complete=complete,
-    )
+    def __init__(self, plan: Plan, jobs: int, progress: Progress | None) -> None:
+        self.plan, self.jobs, self.progress = plan, jobs, progress
+        self.runs: list[Run] = []
+        self.sweeps = [Sweep() for _ in plan.protocols]
+        self.sweep_runs: list[Run] = []
+        self.total = plan.runs
 
+    def run_seeds(self) -> None:
+        with closing(in_processes(run, self.plan.tasks(), self.jobs, ordered=False)) as results:
+            for result in results:
+                self.runs.append(result)
+                self._report(result, f"seed {result.seed}")
 
-def _row(label: str, protocol: Protocol, runs: tuple[Run, ...]) -> Row:
-    broken = next((r for r in runs if r.valid is False), None)
-    undecided = next((r for r in runs if r.valid == "unknown"), None)
-    told = broken or undecided
-    figures, spread = ({}, {}) if broken else _figures(runs)
-    kind = runs[0].verdict.consistency
-    return Row(
-        protocol=label,
-        summary=protocol.summary,
-        parameters={
-            name: value
-            for name, value in protocol.get_params(deep=False).items()
-            if value != protocol.parameters[name].default
-        },
-        baseline=_is_baseline(protocol),
-        valid=False if broken else "unknown" if undecided else True,
-        consistency=_consistency(kind, runs),
-        reason=f"seed {told.seed}: {told.reason}" if told else "",
-        figures=figures,
-        spread=spread,
-        runs=runs,
-    )
+    def run_sweeps(self, first: float, most: float) -> None:
+        """Run the next step of every unfinished sweep, round by round."""
+        while True:
+            broken = {r.index for r in (*self.runs, *self.sweep_runs) if r.valid is False}
+            rates = {
+                index: rate
+                for index, sweep in enumerate(self.sweeps)
+                if index not in broken and (rate := sweep.next_rate(first, most)) is not None
+            }
+            if not rates:
+                return
+            tasks = {index: self.plan.sweep_task(index, rate) for index, rate in rates.items()}
+            self.total += len(tasks)
+            with closing(in_processes(run, tasks.values(), self.jobs, ordered=False)) as results:
+                for result in results:
+                    i = result.index
+                    self.sweep_runs.append(result)
+                    self.sweeps[i] = self.sweeps[i].added(tasks[i].setting, rates[i], result)
+                    self._report(result, f"{rates[i]:,.0f} commands/s")
 
+    def _report(self, result: Run, what: str) -> None:
+        if self.progress is not None:
+            done = len(self.runs) + len(self.sweep_runs)
+            self.progress(done, self.total, f"{self.plan.labels[result.index]}, {what}")
 
-def _is_baseline(protocol: Protocol) -> bool:
-    """Whether it is one server and no more: a bound for the others, not their competitor."""
-    servers = [role.count for role in protocol.roles() if role.place == "replica"]
-    return servers == [1] and not protocol.tags.crash_tolerant
+    def collect(self, *, complete: bool) -> Comparison:
+        """Return the rows in the order of the plan.
 
+        After an interruption, keep only the seeds that all protocols finished, if there are any.
+        """
+        plan = self.plan
+        by_seed: dict[int, list[Run]] = {seed: [] for seed in plan.seeds}
+        for result in self.runs:
+            by_seed[result.seed].append(result)
+        shared = {s: runs for s, runs in by_seed.items() if len(runs) == len(plan.protocols)}
+        by_seed = shared or {seed: runs for seed, runs in by_seed.items() if runs} or by_seed
+        rows = []
+        for i, protocol in enumerate(plan.protocols):
+            own = tuple(r for runs in by_seed.values() for r in runs if r.index == i)
+            if own:
+                sweep = self.sweeps[i] if self.sweeps[i].points else None
+                steps = tuple(r for r in self.sweep_runs if r.index == i)
+                regions = plan.placements[i].replicas
+                rows.append(row_of(plan.labels[i], protocol, own, regions, sweep, steps))
+        return Comparison(
+            setting=plan.setting,
+            faults=plan.faults,
+            seeds=tuple(by_seed),
+            rows=tuple(rows),
+            skipped=plan.skipped,
+            stories={seed: self._faults(seed, runs) for seed, runs in by_seed.items()},
+            left_out=plan.left_out,
+            complete=complete,
+            notes=plan.notes,
+        )
 
-def _consistency(kind: str, runs: tuple[Run, ...]) -> str:
-    found = [r.verdict.valid for r in runs]
-    if False in found:
-        return f"not {kind}"
-    return "undecided" if "unknown" in found else kind
-
-
-def _figures(
-    runs: tuple[Run, ...],
-) -> tuple[dict[str, float | None], dict[str, tuple[float, float]]]:
-    """Medians and ranges. What is divided by the commands does not exist if there were none."""
-    figures: dict[str, float | None] = {}
-    spread = {}
-    for name in ROW_METRICS:
-        needs_commands = name.startswith("latency") or name.endswith("_per_command")
-        values = [r.metrics[name] for r in runs if r.metrics["commands"] or not needs_commands]
-        figures[name] = statistics.median(values) if values else None
-        if len(values) > 1:
-            spread[name] = (min(values), max(values))
-    return figures, spread
-
-
-def _chosen(
-    protocols: "Sequence[str | Protocol | type[Protocol]] | None", where: Setting
-) -> tuple[list[Protocol], dict[str, str]]:
-    """Instances of what was asked for, and what is skipped with the reason.
-
-    Whoever names a protocol gets it on any network; of all there are, those that need more than
-    the network has are skipped. What somebody has set in a protocol is checked even if it is
-    skipped. Raises BadInput.
-    """
-    from concur.protocols import all_protocols, exhibits
-    from concur.protocols import protocol as find
-
-    asked = list(all_protocols()) if protocols is None else list(protocols)
-    found = []
-    for one in asked:
-        kind = find(one) if isinstance(one, str) else one
-        found.append(kind() if isinstance(kind, type) else kind)
-    for one in found:
-        if one != type(one)():
-            one.validate(where.replicas)
-    skipped = {p.label: NO_LOG for p in found if not p.tags.log}
-    if {type(one) for one in found} == set(all_protocols()):  # nobody has named any
-        skipped |= {kind.name: EXHIBIT for kind in exhibits()}
-        lacking = {p.label: where.network.lacks(p.tags.needs) for p in found}
-        skipped |= {
-            name: f"needs what {where.network.name} has not: {', '.join(needs).replace('_', ' ')}"
-            for name, needs in lacking.items()
-            if needs
-        }
-    wanted = [p for p in found if p.label not in skipped]
-    if not wanted:
-        why = "; ".join(f"{name} {reason}" for name, reason in skipped.items()) or "none was named"
-        raise BadInput(f"nothing to compare: {why}, expected a protocol that runs a log")
-    return wanted, skipped
-
-
-def _labels(protocols: "list[Protocol]") -> tuple[str, ...]:
-    """Names, with what differs from the defaults where one protocol is there more than once."""
-    names = [p.label for p in protocols]
-    labels = []
-    for protocol in protocols:
-        label = protocol.label
-        if names.count(label) > 1:
-            changed = repr(protocol).partition("(")[2].removesuffix(")")
-            label += f" ({changed or 'defaults'})"
-        while label in labels:
-            label += " again"
-        labels.append(label)
-    return tuple(labels)
+    def _faults(self, seed: int, runs: list[Run]) -> tuple[Shown, ...]:
+        """Describe a seed's faults by region, as the first row has them."""
+        placement = self.plan.placements[0]
+        faults = self.plan.schedules[len(placement.replicas), seed]
+        if len(self.plan.setting.network.regions) == 1:
+            return tuple(shown(faults))
+        seen = [r.leader_at_faults for r in runs if len(r.leader_at_faults) == len(faults.faults)]
+        leaders = [each[0] if len(set(each)) == 1 else None for each in zip(*seen, strict=True)]
+        return tuple(shown(faults, placement.region_of, leaders))

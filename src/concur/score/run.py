@@ -1,7 +1,9 @@
-"""One run of a comparison: one protocol, one seed; and what is kept of it."""
+"""Run one protocol with one seed, and summarise the result for tables and charts."""
 
 import math
-from typing import Any
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterable
 
 import msgspec
 
@@ -9,29 +11,35 @@ from concur.base import Protocol
 from concur.faults.schedule import Schedule
 from concur.histories import Verdict
 from concur.properties import Violation
-from concur.score.setting import Setting
+from concur.score.measurement import Measurement
+from concur.score.placement import Placement
+from concur.score.setting import SECONDS_MAX, Setting
+from concur.simulate.metrics import Samples, percentile_ns
 
 BINS = 150
 """Bars of the timeline."""
 LATENCY_STEPS = 50
 """Steps of the latency histogram for each factor of ten; each is 4.7 % wide."""
+KEEPING_UP = 0.95
+"""The share of the offered load that a protocol must answer not to count as saturated."""
 
 
 class Task(msgspec.Struct, frozen=True):
-    """What a worker is asked to do; `index` tells which protocol of the comparison it is."""
+    """One run for a worker; `index` is the protocol's row in the comparison."""
 
     index: int
     protocol: Protocol
     seed: int
     schedule: Schedule
     setting: Setting
+    placement: Placement
 
 
 class Run(msgspec.Struct, frozen=True):
-    """What came of it.
+    """The result of one run.
 
-    `timeline` counts the commands completed in each of `BINS` equal parts of the run, `latencies`
-    those in each step of a logarithmic histogram (see `latency_ms`).
+    `timeline` counts the commands answered in each of `BINS` equal parts of the load, and
+    `latencies` those in each step of a logarithmic histogram (see `latency_ms`).
     """
 
     index: int
@@ -42,17 +50,30 @@ class Run(msgspec.Struct, frozen=True):
     coverage: dict[str, int]
     timeline: tuple[int, ...]
     latencies: dict[int, int]
+    latency_ms_by_region: dict[str, dict[str, float]] = {}
+    leader_region: str | None = None
+    leader_region_at_end: str | None = None
+    leader_at_faults: tuple[str | None, ...] = ()
+    fast_path_share: float | None = None
+    queued_share: float = 0.0
+    """The share of requests that waited in their client's queue."""
+    saturated_at: float | None = None
+    """Commands answered per second, if an open loop offered more than that."""
+    limited_by_clients: bool = False
+    """Requests queued at the clients although the servers answered without delay."""
+    seconds: float = 0.0
+    """The length of the timeline."""
 
     @property
     def valid(self) -> "bool | str":
-        """True: linearizable, and no property broke. "unknown": the check did not end."""
+        """True if linearizable and no property was violated; "unknown" if the check timed out."""
         if self.violations or self.verdict.valid is False:
             return False
         return self.verdict.valid
 
     @property
     def reason(self) -> str:
-        """Why it is not valid; "" if it is."""
+        """Why the run is not valid; "" if it is."""
         if self.violations:
             broken = self.violations[0]
             return f"{broken.property}: {broken.reason}"
@@ -60,20 +81,30 @@ class Run(msgspec.Struct, frozen=True):
 
 
 def run(task: Task) -> Run:
-    """Simulate, check, and keep what the tables and charts need."""
-    from concur.simulate.simulation import Simulation
-
+    """Simulate, check and summarise one run."""
     given = task.setting
-    done = Simulation(
+    seconds = given.seconds
+    if given.whole_trace:  # a request that is due at the very end still counts
+        seconds = seconds + 0.002 if given.workload.open_loop else SECONDS_MAX
+    done = Measurement(
         task.protocol,
-        replicas=given.replicas,
+        replicas=len(task.placement.replicas),
         clients=given.clients,
         spares=given.spares if task.protocol.tags.membership else None,
-        network=given.network,
+        network=task.placement.on(given.network),
         machine=given.machine,
         seed=task.seed,
+        costs=given.costs,
         check_s_max=given.check_s_max,
-    ).run(given.workload, faults=task.schedule, seconds=given.seconds, warmup_s=given.warmup_s)
+        whole_trace=given.whole_trace,
+    ).run(given.workload, faults=task.schedule, seconds=seconds, warmup_s=given.warmup_s)
+    samples, origin_ns = done.samples_, done.origin_ns_
+    span_ns = max(samples.to_ns - origin_ns, 1)
+    fast = task.protocol.fast_path_commits(samples.observed)
+    writes = samples.writes_answered
+    unloaded_ns = 2 * done.world_.round_trip_max_ns()
+    calm_from_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
+    requests = max(len(samples.latencies), 1)
     return Run(
         index=task.index,
         seed=task.seed,
@@ -81,27 +112,66 @@ def run(task: Task) -> Run:
         verdict=done.verdict_,
         violations=done.violations_,
         coverage=done.coverage_,
-        timeline=_timeline(done.samples_.ends, given.seconds),
-        latencies=_histogram(done.samples_.latencies),
+        timeline=_timeline((end - origin_ns for end in samples.ends), span_ns),
+        latencies=_histogram(samples.latencies),
+        latency_ms_by_region=_by_region(samples, task.placement.clients),
+        leader_region=done.leader_,
+        leader_region_at_end=done.leader_region(),
+        leader_at_faults=tuple(done.leader_at_faults_),
+        fast_path_share=None if fast is None or not writes else min(fast / writes, 1.0),
+        queued_share=samples.queued / max(len(samples.due), 1),
+        saturated_at=_saturation(samples, calm_from_ns) if given.workload.open_loop else None,
+        limited_by_clients=bool(samples.queued)
+        and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
+        seconds=span_ns / 1e9,
     )
 
 
+def _saturation(samples: Samples, calm_from_ns: int) -> float | None:
+    """Return the rate of answers if it stays below the offered load when no fault is active.
+
+    Both halves of that period must fall short by more than Poisson noise, so that a single burst
+    or an election is not taken for saturation.
+    """
+    if not samples.due or not samples.ends:
+        return None
+    start = max(samples.from_ns, calm_from_ns, *(end for _, end in samples.outages))
+    end = samples.due[-1]
+    if end <= start:
+        return None
+    ends = sorted(samples.ends)
+    marks = start, (start + end) // 2, end
+    due = [bisect_right(samples.due, mark) for mark in marks]
+    answered = [bisect_right(ends, mark) for mark in marks]
+    for half in (1, 2):
+        offered, served = due[half] - due[half - 1], answered[half] - answered[half - 1]
+        if served >= min(KEEPING_UP * offered, offered - 3 * math.sqrt(offered)):
+            return None
+    return (answered[2] - answered[0]) * 1e9 / (end - start)
+
+
+def _by_region(samples: Samples, regions: tuple[str, ...]) -> dict[str, dict[str, float]]:
+    latencies: defaultdict[str, list[int]] = defaultdict(list)
+    for client, latency_ns in zip(samples.clients, samples.latencies, strict=True):
+        latencies[regions[client]].append(latency_ns)
+    return {
+        region: {"p50": percentile_ns(ns, 0.5) / 1e6, "p99": percentile_ns(ns, 0.99) / 1e6}
+        for region in sorted(latencies)
+        if (ns := sorted(latencies[region]))
+    }
+
+
 def latency_ms(step: int) -> float:
-    """The upper end of a step of the latency histogram, in milliseconds."""
+    """Return the upper end of a step of the latency histogram, in milliseconds."""
     return float(10 ** ((step + 1) / LATENCY_STEPS) / 1e6)
 
 
-def _histogram(latencies: Any) -> dict[int, int]:
-    counts: dict[int, int] = {}
-    for latency_ns in latencies:
-        step = int(math.log10(max(latency_ns, 1)) * LATENCY_STEPS)
-        counts[step] = counts.get(step, 0) + 1
-    return counts
+def _histogram(latencies: Iterable[int]) -> dict[int, int]:
+    return dict(Counter(int(math.log10(max(ns, 1)) * LATENCY_STEPS) for ns in latencies))
 
 
-def _timeline(ends: Any, seconds: float) -> tuple[int, ...]:
+def _timeline(ends: Iterable[int], span_ns: int) -> tuple[int, ...]:
     counts = [0] * BINS
-    width_ns = seconds * 1e9 / BINS
     for end_ns in ends:
-        counts[min(int(end_ns / width_ns), BINS - 1)] += 1
+        counts[min(end_ns * BINS // span_ns, BINS - 1)] += 1
     return tuple(counts)

@@ -1,15 +1,20 @@
-"""The setting of a comparison: where the protocols run, and what clients ask of them."""
+"""Resolve and check the conditions that all runs of a comparison share."""
 
+import math
 import os
-from collections.abc import Sequence
+import warnings
+from collections.abc import Iterable, Sequence
+from itertools import islice
 from typing import Any
 
 import msgspec
 
-from concur.errors import BadInput, between, whole
+from concur.errors import BadInput, InputWarning, between, whole
 from concur.machines import Machine, machine
+from concur.parts.sessions import IN_FLIGHT_MAX
+from concur.simulate.costs import Costs, Disk
 from concur.simulate.networks import Network, network
-from concur.workloads import Workload, default_workload, workload
+from concur.workloads import Mix, Recorded, Workload, default_workload, workload
 
 REPLICAS = 5
 CLIENTS = 50
@@ -20,11 +25,15 @@ FAR_NS = 1_000_000
 
 SEEDS_MAX = 1_000_000
 CLIENTS_MAX = 100_000
+CLIENTS_ADDED_MAX = 4000
+"""The most clients that are created to carry a total rate; a replica keeps 4,096 sessions."""
 SECONDS_MAX = 1_000_000.0
+LONG_TRACE_S = 900.0
+DISK_SYNC_MS_MAX = 10_000.0
 
 
 class Setting(msgspec.Struct, frozen=True):
-    """Everything that the runs of a comparison share, resolved and checked."""
+    """The conditions of a comparison."""
 
     network: Network
     workload: Workload
@@ -32,62 +41,189 @@ class Setting(msgspec.Struct, frozen=True):
     replicas: int
     clients: int
     seconds: float
+    """The length of the load. For a whole trace without times it is an estimate."""
     warmup_s: float
     check_s_max: float
     spares: int | None = None
-    """Replicas beside those, where members can change. None: some if they are to."""
+    """Replicas that are not members at first. None: two if the membership is to change."""
+    costs: Costs = Costs()
+    leader: str | None = None
+    """The region of the leader. None: the best one for the clients."""
+    replica_regions: tuple[str, ...] = ()
+    """Where replicas go, round robin. Empty: in and around the leader's region."""
+    client_regions: tuple[str, ...] = ()
+    """Where clients go, round robin, unless a trace places them."""
+    whole_trace: bool = False
+    """The workload is a trace, and the run measures all of it and ends with it."""
+    clients_given: bool = True
+
+    def region_of_clients(self) -> tuple[str, ...]:
+        """Return the region of each client. Raises BadInput if a trace names an unknown one."""
+        recorded = self.workload.client_regions(self.clients)
+        if recorded is not None:
+            try:
+                known = {name: self.network.region(name) for name in dict.fromkeys(recorded)}
+            except BadInput as error:
+                raise BadInput(f"workload {self.workload.name}, column region: {error}") from None
+            return tuple(known[name] for name in recorded)
+        regions = self.client_regions
+        return tuple(regions[i % len(regions)] for i in range(self.clients))
+
+    def offered(self) -> float | None:
+        """Return the offered load in commands per second; None for a closed loop."""
+        load = self.workload
+        if isinstance(load, Recorded):
+            duration_s = load.duration_s()
+            return load.operations() / duration_s if duration_s else None
+        return load.rate_total if load.rate is None else load.rate * self.clients
+
+    def round_trip_max_s(self) -> float:
+        """Return the longest round trip of the network, with one disk sync."""
+        return _round_trip_max_s(self.network, self.costs)
 
 
 def setting(
     *,
-    network: "str | Network" = "lan",
-    workload: "str | Workload | None" = None,
+    network: "str | os.PathLike[str] | Network" = "lan",
+    workload: "str | os.PathLike[str] | Workload | None" = None,
     machine: "str | Machine[Any, Any] | None" = None,
     replicas: int = REPLICAS,
-    clients: int = CLIENTS,
+    clients: int | None = None,
     seconds: float | None = None,
     warmup_s: float | None = None,
     check_s_max: float = 60.0,
     spares: int | None = None,
+    leader: str | None = None,
+    replica_regions: "str | Sequence[str] | None" = None,
+    client_regions: "str | Sequence[str] | None" = None,
+    disk_sync_ms: float | None = None,
 ) -> Setting:
-    """Look everything up. Raises BadInput, in one line, for whatever cannot be.
+    """Look up names and files, and fill in defaults. `compare` documents the parameters.
 
-    The default of `seconds` goes by the network: 30 where messages take a millisecond and more,
-    else 5. The default of `warmup_s`, which figures leave out, is a tenth of it, at most 2.
+    Raises BadInput.
     """
     where = find_network(network)
     load, state = load_and_machine(workload, machine)
+    if isinstance(load, Mix) and load.written_first:  # load the records before measurement
+        load = msgspec.structs.replace(load, written_first=False)
     whole("replicas", replicas, 1, 1000)
-    whole("clients", clients, 1, CLIENTS_MAX)
     if spares is not None:
         whole("spares", spares, 0, 1000)
-    if seconds is None:
+    between("check_s_max", check_s_max, 0.0, math.inf)
+    costs = Costs()
+    if disk_sync_ms is not None:
+        between("disk_sync_ms", disk_sync_ms, 0.0, DISK_SYNC_MS_MAX)
+        costs = Costs(disk=Disk(sync_ns=round(disk_sync_ms * 1e6)))
+    round_trip_s = _round_trip_max_s(where, costs)
+    count = _default_clients(load, round_trip_s) if clients is None else clients
+    whole("clients", count, 1, CLIENTS_MAX)
+    if client_regions is not None and load.client_regions(count) is not None:
+        raise BadInput(
+            f"client regions: the trace {load.name} places its clients by its region column, "
+            "expected only one of the two"
+        )
+    if seconds is not None:
+        between("seconds", seconds, 0.1, SECONDS_MAX)
+    whole_trace = False
+    if isinstance(load, Recorded):
+        seconds, whole_trace = _trace_length(load, seconds, count, round_trip_s)
+    elif seconds is None:
         seconds = default_seconds(where)
-    between("seconds", seconds, 0.1, SECONDS_MAX)
     if warmup_s is None:
-        warmup_s = min(2.0, seconds / 10)
+        warmup_s = 0.0 if isinstance(load, Recorded) else min(2.0, seconds / 10)
     between("warmup", warmup_s, 0.0, seconds)
     if warmup_s == seconds:
         raise BadInput(f"warmup: {warmup_s:g}, expected less than the {seconds:g} s of the run")
-    return Setting(where, load, state, replicas, clients, seconds, warmup_s, check_s_max, spares)
+    return Setting(
+        where, load, state, replicas, count, seconds, warmup_s, check_s_max, spares, costs,
+        leader=None if leader is None else where.region(leader),
+        replica_regions=_regions(where, replica_regions) or where.replica_regions,
+        # Sorted, so that no result depends on the order of a matrix's rows.
+        client_regions=(
+            _regions(where, client_regions) or where.client_regions or tuple(sorted(where.regions))
+        ),
+        whole_trace=whole_trace,
+        clients_given=clients is not None,
+    )  # fmt: skip
 
 
-def find_network(name: "str | Network") -> Network:
-    """A network by name or file. Raises BadInput."""
-    return network(name)
+def _regions(where: Network, names: "str | Sequence[str] | None") -> tuple[str, ...]:
+    if isinstance(names, str):
+        names = [name.strip() for name in names.split(",")]
+    return tuple(map(where.region, names or ()))
+
+
+def _round_trip_max_s(where: Network, costs: Costs) -> float:
+    delay, places = where.one_way_ns, range(len(where.regions))
+    longest_ns = max(delay[a][b] + delay[b][a] for a in places for b in places)
+    return (longest_ns + costs.disk.sync_ns) / 1e9
+
+
+def _default_clients(load: Workload, round_trip_s: float) -> int:
+    recorded = load.clients_recorded()
+    if recorded is not None:
+        return min(recorded, CLIENTS_ADDED_MAX)
+    if isinstance(load, Recorded):
+        duration_s = load.duration_s()
+        rate = load.operations() / duration_s if duration_s else 0.0
+        return min(clients_for(rate, round_trip_s), max(CLIENTS, load.operations()))
+    return clients_for(load.rate_total or 0.0, round_trip_s)
+
+
+def clients_for(rate: float, round_trip_s: float) -> int:
+    """Return enough clients that their limit on requests in flight does not hold `rate` back.
+
+    By Little's law, for a latency of two round trips and clients that are half full.
+    """
+    needed = math.ceil(rate * 2 * round_trip_s / (IN_FLIGHT_MAX / 2))
+    return min(max(needed, CLIENTS), CLIENTS_ADDED_MAX)
+
+
+def _trace_length(
+    trace: Recorded, seconds: float | None, clients: int, round_trip_s: float
+) -> tuple[float, bool]:
+    """Return the length of the load, and whether it covers the whole trace."""
+    duration_s = trace.duration_s()
+    if duration_s is None:
+        if seconds is not None:
+            _note(f"{trace.name}: requests that are not sent within {seconds:g} s are left out")
+            return seconds, False
+        longest = max(map(len, trace.recording().split(clients)))
+        return min(max(longest * (round_trip_s + trace.think_s), 0.001), SECONDS_MAX), True
+    if seconds is not None and seconds < duration_s:
+        _note(f"{trace.name}: only the first {seconds:g} s of {duration_s:g} s are replayed")
+        return seconds, False
+    shorter = f"{trace.name}:speed=10 or --seconds 60"
+    if duration_s >= SECONDS_MAX:
+        raise BadInput(
+            f"workload {trace.name}: spans {duration_s:,.0f} s, expected less than "
+            f"{SECONDS_MAX:,.0f} s; check the unit of its times, or use {shorter}"
+        )
+    if duration_s > LONG_TRACE_S:
+        _note(f"{trace.name} spans {duration_s:,.0f} s and takes long; {shorter} is quicker")
+    return max(duration_s, 0.001), True
+
+
+def _note(message: str) -> None:
+    warnings.warn(message, InputWarning, stacklevel=2)
+
+
+def find_network(name: "str | os.PathLike[str] | Network") -> Network:
+    """Return a network by name or file. Raises BadInput."""
+    return network(name if isinstance(name, Network) else os.fspath(name))
 
 
 def load_and_machine(
-    load: "str | Workload | None", state: "str | Machine[Any, Any] | None"
+    load: "str | os.PathLike[str] | Workload | None", state: "str | Machine[Any, Any] | None"
 ) -> "tuple[Workload, Machine[Any, Any]]":
-    """A workload and the machine it is for; each is the other's default. Raises BadInput."""
+    """Return a workload and the machine it is for; each is the other's default. Raises BadInput."""
     chosen = machine(state) if isinstance(state, str) else state
     if load is None and chosen is not None and chosen.name != "kv":
         return default_workload(chosen), chosen
-    if isinstance(load, str | None):
-        found = workload(load or WORKLOAD, on=chosen)
-    else:
+    if isinstance(load, Workload):
         found = load if chosen is None else load.on(chosen)
+    else:
+        found = workload(os.fspath(load or WORKLOAD), on=chosen)
     own = found.machine()
     if chosen is None:
         return found, own
@@ -100,15 +236,19 @@ def load_and_machine(
 
 
 def default_seconds(where: Network) -> float:
-    """How long a run lasts if nobody says."""
+    """Return the default length of a run on a network."""
     delays = [delay for row in where.one_way_ns for delay in row]
     return FAR_S if sum(delays) / len(delays) >= FAR_NS else NEAR_S
 
 
-def seeds_of(given: "int | Sequence[int]") -> tuple[int, ...]:
-    """Seeds as a tuple. Raises BadInput for none, and for numbers below zero."""
-    seeds = (given,) if isinstance(given, int) else tuple(given)
-    if not seeds or len(seeds) > SEEDS_MAX or len(set(seeds)) < len(seeds):
+def seeds_of(given: "int | Iterable[int]") -> tuple[int, ...]:
+    """Return seeds as a tuple. Raises BadInput for none, too many, repeated or negative ones."""
+    if isinstance(given, str) or not isinstance(given, int | Iterable):
+        raise BadInput(f"seeds: {given!r}, expected one seed, or several such as range(4)")
+    seeds = (given,) if isinstance(given, int) else tuple(islice(given, SEEDS_MAX + 1))
+    if len(seeds) > SEEDS_MAX:
+        raise BadInput(f"seeds: too many, expected at most {SEEDS_MAX:,}")
+    if not seeds or len(set(seeds)) < len(seeds):
         raise BadInput(f"seeds: {len(seeds)} given, expected 1 to {SEEDS_MAX} different ones")
     for seed in seeds:
         whole("seed", seed, 0, 2**63 - 1)
@@ -116,7 +256,7 @@ def seeds_of(given: "int | Sequence[int]") -> tuple[int, ...]:
 
 
 def cores() -> int:
-    """How many cores this process may use."""
+    """Return how many cores this process may use."""
     if hasattr(os, "sched_getaffinity"):
         return len(os.sched_getaffinity(0))
     return os.cpu_count() or 1

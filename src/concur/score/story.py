@@ -6,13 +6,15 @@ hits "the leader" is resolved when it happens. A protocol that lacks a host (the
 has one only) is spared what would have hit that host; one that cannot lose a disk keeps its disk.
 """
 
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
+from itertools import zip_longest
 
 import msgspec
 
 from concur.base import Protocol, Tags
 from concur.faults.base import Fault
-from concur.faults.catalogue import Partition, without_hosts
+from concur.faults.catalogue import Partition, RegionDown, without_hosts
 from concur.faults.kinds import Cast
 from concur.faults.schedule import SPARES, Schedule, cast_of, obstacles, schedule, spares_for
 from concur.node import Config
@@ -193,20 +195,29 @@ def hosts(protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> s
     return {id for role in roles if not role.beside for id in config.role(role.name)}
 
 
-def shown(told: Schedule) -> "list[Shown]":
-    """The faults of a story as a timeline draws them, in order of time."""
-    return [
-        Shown(
-            from_s=fault.at_s,
-            to_s=min(fault.at_s + fault.for_s, told.heal_at_s) if fault.for_s else told.heal_at_s,
-            what=in_words(fault),
-        )
-        for fault in sorted(told.faults, key=lambda fault: fault.at_s)
-    ]
+def shown(
+    told: Schedule,
+    region_of: Callable[[str], str] | None = None,
+    leaders: Sequence[str | None] = (),
+) -> "list[Shown]":
+    """Return the faults of a schedule as a timeline draws them, in order of time.
+
+    `region_of` names a replica's region, and `leaders` the leader's when each fault began.
+    """
+    faults = []
+    for fault, leader in zip_longest(sorted(told.faults, key=lambda f: f.at_s), leaders):
+        what = in_words(fault)
+        if region_of is not None and not isinstance(fault, RegionDown):
+            what = re.sub(r"\br\d+\b", lambda host: f"{host[0]} ({region_of(host[0])})", what)
+        if leader is not None:
+            what = what.replace("the leader", f"the leader ({leader})")
+        end_s = min(fault.at_s + fault.for_s, told.heal_at_s) if fault.for_s else told.heal_at_s
+        faults.append(Shown(fault.at_s, end_s, what))
+    return faults
 
 
 def in_words(fault: Fault) -> str:
-    """A fault as text that stays short however many clients it divides."""
+    """Return a fault as text that stays short however many clients it divides."""
     if not isinstance(fault, Partition):
         return str(fault)
     sides = []
@@ -219,7 +230,7 @@ def in_words(fault: Fault) -> str:
 
 
 class Shown(msgspec.Struct, frozen=True):
-    """A fault in words, from when to when in seconds of the run."""
+    """A fault in words, with its start and end in seconds of the run."""
 
     from_s: float
     to_s: float

@@ -1,221 +1,290 @@
-"""What a comparison found, in plain sentences that claim no more than the runs show."""
+"""State what a comparison shows, in sentences that claim no more than the runs support."""
 
-from collections.abc import Sequence
+import math
+import statistics
+from collections import Counter
 
-import msgspec
-
-from concur.score.compare import SEEDS_TO_RANK, Comparison, Row
+from concur.parts.sessions import IN_FLIGHT_MAX
+from concur.score.formatting import counted, figure, listed, names
 from concur.score.metrics import METRICS
+from concur.score.results import SEEDS_TO_RANK, Comparison, Row
 
-SENTENCES = (
-    ("throughput", "Highest throughput", "{} commands/s"),
-    ("latency_ms_p50", "Lowest median latency", "{} ms"),
-    ("latency_ms_p99", "Lowest 99th percentile of latency", "{} ms"),
-    ("unavailable_s", "Shortest time without any answer", "{} s"),
-    ("messages_per_command", "Fewest messages for a command", "{}"),
-    ("cpu_us_per_command", "Least CPU for a command, all nodes summed", "{} µs"),
+RANKED = (
+    ("throughput", "Highest throughput", "Throughput", "commands/s"),
+    ("latency_ms_p50", "Lowest median latency", "Median latency", "ms"),
+    ("read_latency_ms_p50", "Fastest reads (median)", "Median read latency", "ms"),
+    ("write_latency_ms_p50", "Fastest writes (median)", "Median write latency", "ms"),
+    ("latency_ms_p99", "Lowest p99 latency", "p99 latency", "ms"),
+    ("unavailable_s", "Least downtime", "Downtime", "s"),
+    ("cpu_us_per_command", "Least CPU per command (modelled)", "Modelled CPU per command", "µs"),
 )
-NAMES_MAX = 3
-"""Protocols that a sentence names before it counts the rest."""
-
-
-LABEL_MAX = 30
-SAME_MAX = 4
-"""More rows of one protocol than this, or longer labels, and they are numbered instead."""
-
-
-def numbered(found: Comparison) -> tuple[Comparison, dict[str, str]]:
-    """The comparison with names that fit tables and charts, and what those stand for.
-
-    Where one protocol is there several times, labels list what differs from its defaults. When they
-    are many or long, `multi-paxos #3` says it, and the dict says what that is.
-    """
-    bases = [row.protocol.partition(" (")[0] for row in found.rows]
-    rows, meant = [], {}
-    for row, base in zip(found.rows, bases, strict=True):
-        same = [r for r, b in zip(found.rows, bases, strict=True) if b == base]
-        long = any(len(r.protocol) > LABEL_MAX for r in same)
-        if len(same) > 1 and (long or len(same) > SAME_MAX):
-            name = f"{base} #{same.index(row) + 1}"
-            changed = (f"{key}={value!r}" for key, value in row.parameters.items())
-            meant[name] = ", ".join(changed) or "defaults"
-            row = msgspec.structs.replace(row, protocol=name)
-        rows.append(row)
-    return msgspec.structs.replace(found, rows=tuple(rows)), meant
-
-
-def spread(row: Row, name: str) -> str:
-    """How far seeds are from the median, at most: in percent of it, or as it is if that is 0.
-
-    What is more than twice the median is named: `to 1,773` says more than +1,600 %.
-    """
-    low, high = row.spread[name]
-    middle = row.figures[name] or 0.0
-    away = max(high - middle, middle - low)
-    if middle and away > middle:
-        return f"to {figure(high)}"
-    return f"±{away / middle:.0%}" if middle else f"±{figure(away)}"
+P99_COMMANDS_MIN = 100
+"""With fewer commands in a run, its p99 is just its slowest command."""
+READS_DIFFER = 1.2
+"""Reads and writes are ranked separately if one takes this many times as long in some protocol."""
+SURPRISE = 1.05
+"""A protocol with a fast path needs an explanation if its writes are this much slower."""
+QUEUED_SHARE_MIN = 0.01
+WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
 
 
 def findings(found: Comparison) -> list[str]:
-    """Sentences: is everything right, who leads in what and by how much, what survival costs."""
-    said = [*_verdicts(found)]
-    contenders = [row for row in found.rows if row.valid is not False and not row.baseline]
-    if len(contenders) > 1 and len(found.seeds) >= SEEDS_TO_RANK:
-        said += [
-            line
-            for name, what, form in SENTENCES
-            if (line := _leader(found, contenders, name, what, form))
-        ]
-    said += _against_baseline(found, contenders)
-    said += _caution(found, contenders)
-    return said
-
-
-def figure(value: float | None) -> str:
-    """A figure with three digits or so, or a dash if it does not exist."""
-    if value is None:
-        return "–"  # noqa: RUF001 - an en dash
-    size = abs(value)
-    if size >= 100 or not value:
-        return f"{value:,.0f}"
-    return f"{value:.1f}" if size >= 10 else f"{value:.2f}"
-
-
-def names(rows: Sequence[Row]) -> str:
-    """The names of rows as a list in a sentence, the last of many only counted."""
-    named = [row.protocol for row in rows]
-    if len(named) > NAMES_MAX + 1:
-        named = [*named[:NAMES_MAX], f"{len(named) - NAMES_MAX} more"]
-    return listed(named)
-
-
-def listed(items: Sequence[str]) -> str:
-    """a, b and c."""
-    return " and ".join(filter(None, (", ".join(items[:-1]), *items[-1:])))
-
-
-def _verdicts(found: Comparison) -> list[str]:
-    said = [
-        f"{row.protocol} {_fault_of(row)} ({row.reason}). Its figures are left out."
-        for row in found.rows
-        if row.valid is False
+    """Return the findings: violations first, then the ranking, explanations and the verdict."""
+    measured = [row for row in found.rows if row.valid is not False]
+    contenders = [row for row in measured if not row.baseline]
+    return [
+        *_violations(found),
+        *_saturation(found, measured),
+        *_knees(measured),
+        *_ranking(found, contenders or measured),
+        *_leaders(measured),
+        *_fast_paths(contenders),
+        *_limits(measured),
+        *_against_baseline(found, contenders),
+        *_verdict(found),
     ]
-    undecided = [row for row in found.rows if row.valid == "unknown"]
-    if undecided:
-        said.append(
-            f"Not decided in time: whether the history of {names(undecided)} is linearizable. "
-            "Read those figures with that in mind."
-        )
-    right = [row for row in found.rows if row.valid is True]
-    if right:
-        operations = sum(r.verdict.operations for row in right for r in row.runs)
-        runs = sum(len(row.runs) for row in right)
-        which = (
-            "Every history" if len(right) == len(found.rows) else f"The history of {names(right)}"
-        )
-        said.append(
-            f"{which} is linearizable: {operations:,} operations in {runs} "
-            f"run{'s'[: runs > 1]} checked, no property broke."
-        )
-    return said
-
-
-def _fault_of(row: Row) -> str:
-    if row.consistency.startswith("not "):
-        return f"is {row.consistency.upper()}"
-    return "BROKE A PROPERTY"
-
-
-def _leader(found: Comparison, rows: list[Row], name: str, what: str, form: str) -> str:
-    having = [row for row in rows if row.figures.get(name) is not None]
-    if len(having) < 2:
-        return ""
-    better = METRICS[name].better
-    having.sort(key=lambda row: _value(row, name), reverse=better == "higher")
-    best, rest = having[0], having[1:]
-    if _value(best, name) == _value(rest[-1], name):
-        return ""  # all the same: nothing to tell
-    value = form.format(figure(best.figures[name]))
-    behind = [
-        row
-        for row in rest
-        if found.separated(best, row, name) and _by(best, row, name, better) != "by 0%"
-    ]
-    close = [row for row in rest if row not in behind]
-    text = f"{what}: {best.protocol} with {value}"
-    if close:
-        text += f", not told apart from {names(close)} by these seeds"
-    if behind:
-        text += f"; ahead of {behind[0].protocol} {_by(best, behind[0], name, better)}"
-        if len(behind) > 1:
-            text += f" and of {names(behind[1:])} by more"
-    return text + "."
-
-
-def _by(best: Row, other: Row, name: str, better: str) -> str:
-    one, two = _value(best, name), _value(other, name)
-    low, high = min(one, two), max(one, two)
-    if low == 0:
-        return f"by {figure(high)} {METRICS[name].unit}"
-    ratio = high / low
-    if ratio >= 1.95:
-        return f"by a factor of {ratio:.1f}"
-    return f"by {abs(one - two) / two:.0%}"
-
-
-def _against_baseline(found: Comparison, contenders: list[Row]) -> list[str]:
-    base = next((row for row in found.rows if row.baseline and row.valid is not False), None)
-    if base is None or not contenders:
-        return []
-    best = max(contenders, key=lambda row: _value(row, "throughput"))
-    parts = []
-    for name, form in (
-        ("throughput", "{} of its throughput"),
-        ("latency_ms_p50", "{} times its median latency"),
-        ("cpu_us_per_command", "{} times its CPU for a command"),
-    ):
-        one, two = best.figures.get(name), base.figures.get(name)
-        if name.startswith("latency") and favours_the_near(found):
-            continue
-        if one is not None and two:
-            ratio = one / two
-            parts.append(form.format(f"{ratio:.0%}" if name == "throughput" else figure(ratio)))
-    if not parts:
-        return []
-    text = (
-        f"What surviving a crash costs: against {base.protocol}, which stops while its one server "
-        f"is down, {best.protocol} has {listed(parts)}"
-    )
-    down, base_down = best.figures.get("unavailable_s"), base.figures.get("unavailable_s")
-    if down is not None and base_down is not None and max(down, base_down) > 0:
-        text += (
-            f"; it gave no answer for {figure(down)} s, {base.protocol} for {figure(base_down)} s"
-        )
-    text += "."
-    if favours_the_near(found):
-        text += f" (Clients beside the one server ask more often, which favours {base.protocol}.)"
-    return [text]
 
 
 def favours_the_near(found: Comparison) -> bool:
-    """Whether clients near the server that answers them ask more often than distant ones."""
+    """Return whether clients near the leader send more requests than distant ones."""
     given = found.setting
     return not given.workload.open_loop and len(given.network.regions) > 1
 
 
-def _caution(found: Comparison, contenders: list[Row]) -> list[str]:
-    if len(found.seeds) >= SEEDS_TO_RANK or len(found.rows) < 2:
+def ranks(found: Comparison, name: str) -> bool:
+    """Return whether a metric can tell protocols apart under this load."""
+    if name == "throughput":  # in an open loop it is the offered load, unless that is too much
+        return not found.setting.workload.open_loop or any(r.saturated_at for r in found.rows)
+    if name in ("latency_ms_p99", "latency_ms_p999"):
+        return all(_value(r, "commands") >= P99_COMMANDS_MIN for r in found.rows if r.figures)
+    if name.startswith(("read_", "write_")):  # otherwise the overall median says the same
+        kinds = "read_latency_ms_p50", "write_latency_ms_p50"
+        pairs = [sorted(_value(r, kind) for kind in kinds) for r in found.rows if not r.baseline]
+        return any(READS_DIFFER * low < high < math.inf for low, high in pairs)
+    return True
+
+
+# --- correctness ----------------------------------------------------------------------------------
+
+
+def _violations(found: Comparison) -> list[str]:
+    lines = []
+    for row in found.rows:
+        if row.valid is False:
+            inconsistent = row.consistency.startswith("not ")
+            what = f"is {row.consistency.upper()}" if inconsistent else "VIOLATED A PROPERTY"
+            lines.append(f"{row.protocol} {what} ({row.reason}). Its metrics are left out.")
+    undecided = [row for row in found.rows if row.valid == "unknown"]
+    if undecided:
+        lines.append(
+            f"Not decided in time: whether the history of {names(undecided)} is linearizable. "
+            "Raise --check-s-max."
+        )
+    return lines
+
+
+def _verdict(found: Comparison) -> list[str]:
+    right = [row for row in found.rows if row.valid is True]
+    if not right:
         return []
-    count = "one seed" if len(found.seeds) == 1 else f"{len(found.seeds)} seeds"
-    return [
-        f"These are figures of {count}, so nothing is ranked: with --seeds 0:{SEEDS_TO_RANK} or "
-        "more one sees how far chance alone moves them."
-    ]
+    operations = sum(run.verdict.operations for row in right for run in row.runs)
+    runs = counted(sum(len(row.runs) for row in right), "run")
+    which = "Every history" if len(right) == len(found.rows) else f"The history of {names(right)}"
+    return [f"{which} is linearizable ({counted(operations, 'operation')} in {runs})."]
+
+
+# --- load -----------------------------------------------------------------------------------------
+
+
+def _saturation(found: Comparison, rows: list[Row]) -> list[str]:
+    given, lines = found.setting, []
+    for row in rows:
+        if row.saturated_at is not None:
+            line = (
+                f"{row.protocol} is saturated at {figure(row.saturated_at)}/s of the "
+                f"{figure(given.offered())}/s offered, so its latency grows with the run."
+            )
+            if all(run.limited_by_clients for run in row.runs):
+                line += f" The limit is {WINDOW}, not the servers: add --clients."
+            lines.append(line)
+    return lines
+
+
+def _limits(rows: list[Row]) -> list[str]:
+    lines = []
+    rejecting = [row for row in rows if row.figures["rejected"]]
+    if rejecting:
+        counts = listed([f"{row.protocol} {row.figures['rejected']:,.0f}" for row in rejecting])
+        lines.append(f"Requests rejected by a full queue or at their deadline, per run: {counts}.")
+    queued = {
+        row.protocol: statistics.median(run.queued_share for run in row.runs)
+        for row in rows
+        if row.saturated_at is None and not row.figures["unavailable_s"]
+    }
+    if (most := max(queued.values(), default=0.0)) >= QUEUED_SHARE_MIN:
+        lines.append(
+            f"{'Up to ' * (len(queued) > 1)}{most:.0%} of the requests queued at their client "
+            f"({WINDOW}); latency includes that wait."
+        )
+    return lines
+
+
+def _knees(rows: list[Row]) -> list[str]:
+    knees, unreached, lines = [], [], []
+    swept = [(row, row.sweep) for row in rows if row.sweep]
+    for row, sweep in sorted(swept, key=lambda one: -(k.offered if (k := one[1].knee) else 0)):
+        knee, beyond = sweep.knee, sweep.beyond_knee
+        if beyond is None:
+            unreached.append(row)
+        elif knee is None:
+            lines.append(f"{row.protocol} is saturated even at {figure(beyond.offered)}/s.")
+        else:
+            limit = " (limited by its clients)" if beyond.limited_by_clients else ""
+            knees.append(
+                f"{row.protocol} {figure(knee.offered)} to {figure(beyond.offered)}{limit}"
+            )
+    if knees:
+        lines.insert(
+            0,
+            "Knee, where a protocol saturates or its mean latency doubles, in commands/s "
+            f"(modelled CPU, one seed): {'; '.join(knees)}.",
+        )
+    if unreached:
+        highest = min(row.sweep.points[-1].offered for row in unreached if row.sweep)
+        lines.append(
+            f"No knee up to {figure(highest)}/s, the end of the sweep: {names(unreached)}."
+        )
+    return lines
+
+
+# --- ranking --------------------------------------------------------------------------------------
+
+
+def _ranking(found: Comparison, rows: list[Row]) -> list[str]:
+    rows = [row for row in rows if row.figures.get("latency_ms_p50") is not None]
+    if not rows:
+        return []
+    if len(rows) == 1:
+        return [_summary(found, rows[0])]
+    if min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
+        low, *_, high = sorted(rows, key=lambda row: _value(row, "latency_ms_p50"))
+        return [
+            f"Median latency ranges from {_shown(low, 'latency_ms_p50')} ms ({low.protocol}) to "
+            f"{_shown(high, 'latency_ms_p50')} ms ({high.protocol}), but nothing is ranked: "
+            f"{counted(len(low.runs), 'seed')} cannot show the noise. "
+            f"Add --seeds 0:{SEEDS_TO_RANK}."
+        ]
+    return [line for metric in RANKED if (line := _best(found, rows, *metric))]
+
+
+def _summary(found: Comparison, row: Row) -> str:
+    text = f"{row.protocol}: median latency {_with_range(row, 'latency_ms_p50', 'ms')}"
+    if ranks(found, "latency_ms_p99"):
+        text += f", p99 {_with_range(row, 'latency_ms_p99', 'ms')}"
+    return f"{text}, downtime {_with_range(row, 'unavailable_s', 's')}."
+
+
+def _best(found: Comparison, rows: list[Row], name: str, best_is: str, what: str, unit: str) -> str:
+    rows = [row for row in rows if row.figures[name] is not None]
+    if len(rows) < 2 or not ranks(found, name):
+        return ""
+    higher = METRICS[name].better == "higher"
+    best, *rest = sorted(rows, key=lambda row: _value(row, name), reverse=higher)
+    if _value(best, name) == _value(rest[-1], name):
+        return ""
+    behind = [row for row in rest if found.separated(best, row, name)]
+    if not behind:
+        low, high = sorted((_value(best, name), _value(rest[-1], name)))
+        span = " to ".join(dict.fromkeys((figure(low), figure(high))))
+        seeds = counted(len(best.runs), "seed")
+        return f"{what}: {span} {unit}, no difference beyond the noise of {seeds}."
+    text = f"{best_is}: {best.protocol}, {_with_range(best, name, unit)}"
+    if tied := [row for row in rest if row not in behind]:
+        text += f", tied with {names(tied)}"
+    return f"{text}; {_margin(best, behind[0], name, unit)} {behind[0].protocol}."
+
+
+def _margin(best: Row, other: Row, name: str, unit: str) -> str:
+    one, two = _value(best, name), _value(other, name)
+    side = "above" if one > two else "below"
+    if not one or not two:
+        return f"{figure(abs(one - two))} {unit} {side}"
+    return f"{one / two:.1f} times" if one >= 1.95 * two else f"{abs(one - two) / two:.0%} {side}"
+
+
+def _with_range(row: Row, name: str, unit: str) -> str:
+    low, high = map(figure, row.spread.get(name, (0.0, 0.0)))
+    return f"{_shown(row, name)} {unit}" + (f" (seeds: {low} to {high})" if low != high else "")
+
+
+# --- explanations ---------------------------------------------------------------------------------
+
+
+def _fast_paths(rows: list[Row]) -> list[str]:
+    """Explain a protocol whose writes are slower although it has a fast path."""
+    name = "write_latency_ms_p50"
+    plain = [_value(row, name) for row in rows if row.fast_path_share is None]
+    lines = []
+    for row in rows:
+        if row.fast_path_share is None or row.figures[name] is None:
+            continue
+        percent = "under 1%" if 0 < row.fast_path_share < 0.01 else f"{row.fast_path_share:.0%}"
+        share = f"{percent} of its writes took the fast path"
+        if plain and _value(row, name) > SURPRISE * min(plain) and row.fast_path_share < 0.5:
+            lines.append(
+                f"{row.protocol} is slower at writes ({_shown(row, name)} against "
+                f"{figure(min(plain))} ms): {share}, which needs {row.fast_path}."
+            )
+        else:
+            lines.append(f"{row.protocol}: {share}.")
+    return lines
+
+
+def _against_baseline(found: Comparison, contenders: list[Row]) -> list[str]:
+    name = "latency_ms_p50"
+    base = next((row for row in found.rows if row.baseline and row.figures.get(name)), None)
+    rows = [row for row in contenders if row.figures[name] is not None]
+    if base is None or not rows:
+        return []
+    if favours_the_near(found):
+        return [
+            f"{base.protocol} is not comparable here: in a closed loop, the clients next to its "
+            "server send most of the requests. Offer a fixed load, as in ycsb-a:rate_total=200."
+        ]
+    best = min(rows, key=lambda row: _value(row, name))
+    text = (
+        f"Replication costs latency: a median of {_shown(best, name)} ms ({best.protocol}) against "
+        f"{_shown(base, name)} ms for one server"
+    )
+    if _value(best, name) <= _value(base, name):
+        text = text.replace("Replication costs latency: a median", "Against the baseline: a median")
+    if best.figures["unavailable_s"] or base.figures["unavailable_s"]:
+        down = _shown(best, "unavailable_s"), _shown(base, "unavailable_s")
+        text += f". Downtime is {down[0]} s against {down[1]} s"
+    return [f"{text}."]
+
+
+def _leaders(rows: list[Row]) -> list[str]:
+    """Say where a leader ended if that is not where it started."""
+    moves = []
+    for row in rows:
+        ends = [run.leader_region_at_end for run in row.runs if run.leader_region]
+        moved = Counter(end for end in ends if end != row.leader_region)
+        if moved:
+            places = " or ".join(str(region) for region, _ in moved.most_common())
+            seeds = f" ({moved.total()} of {len(ends)} seeds)" if len(ends) > 1 else ""
+            moves.append(f"{row.protocol} in {places}{seeds}")
+    if not moves:
+        return []
+    return [f"Some leaders did not return, and latency reflects where they ended: {listed(moves)}."]
+
+
+def _shown(row: Row, name: str) -> str:
+    return figure(row.figures[name])
 
 
 def _value(row: Row, name: str) -> float:
     value = row.figures.get(name)
     if value is None:
-        return 0.0 if METRICS[name].better == "higher" else float("inf")
+        return 0.0 if METRICS[name].better == "higher" else math.inf
     return value

@@ -9,6 +9,8 @@ in an underscore. It can also be talked to, one command at a time, with `propose
 
 from typing import TYPE_CHECKING, Any, Self
 
+from msgspec import structs
+
 from concur.base import REPLICAS_MAX, Protocol
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import ConcurError, between, whole
@@ -37,8 +39,8 @@ SECONDS = 10.0
 CLIENTS_MAX = 100_000
 SECONDS_MAX = 1_000_000.0
 LIVENESS_S = 15.0
-OUTAGE_ROUND_TRIPS = 3
-"""An outage lasts at least so many round trips, so that a distant client's wait is not one."""
+OUTAGE_ROUND_TRIPS = 2.25
+"""An outage is longer than a write can take without faults: two of the longest round trips."""
 
 
 class Failed(ConcurError):
@@ -135,6 +137,8 @@ class Simulation:
         spares = self.spares
         if spares is None:
             spares = spares_for(faults, self.protocol.tags)
+        if regions := load_of.client_regions(self.clients):  # a trace places its clients
+            where = structs.replace(where, client_regions=tuple(map(where.region, regions)))
         replicated = preloaded(specification, load_of, history) if preload else specification
         self.preloaded_ = replicated is not specification
         world = self.world_ = self._world(where, replicated, recorder, spares)
@@ -154,7 +158,7 @@ class Simulation:
         end_ns = origin_ns + round(seconds * SECOND)
         faults = self.schedule_.delayed(origin_ns / SECOND)
         world.apply(faults)
-        outage_ns = max(OUTAGE_NS, OUTAGE_ROUND_TRIPS * round_trip_ns)
+        outage_ns = max(OUTAGE_NS, round(OUTAGE_ROUND_TRIPS * round_trip_ns))
         self.samples_ = Samples(origin_ns + round(warmup_s * SECOND), end_ns, outage_ns)
         healed_ns, bound_ns = round(faults.heal_at_s * SECOND), round(self.liveness_s * SECOND)
         load = Load(

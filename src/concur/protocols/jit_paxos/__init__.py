@@ -92,7 +92,7 @@ Overloaded, and the others keep silent. `ahead_s`: how far a clock may be ahead.
 `MEMBERS_MAX` replicas. Members do not change. The rest is as in Viewstamped Replication.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
@@ -110,6 +110,7 @@ class JITPaxos(ViewstampedReplication):
     summary = "Clients' clocks order commands; if a quorum agrees, one round trip and no messages."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     tags = Tags(leader=True, needs=("synchronized_clock",))
+    fast_path = "concurrent writes to reach every replica of its quorum in timestamp order"
 
     sync_s: float = parameter(
         default=0.001, above=0, doc="after which a primary says how far its log reaches"
@@ -141,6 +142,9 @@ class JITPaxos(ViewstampedReplication):
     def agreeing(self, members: int) -> int:
         """How many of them have to state the same, the primary among them."""
         return quorum_size(members)
+
+    def fast_path_commits(self, observed: Mapping[str, int]) -> int:
+        return observed.get("agreed", 0) - observed.get("agreed_after_repair", 0)
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Nobody: who sent a command at the same time as another goes by their sessions' names."""

@@ -1,0 +1,221 @@
+"""Print a comparison to fit the terminal: the findings, then the tables, then the conditions."""
+
+import textwrap
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+    from concur.score.results import Comparison, Row
+
+Cell = tuple[str, str]
+"""Text and style."""
+Column = list[Cell]
+"""A heading and the cells below it."""
+
+GAP = "  "
+COLUMNS = (
+    "throughput", "latency_ms_p50", "latency_ms_p99", "latency_ms_p999", "read_latency_ms_p50",
+    "write_latency_ms_p50", "unavailable_s", "rejected", "unanswered", "messages_per_command",
+    "bytes_per_command", "cpu_us_per_command",
+)  # fmt: skip
+BY_IMPORTANCE = (
+    "latency_ms_p50", "latency_ms_p99", "throughput", "unavailable_s", "rejected",
+    "read_latency_ms_p50", "write_latency_ms_p50", "messages_per_command", "latency_ms_p999",
+    "cpu_us_per_command", "unanswered", "bytes_per_command",
+)  # fmt: skip
+"""A narrow terminal shows as many of these as fit."""
+TEXT_WIDTH_MAX = 100
+
+
+def print_comparison(found: "Comparison") -> None:
+    """Print the findings, the metrics, latency by region, the sweep and the conditions."""
+    from concur.cli.terminal import out
+    from concur.score import conditions
+    from concur.score.formatting import numbered
+
+    found, meant = numbered(found)
+    console, given, seeds = out(), found.setting, found.seeds
+    for line in found.findings():
+        _paragraph(console, f"- {line}")
+    numbers = f"seed {seeds[0]}" if len(seeds) == 1 else f"seeds {seeds[0]} to {seeds[-1]}"
+    console.print()
+    _paragraph(
+        console,
+        f"{given.network.name}; {conditions.load(found)}; faults {found.faults}; "
+        f"{conditions.measured(found)}; {numbers}",
+        "bold",
+    )
+    for line in conditions.placements(found):
+        _paragraph(console, line)
+    _metrics(console, found)
+    _regions(console, found)
+    _sweeps(console, found)
+    console.print()
+    notes = [f"{name}: {changed}" for name, changed in meant.items()]
+    if len(seeds) > 1:
+        notes.append("Each metric is the median over the seeds; below it is their spread.")
+    notes += [conditions.modelled(found), *given.workload.notes(), *found.notes]
+    notes += [f"Not injected: {line}" for line in found.left_out]
+    for line in notes:
+        _paragraph(console, line, "dim")
+    if found.skipped:
+        console.print(_skipped(found, console.width), style="dim", soft_wrap=True)
+
+
+def _paragraph(console: "Console", text: str, style: str = "") -> None:
+    from concur.cli.terminal import printable
+
+    width = min(console.width, TEXT_WIDTH_MAX)
+    text = printable(text, console.encoding)
+    for line in textwrap.wrap(text, width, subsequent_indent="  ", break_on_hyphens=False):
+        console.print(line, style=style, soft_wrap=True)
+
+
+def _skipped(found: "Comparison", width: int) -> str:
+    """Return one line that groups the skipped protocols by reason."""
+    from concur.score.candidates import EXHIBIT, NO_LOG
+
+    groups: dict[str, list[str]] = {"single site only": [], "no log": [], "incorrect": []}
+    for name, reason in found.skipped.items():
+        groups[{NO_LOG: "no log", EXHIBIT: "incorrect"}.get(reason, "single site only")] += [name]
+    parts = [f"{', '.join(names)} ({why})" for why, names in groups.items() if names]
+    line = f"Skipped: {'; '.join(parts)}"
+    if len(line) > width and groups["incorrect"]:  # those were never candidates
+        return f"Skipped: {'; '.join(parts[:-1])}"
+    return line
+
+
+def _metrics(console: "Console", found: "Comparison") -> None:
+    from concur.score.formatting import figure, spread
+    from concur.score.metrics import METRICS
+
+    rows = found.rows
+
+    def two_lines(heading: str, cells: Sequence[tuple[Cell, str]]) -> Column:
+        column = [(heading, "bold")]
+        for row, (first, second) in zip(rows, cells, strict=True):
+            column += [first, (second, "dim")] if row.spread or row.baseline else [first]
+        return column
+
+    def metric(name: str) -> Column:
+        shown = figure if METRICS[name].unit != "commands" else _count
+        cells = [
+            ((shown(row.figures.get(name)), ""), spread(row, name) if name in row.spread else "")
+            for row in rows
+        ]
+        return two_lines(METRICS[name].label, cells)
+
+    def wanted(name: str) -> bool:
+        if name in ("read_latency_ms_p50", "write_latency_ms_p50"):
+            kinds = ("read_latency_ms_p50", "write_latency_ms_p50")
+            return any(all(row.figures.get(kind) for kind in kinds) for row in rows)
+        return name not in ("rejected", "unanswered") or any(r.figures.get(name) for r in rows)
+
+    first = two_lines("protocol", [((r.protocol, ""), "  (baseline)" * r.baseline) for r in rows])
+    last = two_lines("history", [(_history(row), "") for row in rows])
+    room = console.width - _width(console, first) - _width(console, last) - len(GAP)
+    chosen: dict[str, Column] = {}
+    for name in filter(wanted, BY_IMPORTANCE):
+        column = metric(name)
+        room -= _width(console, column) + len(GAP)
+        if room < 0 and chosen:
+            break
+        chosen[name] = column
+    if "write_latency_ms_p50" not in chosen:  # both or neither
+        chosen.pop("read_latency_ms_p50", None)
+    console.print()
+    _table(console, [first, *(chosen[name] for name in COLUMNS if name in chosen), last])
+
+
+def _count(value: float | None) -> str:
+    from concur.score.formatting import figure
+
+    return figure(None) if value is None else f"{value:,.0f}"
+
+
+def _history(row: "Row") -> Cell:
+    if row.valid is True:
+        return row.consistency, "green"
+    if row.valid == "unknown":
+        return "undecided", "yellow"
+    inconsistent = row.consistency.startswith("not ")
+    return row.consistency.upper() if inconsistent else "VIOLATION", "bold red"
+
+
+def _regions(console: "Console", found: "Comparison") -> None:
+    from concur.score.formatting import figure
+
+    latencies = {row.protocol: row.latency_ms_by_region for row in found.rows if row.figures}
+    regions = sorted({region for each in latencies.values() for region in each})
+    if len(found.setting.network.regions) > 1 and regions:
+        columns = {
+            region: [figure(each.get(region, {}).get("p50")) for each in latencies.values()]
+            for region in regions
+        }
+        _wide_table(console, "p50 ms by region", list(latencies), columns)
+
+
+def _sweeps(console: "Console", found: "Comparison") -> None:
+    from concur.score.formatting import figure
+
+    for row in found.rows:
+        if row.sweep is None:
+            continue
+        points, knee = row.sweep.points, row.sweep.knee
+        columns = {
+            "offered/s": [figure(point.offered) for point in points],
+            "answered/s": [figure(point.throughput) for point in points],
+            "p50 ms": [figure(point.latency_ms_p50) for point in points],
+            "p99 ms": [figure(point.latency_ms_p99) for point in points],
+            "clients": [f"{point.clients:,}" for point in points],
+        }
+        marked = knee if row.sweep.beyond_knee else None
+        marks = ["knee" if p is marked else "saturated" if p.saturated else "" for p in points]
+        console.print()
+        _paragraph(console, f"Sweep of {row.protocol}, without faults", "bold")
+        _table(console, [_column(*one) for one in {"": marks, **columns}.items()])
+
+
+def _column(heading: str, cells: list[str]) -> Column:
+    return [(heading, "bold"), *((cell, "") for cell in cells)]
+
+
+def _wide_table(
+    console: "Console", heading: str, names: list[str], columns: dict[str, list[str]]
+) -> None:
+    """Print a table in as many parts as the width requires; each part repeats the names."""
+    parts = [[_column(heading, names)]]
+    for column in (_column(*one) for one in columns.items()):
+        needed = sum(_width(console, each) + len(GAP) for each in parts[-1])
+        if needed + _width(console, column) > console.width and len(parts[-1]) > 1:
+            parts.append([parts[0][0]])
+        parts[-1].append(column)
+    for part in parts:
+        console.print()
+        _table(console, part)
+
+
+def _width(console: "Console", column: Column) -> int:
+    from rich.cells import cell_len
+
+    from concur.cli.terminal import printable
+
+    return max(cell_len(printable(text, console.encoding)) for text, _ in column)
+
+
+def _table(console: "Console", columns: list[Column]) -> None:
+    """Print columns side by side, the first aligned left. No cell is wrapped or cut."""
+    from rich.text import Text
+
+    from concur.cli.terminal import printable
+
+    widths = [_width(console, column) for column in columns]
+    for cells in zip(*columns, strict=True):
+        texts = [Text(printable(text, console.encoding), style) for text, style in cells]
+        for place, (text, width) in enumerate(zip(texts, widths, strict=True)):
+            text.align("right" if place else "left", width)
+        line = Text(GAP).join(texts)
+        line.rstrip()
+        console.print(line, soft_wrap=True)

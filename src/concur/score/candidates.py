@@ -1,0 +1,101 @@
+"""Turn the protocols that a user names into the candidates of a comparison, one for each row."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+import concur.protocols
+from concur.base import Protocol, parse_parameter
+from concur.errors import BadInput, whole
+from concur.protocols import as_protocol, split_settings
+from concur.score.setting import Setting
+
+EXHIBIT = "is known to be incorrect"
+NO_LOG = "decides single values and runs no log of commands"
+
+
+class Candidate(msgspec.Struct, frozen=True):
+    """A protocol, and what it does not share with the other rows."""
+
+    protocol: Protocol
+    label: str = ""
+    replicas: int | None = None
+    leader: str | None = None
+    fixed: tuple[str, ...] = ()
+    """The parameters that were given with the protocol's name."""
+
+
+Named = str | Protocol | type[Protocol] | Candidate
+
+
+def candidate(given: Named) -> Candidate:
+    """Return the candidate for a protocol, its class, or `NAME[:key=value,...]`.
+
+    The keys are the protocol's parameters, `replicas` and `leader`. Raises BadInput.
+    """
+    if isinstance(given, Candidate):
+        return given
+    if not isinstance(given, str):
+        return Candidate(as_protocol(given))
+    name, settings = split_settings(given)
+    protocol = as_protocol(name)
+    label = f"{protocol.label}{given[len(name) :]}" if settings else ""
+    own = {key: settings.pop(key, None) for key in ("replicas", "leader")}
+    replicas = None
+    if (text := own["replicas"]) is not None:
+        if not (text.isascii() and text.isdigit() and len(text) < 10):
+            raise BadInput(f"protocol {given!r}: replicas={text}, expected a whole number")
+        replicas = int(text)
+        whole(f"protocol {given!r}: replicas", replicas, 1, 1000)
+    values = dict(parse_parameter(type(protocol), "=".join(one)) for one in settings.items())
+    return Candidate(protocol.set_params(**values), label, replicas, own["leader"], tuple(values))
+
+
+def chosen(
+    protocols: "Named | Sequence[Named] | None", given: Setting
+) -> tuple[list[Candidate], dict[str, str]]:
+    """Return the labelled candidates, and the skipped protocols with the reason for each.
+
+    A protocol that is named runs on any network. The default selection skips those that need a
+    feature which the network lacks. Raises BadInput, also for a skipped protocol's parameters.
+    """
+    everything = concur.protocols.all_protocols()
+    if protocols is None:
+        protocols = everything
+    elif isinstance(protocols, str | Protocol | type | Candidate):
+        protocols = [protocols]
+    found = [candidate(one) for one in protocols]
+    named = [one.protocol for one in found]
+    skipped = {protocol.label: NO_LOG for protocol in named if not protocol.tags.log}
+    if tuple(map(type, named)) == everything:
+        skipped |= {kind.name: EXHIBIT for kind in concur.protocols.exhibits()}
+        for protocol in named:
+            if needs := given.network.lacks(protocol.tags.needs):
+                features = ", ".join(needs).replace("_", " ")
+                skipped[protocol.label] = f"needs what only a single site has: {features}"
+    for one in found:
+        if one.protocol.label not in skipped or one.protocol != type(one.protocol)():
+            one.protocol.validate(one.replicas or given.replicas)
+    wanted = [one for one in found if one.protocol.label not in skipped]
+    if not wanted:
+        why = "; ".join(f"{name} {reason}" for name, reason in skipped.items()) or "none was named"
+        raise BadInput(f"nothing to compare: {why}, expected a protocol that runs a log")
+    return _labelled(wanted), skipped
+
+
+def _labelled(candidates: list[Candidate]) -> list[Candidate]:
+    """Give each candidate a unique label; a repeated protocol shows its changed parameters."""
+    names = [one.protocol.label for one in candidates if not one.label]
+    labels: list[str] = []
+    for one in candidates:
+        label = one.label or one.protocol.label
+        if names.count(label) > 1:
+            changed = repr(one.protocol).partition("(")[2].removesuffix(")")
+            label += f" ({changed or 'defaults'})"
+        while label in labels:
+            label += " again"
+        labels.append(label)
+    return [
+        msgspec.structs.replace(one, label=label)
+        for one, label in zip(candidates, labels, strict=True)
+    ]

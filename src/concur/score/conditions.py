@@ -1,0 +1,59 @@
+"""Describe the conditions of a comparison: the load, the placement, and what is modelled."""
+
+from collections import Counter
+
+from concur.score.formatting import counted, figure, names
+from concur.score.results import Comparison, Row
+from concur.workloads import Recorded
+
+
+def load(found: Comparison) -> str:
+    """Return the workload with its clients and its offered load."""
+    given = found.setting
+    clients = counted(given.clients, "client")
+    if isinstance(given.workload, Recorded):
+        requests = counted(given.workload.operations(), "request")
+        return f"{given.workload.name} ({requests}) from {clients}"
+    if (offered := given.offered()) is not None:
+        return f"{given.workload.name} at {offered:,.10g}/s from {clients}"
+    return f"{given.workload.name} from {clients} in a closed loop"
+
+
+def measured(found: Comparison) -> str:
+    """Return the part of each run that is measured."""
+    given = found.setting
+    span = "the whole trace" if given.whole_trace else f"{given.seconds - given.warmup_s:g} s"
+    return f"{span} after {given.warmup_s:g} s of warm-up" if given.warmup_s else span
+
+
+def placements(found: Comparison) -> list[str]:
+    """Return where the leader and the replicas are: one sentence for each distinct placement."""
+    groups: dict[tuple[str | None, tuple[str, ...]], list[Row]] = {}
+    for row in [row for row in found.rows if not row.baseline] or found.rows:
+        groups.setdefault((row.leader_region, row.replica_regions), []).append(row)
+    given, lines = found.setting, []
+    for (leader, regions), rows in groups.items():
+        text = "no leader" if leader is None else f"leader in {leader}"
+        chosen = given.leader is None and not any("leader=" in row.protocol for row in rows)
+        if chosen and len(given.network.regions) > 1 and regions[:1] == (leader,):
+            text += " (best for these clients)"
+        text += f"; {counted(len(regions), 'replica')}"
+        if len(given.network.regions) > 1:
+            counts = Counter(regions).items()
+            text += " in " + ", ".join(f"{r} ({n})" if n > 1 else r for r, n in counts)
+        lines.append(f"{names(rows)}: {text}." if len(groups) > 1 else f"{_capital(text)}.")
+    return lines
+
+
+def modelled(found: Comparison) -> str:
+    """Return the quantities that come from the cost model and not from a measurement."""
+    costs, network = found.setting.costs, found.setting.network
+    jitter = "no" if network.distribution == "constant" else f"{network.jitter:.0%}"
+    return (
+        f"Modelled: {costs.server.receive_ns / 1000:g} µs of CPU per message, "
+        f"{figure(costs.disk.sync_ns / 1e6)} ms per disk sync, {jitter} jitter."
+    )
+
+
+def _capital(text: str) -> str:
+    return text[:1].upper() + text[1:]

@@ -1,0 +1,80 @@
+"""Format numbers, spreads and protocol names for sentences, tables and charts."""
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from concur.score.results import Comparison, Row
+
+NAMES_MAX = 3
+"""Protocols that a sentence names before it counts the rest."""
+LABEL_MAX = 30
+TYPED_LABEL_MAX = 44
+SAME_MAX = 4
+"""Rows of one protocol are numbered if there are more than this, or their labels are too long."""
+
+
+def numbered(found: Comparison) -> tuple[Comparison, dict[str, str]]:
+    """Return the comparison with names that fit tables and charts, and a key to those names.
+
+    Rows of one protocol are labelled with their parameters. If those labels are many or long, they
+    become `multi-paxos #3`.
+    """
+    bases = [re.split(r" \(|:(?=\w+=)", row.protocol)[0] for row in found.rows]
+    rows, meant = [], {}
+    for row, base in zip(found.rows, bases, strict=True):
+        same = [r.protocol for r, b in zip(found.rows, bases, strict=True) if b == base]
+        derived = [label for label in same if label.startswith(f"{base} (")]
+        crowded = len(derived) > SAME_MAX or any(len(label) > LABEL_MAX for label in derived)
+        if crowded or any(len(label) > TYPED_LABEL_MAX and label != base for label in same):
+            name = f"{base} #{same.index(row.protocol) + 1}"
+            changed = ", ".join(f"{key}={value!r}" for key, value in row.parameters.items())
+            typed = row.protocol.startswith(f"{base}:")
+            meant[name] = row.protocol[len(base) + 1 :] if typed else changed or "defaults"
+            row = msgspec.structs.replace(row, protocol=name)
+        rows.append(row)
+    return msgspec.structs.replace(found, rows=tuple(rows)), meant
+
+
+def figure(value: float | None) -> str:
+    """Return a number with about three digits, or a dash if it is missing."""
+    if value is None:
+        return "–"  # noqa: RUF001 - an en dash
+    size = abs(value)
+    if size >= 100 or not value:
+        return f"{value:,.0f}"
+    if size < 0.1:
+        return f"{value:.3g}" if size >= 0.001 else f"{value:.5f}"
+    return f"{value:.1f}" if size >= 10 else f"{value:.2f}"
+
+
+def spread(row: Row, name: str) -> str:
+    """Return the largest distance of a seed from the median, as a share of it unless it is 0.
+
+    A seed above twice the median is shown as it is: `to 1,773` is clearer than +1,600 %.
+    """
+    low, high = row.spread[name]
+    middle = row.figures[name] or 0.0
+    away = max(high - middle, middle - low)
+    if middle and away > middle:
+        return f"to {figure(high)}"
+    return f"±{away / middle:.0%}" if middle else f"±{figure(away)}"
+
+
+def names(rows: Sequence[Row]) -> str:
+    """Return the names of rows as a list in a sentence; of many, the last are only counted."""
+    named = [row.protocol for row in rows]
+    if len(named) > NAMES_MAX + 1:
+        named = [*named[:NAMES_MAX], f"{len(named) - NAMES_MAX} more"]
+    return listed(named)
+
+
+def listed(items: Sequence[str]) -> str:
+    """Return "a, b and c"."""
+    return " and ".join(filter(None, (", ".join(items[:-1]), *items[-1:])))
+
+
+def counted(number: float, noun: str) -> str:
+    """Return "1 seed" or "4 seeds"."""
+    return f"{number:,.0f} {noun}{'s' * (number != 1)}"

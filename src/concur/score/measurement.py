@@ -1,0 +1,135 @@
+"""The simulation behind `compare`: it starts measuring only when the cluster is ready."""
+
+from typing import Any
+
+from concur.effects import Outcome
+from concur.faults.catalogue import LeadershipTransfer, MembershipChange
+from concur.node import SECOND
+from concur.parts.client import Client
+from concur.parts.membership import Order
+from concur.simulate.load import Load
+from concur.simulate.simulation import Simulation
+from concur.simulate.world import World
+
+SETTLE_S_MAX = 30
+"""How long to wait for a leader, and then for sessions, before the load starts without them."""
+RETURN_AFTER_S = 1.0
+"""How long after a fault leadership is moved back, so that the old leader can catch up first."""
+NEVER = 1 << 62
+
+
+class Measurement(Simulation):
+    """A `Simulation` that elects a leader and opens all sessions before the load starts.
+
+    If the protocol can transfer leadership, it returns to the first leader's region after each
+    fault. With `whole_trace`, the window covers a finite workload and ends with its last answer.
+
+    Results after `run`, beside those of `Simulation`
+    -------------------------------------------------
+    origin_ns_: when the load started. leader_: the region of the leader then. leader_at_faults_:
+    the leader's region when each fault began, in order of time. A region is None without a leader.
+    """
+
+    def __init__(self, *arguments: Any, whole_trace: bool = False, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.whole_trace = whole_trace
+
+    def leader_region(self) -> str | None:
+        """Return the region of the replica that last became leader."""
+        world = self.world_
+        return world.region_of(world.leader) if world.leader else None
+
+    def _start(self, world: World) -> None:
+        world.start()
+        step_ns = max(world.round_trip_max_ns() // 2, 1000)
+        while self.protocol.tags.leader and not world.leader and not world.violations:
+            if world.now >= SETTLE_S_MAX * SECOND:
+                break
+            world.run(world.now + max(step_ns, world.now // 10))
+        self._open_sessions(world)
+        self.origin_ns_ = world.now
+        self.leader_ = self.leader_region()
+        self.leader_at_faults_: list[str | None] = []
+        faults = self.schedule_.delayed(world.now / SECOND)
+        for fault in faults.faults:
+            world.at(max(round(fault.at_s * SECOND) - 1, world.now), self._note_leader)
+        if self._may_return():
+            self._windows = [
+                (f.at_s, min(f.at_s + (f.for_s or faults.heal_at_s), faults.heal_at_s))
+                for f in faults.faults
+            ]
+            world.at(world.now + SECOND, self._return_leader, world.leader)
+
+    def _open_sessions(self, world: World) -> None:
+        """Have each client send an empty command, which opens its session and changes no state."""
+        waiting = {
+            id for id in world.config.role("client") if isinstance(world.places[id].node, Client)
+        }
+
+        def completed(client: str, op: int, outcome: Outcome, time: int) -> None:
+            waiting.discard(client)
+            if not waiting:
+                world.halt()
+
+        world.completions = completed
+        for id in world.config.role("client"):
+            if id in waiting:
+                world.invoke(id, 0, b"")
+        if waiting and not world.violations:
+            world.run(world.now + SETTLE_S_MAX * SECOND)
+        if not world.violations:  # let the last effects leave, and followers learn of the commits
+            world.run(world.now + world.round_trip_max_ns())
+        self._opening = waiting
+
+    def _note_leader(self, _: None) -> None:
+        self.leader_at_faults_.append(self.leader_region())
+
+    def _may_return(self) -> bool:
+        """Return whether to move leadership back; not against the schedule's own commands."""
+        faults = self.schedule_.faults
+        commanded = any(isinstance(f, MembershipChange | LeadershipTransfer) for f in faults)
+        return bool(faults and self.leader_ and self.protocol.tags.membership and not commanded)
+
+    def _return_leader(self, home: str) -> None:
+        world = self.world_
+        now_s = world.now / SECOND
+        healed = not any(start <= now_s < end + RETURN_AFTER_S for start, end in self._windows)
+        moved = healed and self.leader_region() != self.leader_ and world.is_up(home)
+        if moved:
+            world.order(Order(leader=home))
+        wait_ns = max(2 * SECOND, 10 * world.round_trip_max_ns()) if moved else SECOND // 4
+        world.at(world.now + wait_ns, self._return_leader, home)
+
+    def _measure(self, world: World, load: Load) -> None:
+        samples = self.samples_
+        world.at(samples.from_ns, samples.begin, world)
+        if self.whole_trace:
+            samples.to_ns = NEVER
+        else:
+            world.at(samples.to_ns, samples.end, world)
+        load.start()
+        if self._opening:  # with a long deadline, a session may still be opening
+
+            def completed(client: str, op: int, outcome: Outcome, time: int) -> None:
+                if op:
+                    load.completed(client, op, outcome, time)
+
+            world.completions = completed
+        if self.whole_trace and not load.open_loop:
+            self._run_closed_trace(world, load)
+            self._drive(world, load, world.now)
+        else:
+            self._drive(world, load, load.until_ns)
+        if self.whole_trace:
+            samples.end(world)
+            samples.to_ns = max(samples.from_ns, *samples.ends[-1:], *samples.due[-1:])
+
+    def _run_closed_trace(self, world: World, load: Load) -> None:
+        """Run until the clients have no more requests, or none has ended for a long time."""
+        patience_ns = 2 * load.bound_ns + round(load.workload.think_s * SECOND)
+        due, clients = self.samples_.due, world.config.role("client")
+        while load.busy() or not all(map(world.is_up, clients)):
+            last_ns = max(load.liveness.healed_ns, self.samples_.from_ns, *due[-1:])
+            if world.violations or world.now > last_ns + patience_ns:
+                return
+            world.run(world.now + SECOND // 100)

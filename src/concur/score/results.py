@@ -1,0 +1,335 @@
+"""The result of `compare`: one row for each protocol, as Python objects, JSON, tables and plots.
+
+A metric is the median over the seeds, and its spread is their range. Two protocols are ranked only
+if a Mann-Whitney U test on the seeds' values separates them at the 3 % level. That takes at least
+four seeds, and with four it means that the ranges do not overlap.
+"""
+
+import importlib
+import math
+import statistics
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgspec
+
+from concur.base import Protocol
+from concur.errors import BadInput
+from concur.score.metrics import METRICS
+from concur.score.run import Run
+from concur.score.setting import Setting
+from concur.score.story import Shown
+from concur.score.sweep import Sweep
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+SEEDS_TO_RANK = 4
+Z_TO_RANK = 2.16
+"""The two-sided 3 % quantile of the normal distribution, which approximates that of U."""
+DIFFERENCE_MIN = 0.01
+"""Medians that differ by less than this share are not ranked, however small the spread."""
+
+ROW_METRICS = tuple(name for name in METRICS if name != "latency_ms_mean")
+
+
+class Row(msgspec.Struct, frozen=True):
+    """One protocol of a comparison.
+
+    `figures` holds the medians over the seeds by metric name (`concur.score.metrics`), and
+    `spread` the lowest and highest value. Both are empty if a run violated a property: an incorrect
+    protocol has no speed. A `baseline` stops when its one server is down, and is never ranked.
+    """
+
+    protocol: str
+    summary: str
+    parameters: dict[str, Any]
+    baseline: bool
+    valid: "bool | Literal['unknown']"
+    consistency: str
+    reason: str
+    figures: dict[str, float | None]
+    spread: dict[str, tuple[float, float]]
+    runs: tuple[Run, ...]
+    replica_regions: tuple[str, ...] = ()
+    """The region of each replica."""
+    fast_path: str = ""
+    """What the protocol's fast path requires, if it has one."""
+    sweep: Sweep | None = None
+
+    @property
+    def leader_region(self) -> str | None:
+        """Where the leader was when measurement started; None if the protocol has no leader."""
+        return Counter(run.leader_region for run in self.runs).most_common(1)[0][0]
+
+    @property
+    def latency_ms_by_region(self) -> dict[str, dict[str, float]]:
+        """`{region: {"p50": ms, "p99": ms}}` for the regions whose clients sent requests."""
+        each = [run.latency_ms_by_region for run in self.runs if self.figures]
+        return {
+            region: {
+                name: statistics.median(one[region][name] for one in each if region in one)
+                for name in ("p50", "p99")
+            }
+            for region in sorted({region for one in each for region in one})
+        }
+
+    @property
+    def fast_path_share(self) -> float | None:
+        """The share of writes that took the fast path, from 0 to 1; None without such a path."""
+        shares = [run.fast_path_share for run in self.runs if run.fast_path_share is not None]
+        return statistics.median(shares) if shares and self.figures else None
+
+    @property
+    def saturated_at(self) -> float | None:
+        """Commands answered per second, if half the seeds or more fell behind the offered load."""
+        rates = [run.saturated_at for run in self.runs if run.saturated_at is not None]
+        most = self.figures and 2 * len(rates) >= len(self.runs)
+        return statistics.median(rates) if most else None
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the row as `concur compare --json` prints it; a missing metric is null."""
+        row: dict[str, Any] = {"protocol": self.protocol}
+        row |= {name: self.figures.get(name) for name in ROW_METRICS}
+        for name in ("commands", "rejected"):
+            row[name] = None if row[name] is None else round(row[name])
+        return row | {
+            "saturated_at": self.saturated_at,
+            "fast_path_share": self.fast_path_share,
+            "latency_ms_by_region": self.latency_ms_by_region,
+            "leader_region": self.leader_region,
+            "leader_regions_at_end": [run.leader_region_at_end for run in self.runs],
+            "replicas": len(self.replica_regions),
+            "replica_regions": list(self.replica_regions),
+            "consistency": self.consistency,
+            "valid": self.valid,
+            "reason": self.reason,
+            "operations_checked": sum(run.verdict.operations for run in self.runs),
+            "seeds": [run.seed for run in self.runs],
+            "parameters": self.parameters,
+            "spread": self.spread,
+            "sweep": self.sweep and self.sweep.as_json(),
+        }
+
+    def __repr__(self) -> str:
+        p50 = self.figures.get("latency_ms_p50")
+        latency = "" if p50 is None else f"p50 {p50:.3g} ms, "
+        return f"<Row {self.protocol}: {latency}{self.reason or self.consistency}>"
+
+
+class Comparison(msgspec.Struct, frozen=True):
+    """What `compare` returns.
+
+    `rows` has one `Row` for each protocol, and `skipped` the reason for each one that did not run.
+    `stories` lists the faults of each seed, and `left_out` those that could not be injected.
+    `notes` are about input that was ignored or completed. `complete` is False after Ctrl-C.
+    """
+
+    setting: Setting
+    faults: str
+    seeds: tuple[int, ...]
+    rows: tuple[Row, ...]
+    skipped: dict[str, str]
+    stories: dict[int, tuple[Shown, ...]]
+    left_out: tuple[str, ...] = ()
+    complete: bool = True
+    notes: tuple[str, ...] = ()
+
+    def separated(self, one: Row, other: Row, name: str) -> bool:
+        """Return whether two rows differ in a metric by more than the noise between seeds."""
+        if name not in one.spread or name not in other.spread:
+            return False
+        first, second = _values(one.runs, name), sorted(_values(other.runs, name))
+        m, n = len(first), len(second)
+        small, large = sorted((statistics.median(first), statistics.median(second)))
+        if min(m, n) < SEEDS_TO_RANK or large - small <= DIFFERENCE_MIN * large:
+            return False
+        u = sum(bisect_left(second, value) + bisect_right(second, value) for value in first) / 2
+        return abs(u - m * n / 2) - 0.5 >= Z_TO_RANK * math.sqrt(m * n * (m + n + 1) / 12)
+
+    @property
+    def valid(self) -> "bool | Literal['unknown']":
+        """False if a row is incorrect; otherwise "unknown" if a check timed out; else True."""
+        if any(row.valid is False for row in self.rows):
+            return False
+        return "unknown" if any(row.valid == "unknown" for row in self.rows) else True
+
+    def findings(self) -> list[str]:
+        """Return what the comparison shows, in sentences."""
+        from concur.score.words import findings
+
+        return findings(self)
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the comparison as `concur compare --json` prints it."""
+        import concur
+
+        given = self.setting
+        return {
+            "rows": [row.as_json() for row in self.rows],
+            "findings": self.findings(),
+            "notes": [*self.notes, *given.workload.notes()],
+            "skipped": [{"protocol": k, "reason": v} for k, v in self.skipped.items()],
+            "complete": self.complete,
+            "concur": concur.__version__,
+            "network": given.network.name,
+            "workload": given.workload.name,
+            "offered": given.offered(),
+            "machine": given.machine.name,
+            "faults": self.faults,
+            "faults_left_out": list(self.left_out),
+            "replicas": given.replicas,
+            "spares": given.spares,
+            "clients": given.clients,
+            "seconds": given.seconds,
+            "warmup_s": given.warmup_s,
+            "disk_sync_ms": given.costs.disk.sync_ns / 1e6,
+            "seeds": list(self.seeds),
+            "fault_stories": {
+                str(seed): [msgspec.structs.asdict(fault) for fault in faults]
+                for seed, faults in self.stories.items()
+            },
+        }
+
+    def to_records(self) -> list[dict[str, Any]]:
+        """Return one flat dict for each row.
+
+        Beside the scalar keys of the JSON rows there are `METRIC_min` and `METRIC_max` over the
+        seeds, `latency_ms_p50_REGION`, `latency_ms_p99_REGION`, and `knee` after a sweep.
+        """
+        regions = sorted({region for row in self.rows for region in row.latency_ms_by_region})
+        records = []
+        for row in self.rows:
+            record = {k: v for k, v in row.as_json().items() if not isinstance(v, dict | list)}
+            record.pop("sweep", None)
+            record["valid"] = None if row.valid == "unknown" else row.valid
+            for name in ROW_METRICS:
+                value = row.figures.get(name)
+                record[f"{name}_min"], record[f"{name}_max"] = row.spread.get(name, (value, value))
+            latencies = row.latency_ms_by_region
+            for name in ("p50", "p99"):
+                for region in regions:
+                    record[f"latency_ms_{name}_{region}"] = latencies.get(region, {}).get(name)
+            if any(row.sweep for row in self.rows):
+                record["knee"] = row.sweep and row.sweep.as_json()["knee"]
+            records.append(record)
+        return records
+
+    def to_pandas(self) -> Any:
+        """Return `to_records` as a `pandas.DataFrame`. Raises BadInput without pandas."""
+        return _library("pandas").DataFrame(self.to_records())
+
+    def to_polars(self) -> Any:
+        """Return `to_records` as a `polars.DataFrame`. Raises BadInput without polars."""
+        return _library("polars").DataFrame(self.to_records(), infer_schema_length=None)
+
+    def plot_latency(self) -> "Figure":
+        """Return a matplotlib figure of each protocol's latency distribution."""
+        return self._plot("latency")
+
+    def plot_regions(self) -> "Figure":
+        """Return a matplotlib figure of the median latency in each client region."""
+        return self._plot("regions")
+
+    def plot_timeline(self) -> "Figure":
+        """Return a matplotlib figure of throughput over time in the first seed, with its faults."""
+        return self._plot("timeline")
+
+    def plot_sweep(self) -> "Figure":
+        """Return a matplotlib figure of latency against throughput. Needs `sweep=True`."""
+        return self._plot("sweep")
+
+    def _plot(self, name: str) -> "Figure":
+        from concur.plot.charts import figure_of
+
+        return figure_of(self, name)
+
+    def __repr__(self) -> str:
+        given = self.setting
+        count = f"{len(self.rows)} protocol{'s' * (len(self.rows) != 1)}"
+        seeds = f"{len(self.seeds)} seed{'s' * (len(self.seeds) != 1)}"
+        return (
+            f"<Comparison of {count} on {given.network.name}, {given.workload.name}, "
+            f"faults {self.faults}, {seeds}>"
+        )
+
+    def _repr_html_(self) -> str:
+        from concur.plot.notebook import summary
+
+        return summary(self)
+
+
+def _library(name: str) -> Any:
+    try:
+        return importlib.import_module(name)
+    except ImportError:
+        raise BadInput(f"to_{name}: {name} is not installed, expected pip install {name}") from None
+
+
+def row_of(
+    label: str,
+    protocol: Protocol,
+    runs: tuple[Run, ...],
+    replica_regions: tuple[str, ...] = (),
+    sweep: Sweep | None = None,
+    sweep_runs: tuple[Run, ...] = (),
+) -> Row:
+    """Summarise the runs of one protocol. The runs of a sweep count for the verdict only."""
+    checked = (*runs, *sweep_runs)
+    broken = next((run for run in checked if run.valid is False), None)
+    undecided = next((run for run in checked if run.valid == "unknown"), None)
+    failed = broken or undecided
+    figures, spread = ({}, {}) if broken else _figures(runs)
+    servers = [role.count for role in protocol.roles() if role.place == "replica"]
+    baseline = servers == [1] and not protocol.tags.crash_tolerant
+    where = "" if failed is None or failed in runs else " of the sweep"
+    return Row(
+        protocol=label,
+        summary=protocol.summary,
+        parameters={
+            name: value
+            for name, value in protocol.get_params(deep=False).items()
+            if value != protocol.parameters[name].default
+        },
+        baseline=baseline,
+        valid=False if broken else "unknown" if undecided else True,
+        consistency=_consistency(checked),
+        reason=f"seed {failed.seed}{where}: {failed.reason}" if failed else "",
+        figures=figures,
+        spread=spread,
+        runs=runs,
+        replica_regions=replica_regions[:1] if baseline else replica_regions,
+        fast_path=protocol.fast_path,
+        sweep=None if broken else sweep,
+    )
+
+
+def _consistency(runs: tuple[Run, ...]) -> str:
+    kind, verdicts = runs[0].verdict.consistency, [run.verdict.valid for run in runs]
+    if False in verdicts:
+        return f"not {kind}"
+    return "undecided" if "unknown" in verdicts else kind
+
+
+def _figures(
+    runs: tuple[Run, ...],
+) -> tuple[dict[str, float | None], dict[str, tuple[float, float]]]:
+    """Return the median and the range of each metric."""
+    figures: dict[str, float | None] = {}
+    spread = {}
+    for name in ROW_METRICS:
+        values = _values(runs, name)
+        figures[name] = statistics.median(values) if values else None
+        if len(values) > 1:
+            spread[name] = (min(values), max(values))
+    return figures, spread
+
+
+def _values(runs: tuple[Run, ...], name: str) -> list[float]:
+    """Return a metric of each run that has it: a latency or a cost per command needs commands."""
+    needs_commands = "latency" in name or name.endswith("_per_command")
+    values = [run.metrics[name] for run in runs if run.metrics["commands"] or not needs_commands]
+    if name.startswith(("read_", "write_")):  # 0 if the workload has none
+        return list(filter(None, values))
+    return values

@@ -1,0 +1,159 @@
+"""The load sweep: raise the offered load until a protocol saturates, and find its knee.
+
+The load doubles from step to step, without faults and with one seed. The *knee* is the highest
+load that the protocol answers in full with at most twice the mean latency that it has at the lowest
+load. Bisection then narrows it to within `RESOLUTION`.
+"""
+
+import math
+from typing import Any
+
+import msgspec
+
+from concur.errors import BadInput, between
+from concur.score.run import Run
+from concur.score.setting import Setting, clients_for
+from concur.workloads import Recorded
+
+RATE_FIRST = 500.0
+RATE_MAX = 4_096_000.0
+KNEE_LATENCY = 2.0
+LAST_LATENCY = 10.0
+"""Multiples of the mean latency at the lowest load: at the knee, and where the sweep stops."""
+RESOLUTION = 1.25
+COMMANDS_MIN = 1000
+ROUND_TRIPS_MIN = 3
+ROUND_TRIPS_WARMUP = 2
+SECONDS_MIN = 0.02
+"""A step measures at least so many commands, round trips and seconds, after its warm-up."""
+
+
+class Point(msgspec.Struct, frozen=True):
+    """One step of a sweep. Rates are commands per second."""
+
+    offered: float
+    throughput: float
+    latency_ms_mean: float
+    latency_ms_p50: float
+    latency_ms_p99: float
+    clients: int
+    saturated: bool
+    limited_by_clients: bool
+
+
+class Sweep(msgspec.Struct, frozen=True):
+    """The steps of one protocol, in order of offered load."""
+
+    points: tuple[Point, ...] = ()
+
+    def added(self, given: Setting, offered: float, run: Run) -> "Sweep":
+        """Return the sweep with one more step."""
+        metrics = run.metrics
+        point = Point(
+            offered=offered,
+            throughput=run.saturated_at or metrics["throughput"],
+            latency_ms_mean=metrics["latency_ms_mean"],
+            latency_ms_p50=metrics["latency_ms_p50"],
+            latency_ms_p99=metrics["latency_ms_p99"],
+            clients=given.clients,
+            saturated=run.saturated_at is not None or metrics["rejected"] > 0,
+            limited_by_clients=run.limited_by_clients,
+        )
+        return Sweep(tuple(sorted((*self.points, point), key=lambda point: point.offered)))
+
+    @property
+    def beyond_knee(self) -> Point | None:
+        """The lowest load that saturates the protocol or doubles its latency, if any did."""
+        return self._first_beyond(KNEE_LATENCY)
+
+    @property
+    def knee(self) -> Point | None:
+        """The highest load below `beyond_knee`; None if even the lowest one is beyond it."""
+        beyond = self.beyond_knee
+        below = [p for p in self.points if beyond is None or p.offered < beyond.offered]
+        return below[-1] if below else None
+
+    def _first_beyond(self, factor: float) -> Point | None:
+        bound_ms = factor * self.points[0].latency_ms_mean if self.points else 0.0
+        return next((p for p in self.points if p.saturated or p.latency_ms_mean > bound_ms), None)
+
+    def next_rate(self, first: float, most: float) -> float | None:
+        """Return the load of the next step, or None if the sweep is done."""
+        if not self.points:
+            return first
+        highest = self.points[-1].offered
+        if self._first_beyond(LAST_LATENCY) is None and highest < most:
+            return min(2 * highest, most)
+        knee, beyond = self.knee, self.beyond_knee
+        if beyond is None:
+            return None
+        if knee is None:  # saturated from the start: go down, but not for ever
+            return _rounded(beyond.offered / 4) if beyond.offered > first / 64 else None
+        if beyond.offered <= RESOLUTION * knee.offered:
+            return None
+        return _rounded(math.sqrt(knee.offered * beyond.offered))
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the steps and the knee; `beyond_knee` is null if the sweep did not reach it."""
+        knee, beyond = self.knee, self.beyond_knee
+        return {
+            "knee": knee and knee.offered,
+            "beyond_knee": beyond and beyond.offered,
+            "points": msgspec.to_builtins(list(self.points)),
+        }
+
+
+def _rounded(rate: float) -> float:
+    return float(f"{rate:.3g}")
+
+
+def rate_range(given: Setting, most: float | None) -> tuple[float, float]:
+    """Return the first and the highest load of a sweep. Raises BadInput if there can be none.
+
+    A trace is replayed faster, until it is too short to measure.
+    """
+    load, offered = given.workload, given.offered()
+    if most is not None:
+        between("sweep_max", most, 1.0, 1e9)
+    most = most or RATE_MAX
+    if isinstance(load, Recorded):
+        if offered is None:
+            raise BadInput(f"sweep: {load.name} is not spread over time, expected a timed trace")
+        rate = _rounded(load.operations() / sum(_window_s(given)))
+        most = min(most, max(rate, offered))
+        return min(offered, most), most
+    first = min(offered or RATE_FIRST, RATE_FIRST, most)
+    try:
+        at_rate(given, first)
+    except BadInput as error:
+        raise BadInput(f"sweep: needs a workload that can run in an open loop; {error}") from None
+    return first, most
+
+
+def _window_s(given: Setting) -> tuple[float, float]:
+    """Return the warm-up and the shortest measured time of a step."""
+    round_trip_s = given.round_trip_max_s()
+    measured_s = max(ROUND_TRIPS_MIN * round_trip_s, SECONDS_MIN)
+    return max(ROUND_TRIPS_WARMUP * round_trip_s, SECONDS_MIN / 4), measured_s
+
+
+def at_rate(given: Setting, rate: float) -> Setting:
+    """Return the setting of the step that offers `rate` commands per second."""
+    replace, load = msgspec.structs.replace, given.workload
+    clients = given.clients
+    if not given.clients_given and load.clients_recorded() is None:
+        clients = clients_for(rate, given.round_trip_max_s())
+    if isinstance(load, Recorded):
+        load = replace(load, speed=load.speed * rate / (given.offered() or rate))
+        seconds = load.duration_s() or given.seconds
+        return replace(
+            given, workload=load, clients=clients, seconds=seconds, warmup_s=0.0, whole_trace=True
+        )
+    warmup_s, measured_s = _window_s(given)
+    return replace(
+        given,
+        workload=replace(load, rate=None, rate_total=rate, think_s=0.0),
+        clients=clients,
+        seconds=warmup_s + max(measured_s, min(COMMANDS_MIN / rate, 20.0)),
+        warmup_s=warmup_s,
+    )

@@ -1,0 +1,83 @@
+"""`concur compare` and `concur list` as a user sees them in a terminal."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from concur.cli import app, main
+from tests.cli.helpers import concur, concur_json
+
+FAR = ("--network", "wan-3", "--seconds", "1", "--clients", "3", "--jobs", "1")
+ASCII = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "PYTHONIOENCODING": ""}
+
+
+def run(*arguments, **environment):
+    command = [sys.executable, "-m", "concur", *arguments]
+    return subprocess.run(command, env=os.environ | environment, capture_output=True, check=True)
+
+
+def test_the_answer_comes_first_and_everything_fits_80_columns():
+    lines = concur("compare", *FAR, "--seeds", "0:4").stdout.splitlines()
+    assert re.match(r"- (Highest throughput|Throughput|Lowest median|Median latency)", lines[0])
+    assert max(map(len, lines)) <= 80
+    assert sum(line.startswith("viewstamped-replication-on-disk ") for line in lines) == 2
+    assert any(line.startswith("Leader in virginia (best for these clients)") for line in lines)
+    assert lines[-1] == "Skipped: hydra, mrtom, mu, nopaxos (single site only); paxos (no log)"
+
+
+def test_an_ascii_locale_gets_the_table_and_valid_json(tmp_path):
+    path = tmp_path / "rtt.csv"
+    path.write_text("from,to,rtt_ms\nSão Paulo,Zürich,200\n", "utf-8")
+    arguments = ("compare", "raft", *FAR, "--network", str(path), "--seeds", "0:2")
+    table = run(*arguments, **ASCII).stdout.decode("ascii")
+    assert "+/-" in table
+    assert re.search(r"p50 ms by region +Sao Paulo +Zurich", table)
+    (row,) = json.loads(run(*arguments, "--json", **ASCII).stdout.decode("ascii"))["rows"]
+    assert list(row["latency_ms_by_region"]) == ["São Paulo", "Zürich"]
+
+
+def test_a_name_is_text_in_the_progress_bar(tmp_path):
+    (tmp_path / "own.py").write_text("from concur import Raft\nclass Own(Raft): name = '[/x]'\n")
+    done = run("compare", f"{tmp_path}/own.py:Own", *FAR, FORCE_COLOR="1")
+    assert b"[/x], seed 0" in done.stderr
+
+
+def test_a_parameter_with_the_name_wins_over_one_for_all():
+    found = concur_json("compare", "raft", "raft:reads=lease", *FAR, "-p", "reads=log")
+    assert [row["parameters"]["reads"] for row in found["rows"]] == ["log", "lease"]
+
+
+def test_ignored_input_gets_one_note(tmp_path):
+    path = tmp_path / "ops.csv"
+    path.write_text("time_s,f,key,status\n0,get,a,200\n")
+    done = concur("compare", "raft", "--workload", str(path), "--seeds", "0:2", "--jobs", "1")
+    (note,) = done.stderr.splitlines()
+    assert note.startswith("concur: note: ")
+    assert "status" in note
+
+
+def test_list_explains_the_parameters_of_one_protocol():
+    printed = " ".join(concur("list", "raft").stdout.split())
+    assert "reads=quorum linearizable reads: a heartbeat round" in printed
+    assert "multi-paxos" not in printed
+
+
+@pytest.mark.parametrize("command", [c.name for c in app.registered_commands] + ["admin leader"])
+def test_help_shows_no_python_types(command):
+    done = concur(*command.split(), "--help")
+    assert done.exit_code == 0
+    assert not re.search(r"<(bool|int|float|str|list|Path)", done.stdout)
+
+
+def test_an_internal_error_does_not_exit_with_the_status_of_a_violation(monkeypatch, capsys):
+    monkeypatch.setattr("concur.score.compare.run", lambda task: 1 / 0)
+    monkeypatch.setattr(sys, "argv", ["concur", "compare", "raft", "--jobs", "1"])
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    with pytest.raises(SystemExit) as stopped:
+        main()
+    assert stopped.value.code == 70
+    assert "internal error" in capsys.readouterr().err
