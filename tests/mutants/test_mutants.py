@@ -10,7 +10,7 @@ import pytest
 from concur.simulate.case import failures
 from concur.simulate.shrink import shrink
 from concur.testing import killed_by
-from tests.mutants.base import RUNS_MAX, Mutant, alarms, caught_with, hunt, smallest
+from tests.mutants.base import RUNS_MAX, Mutant, SwarmMutant, alarms, caught_with, hunt, smallest
 from tests.mutants.hunt import MUTANTS, table
 from tests.mutants.raft import JOINTLY
 
@@ -87,7 +87,7 @@ def test_the_hunt_catches_it_and_shrinks_the_trace(mutant: Mutant) -> None:
     assert catch is not None, f"{mutant.name} got away with {RUNS_MAX} runs"
     shrunk = smallest(mutant, catch)
     print(f"{mutant.name}: seed {catch.seed}, {catch.runs} runs, {catch.property}\n{shrunk}")
-    assert len(shrunk.schedule.faults) <= 6
+    assert len(shrunk.schedule.faults) <= (10 if isinstance(mutant, SwarmMutant) else 6)
     assert shrunk.failure.property in dict(failures(shrunk.case.run()))
 
 

@@ -7,10 +7,11 @@ import msgspec
 import pytest
 
 from concur.errors import BadInput
-from concur.faults.catalogue import Crash, Partition
+from concur.faults.catalogue import Crash, MembershipChange, Partition
 from concur.faults.schedule import Schedule
 from concur.protocols import all_protocols
 from concur.protocols.raft import Raft
+from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.simulate.campaign import campaign, run_case
 from concur.simulate.case import Case
 from concur.simulate.conditions import DEPOSED_READS, LEASE_RESTARTS
@@ -161,3 +162,17 @@ def test_a_restart_counts_as_rare_only_within_a_lease():
     restart = Crash(at_s=0.3, for_s=0.001, host="follower-1")
     assert counted(restart, reads="lease")[LEASE_RESTARTS] == 1
     assert LEASE_RESTARTS not in counted(restart, reads="quorum")
+
+
+@pytest.mark.parametrize("kind", [Raft, ViewstampedReplication])
+@pytest.mark.parametrize(("cut_off", "overwritten"), [(True, 1), (False, 0)])
+def test_a_change_that_only_a_deposed_leader_has_is_overwritten(kind, cut_off, overwritten):
+    faults = [MembershipChange(at_s=0.21, members=("r1", "r2", "r4"))]
+    if cut_off:
+        groups = ("r1", "r4", "o1"), ("r2", "r3", "c1")
+        faults += [Partition(at_s=0.2, for_s=0.5, groups=groups), Crash(at_s=0.5, host="r4")]
+    protocol = kind(heartbeat_s=0.02, election_timeout_s=(0.1, 0.2), retry_s=0.05)
+    schedule = Schedule((*faults, Crash(at_s=0.5, host="o1")), 1.0)
+    run = run_case(Case(protocol=protocol, clients=1, faults=schedule, seconds=1.0))
+    assert run.failures == ()
+    assert min(run.coverage.get("rare: overwritten configurations", 0), 1) == overwritten
