@@ -59,6 +59,7 @@ class FileWitness(Witness):
         self._delay_max_ns = 2 * longest_ns + SLACK_NS
         self._pending: dict[tuple[str, int, str], list[Arrow]] = {}
         self._last_sent: dict[tuple[str, int], tuple[int, int]] = {}
+        self._added: set[int] = set()
         last_ns: dict[str, int] = {}
         for step in read_steps(path):
             shown = stop_at is None or step.i <= stop_at
@@ -139,7 +140,8 @@ class FileWitness(Witness):
         else:
             return
         arrow.arrived_ns, arrow.handled_step = step.t, step.i
-        enters = arrow.sent_ns < self.from_ns <= step.t <= min(self.to_ns, self._time)
+        inside = self.from_ns <= step.t <= min(self.to_ns, self._time)
+        enters = inside and id(arrow) not in self._added
         if enters and self._is_selected(arrow) and arrow.name not in self._hide:
             self._add(self._arrows, arrow, arrow.name, step.t)
 
@@ -151,6 +153,7 @@ class FileWitness(Witness):
             if arrow.name in self._hide:
                 self._hides(arrow.name, at)
             elif self.from_ns <= at:
+                self._added.add(id(arrow))
                 self._add(self._arrows, arrow, arrow.name, at)
         return arrow
 
