@@ -303,7 +303,7 @@ def test_who_cannot_be_described_is_refused_in_one_line(where: Any, words: str) 
         ({"token": b"secret"}, "token of type bytes: expected str"),
         ({"name": "a/b"}, "name='a/b', expected one without '/' and ':'"),
         ({"name": ""}, "name='', expected one"),
-        ({"protocol": "raft"}, r"protocol='raft', expected a Protocol, such as Raft\(\)"),
+        ({"protocol": 7}, "protocol 7: expected a Protocol, its class, or a name"),
     ],
     ids=str,
 )

@@ -64,8 +64,8 @@ def replay(
     protocol: Annotated[
         str | None,
         typer.Option(
-            help="package.module:Class that the trace is of, if it is not one of Concur's: a file "
-            "alone does not decide what is imported.",
+            help="package.module:Class or file.py:Class that the trace is of, if it is not one of "
+            "Concur's: a file alone does not decide what is imported.",
             rich_help_panel=RUN,
             metavar="PROTOCOL",
         ),
@@ -159,7 +159,6 @@ def replay(
     from concur.cli.terminal import err, print_json
     from concur.plot.recorded import FileWitness
     from concur.plot.witness import Witness
-    from concur.protocols import protocol as find
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
     from concur.verify.stories.files import is_story
@@ -172,7 +171,7 @@ def replay(
         )
         return replay_story(
             trace,
-            protocol=None if protocol is None else find(protocol)(),
+            protocol=_protocol(protocol),
             stop_at=stop_at,
             show=show or [],
             steps=steps,
@@ -188,7 +187,7 @@ def replay(
     if stop_at is not None and stop_at < 1:
         raise BadInput(f"--stop-at {stop_at}: expected a step, from 1")
     header = read_header(trace)
-    given = None if protocol is None else find(protocol)()
+    given = _protocol(protocol)
     last: deque[bytes] = deque(maxlen=steps)
     reads_file = diagram is not None or steps > 0 or stop_at is not None
     obstacle = _obstacle(header, given) if reads_file else ""
@@ -226,6 +225,21 @@ def replay(
         source = "" if done.same else ", drawn from the trace file"
         err().print(f"wrote {diagram}{source}", soft_wrap=True)
     return 0 if done.same or diagram is not None else 1
+
+
+def _protocol(name: str | None) -> "Protocol | None":
+    """Return the protocol that --protocol names. Raises BadInput if it has parameters."""
+    from concur.protocols import as_protocol, split_settings
+
+    if name is None:
+        return None
+    bare, settings = split_settings(name)
+    if settings:
+        raise BadInput(
+            f"--protocol {name}: a replay takes its parameters from the file, expected "
+            f"--protocol {bare}"
+        )
+    return as_protocol(name)
 
 
 # --- a run that has changed -----------------------------------------------------------------------

@@ -33,7 +33,9 @@ def up(
     protocol: Annotated[
         str,
         typer.Argument(
-            metavar="PROTOCOL", help="A name as concur list prints it, or package.module:Class."
+            metavar="PROTOCOL",
+            help="A name as concur list prints it, package.module:Class or file.py:Class; "
+            "parameters may follow, as in raft:reads=lease.",
         ),
     ],
     replicas: Annotated[int, typer.Option(help="How many nodes.", rich_help_panel=CLUSTER)] = 3,
@@ -68,9 +70,9 @@ def up(
     Prints one line, `ready redis://127.0.0.1:PORT`, once it serves. A node that is killed is
     started again.
     """
-    from concur.protocols import protocol as protocol_named
+    from concur.protocols import as_protocol, split_settings
 
-    made = protocol_named(protocol)()
+    made = as_protocol(protocol)
     with_settings([made], settings)
     made.validate(replicas)
     whole("--port", port, 0, PORT_MAX)
@@ -84,6 +86,7 @@ def up(
         ) from None
 
     named = [text.partition("=")[0].rpartition(".")[2] for text in settings or ()]
+    named += split_settings(protocol)[1]
     folder = (
         Path(tempfile.mkdtemp(prefix="concur-")) if directory is None else paths.expand(directory)
     )

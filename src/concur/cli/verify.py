@@ -56,7 +56,9 @@ def verify(
     protocol: Annotated[
         str,
         typer.Argument(
-            metavar="PROTOCOL", help="A name as concur list prints it, or package.module:Class."
+            metavar="PROTOCOL",
+            help="A name as concur list prints it, package.module:Class or file.py:Class; "
+            "parameters may follow, as in raft:reads=lease.",
         ),
     ],
     replicas: Annotated[int, typer.Option(help="How many replicas.", rich_help_panel=WORLD)] = 3,
@@ -318,7 +320,7 @@ def verify(
     since seconds, states or memory were used up. 130: stopped by Ctrl-C.
     """
     from concur.cli.scenarios import budget_of, reductions_of, scenario_of, strategy_of
-    from concur.protocols import protocol as find
+    from concur.protocols import as_protocol
 
     given = [name for name in (*BOUNDS, *SINGLE_SEARCH) if _was_typed(context, name)]
     if grow and (conflicting := [name for name in given if name in SINGLE_SEARCH]):
@@ -339,7 +341,11 @@ def verify(
             "--fingerprints": fingerprints,
         }
         _check_liveness(attack, [*(what for what, given in beside.items() if given), *files])
-    one = find(protocol)()
+    one = as_protocol(protocol)
+    if regression_test is not None and type(one).__module__.endswith(".py"):
+        raise BadInput(
+            f"--regression-test: a test cannot import {protocol}, expected package.module:Class"
+        )
     with_settings([one], settings)
     scenario = scenario_of(
         one,

@@ -153,7 +153,7 @@ class AsyncClient:
     def __init__(
         self,
         description: Description,
-        protocol: Protocol | None = None,
+        protocol: Protocol | type[Protocol] | str | None = None,
         tls: TlsFiles | None = None,
         name: str = "client",
     ) -> None:
@@ -199,7 +199,7 @@ class AsyncClient:
         cls,
         where: "str | Path",
         *,
-        protocol: Protocol | None = None,
+        protocol: Protocol | type[Protocol] | str | None = None,
         tls: TlsFiles | None = None,
         name: str = "client",
         token: str | None = None,
@@ -479,7 +479,7 @@ class Client:
         self,
         where: "str | Path",
         *,
-        protocol: Protocol | None = None,
+        protocol: Protocol | type[Protocol] | str | None = None,
         tls: TlsFiles | None = None,
         name: str = "client",
         token: str | None = None,

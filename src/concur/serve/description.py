@@ -11,6 +11,7 @@ import msgspec
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.inputs import parse_json
+from concur.protocols import as_protocol
 from concur.serve.config import NodeConfig, read
 from concur.serve.paths import expand
 from concur.serve.tls import client_context, verifying_context
@@ -35,12 +36,10 @@ class Description(msgspec.Struct, frozen=True):
     parameters: dict[str, Any] = {}
     group: str = ""
 
-    def make_protocol(self, known: Protocol | None) -> Protocol:
+    def make_protocol(self, known: Protocol | type[Protocol] | str | None) -> Protocol:
         """`known`, or the one of that name. What a network says is never imported."""
-        if isinstance(known, Protocol):
-            return known
         if known is not None:
-            raise BadInput(f"protocol={known!r}, expected a Protocol, such as Raft()")
+            return as_protocol(known)
         if ":" in self.protocol:
             raise BadInput(
                 f"the cluster runs {self.protocol}, expected it as protocol=, with its parameters"

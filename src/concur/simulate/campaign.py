@@ -20,6 +20,7 @@ from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Cast, kind_named
 from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, spares_for
 from concur.parallel import in_processes
+from concur.protocols import as_protocol, split_settings
 from concur.simulate.case import Case, failures
 from concur.simulate.conditions import Conditions
 from concur.simulate.swarm import FAULTS, draw_case
@@ -130,7 +131,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def campaign(
-    protocol: Protocol,
+    protocol: Protocol | type[Protocol] | str,
     seeds: Iterable[int],
     *,
     jobs: int = 1,
@@ -154,6 +155,9 @@ def campaign(
 
         campaign(Raft(), range(1000), swarm=True, replicas=3).violations
     """
+    if isinstance(protocol, str):
+        fixed = (*fixed, *split_settings(protocol)[1])
+    protocol = as_protocol(protocol)
     numbers = _bounded(seeds)
     if jobs != -1 and not 1 <= jobs <= JOBS_MAX:
         raise BadInput(f"jobs: {jobs}, expected a whole number from 1 to {JOBS_MAX}, or -1")

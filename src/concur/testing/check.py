@@ -22,6 +22,7 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.protocols import as_protocol
 from concur.testing.crashes import crashes_after_every_record_keep_the_properties
 from concur.testing.descriptions import (
     description_says_what_it_is,
@@ -142,7 +143,7 @@ class Report(msgspec.Struct, frozen=True):
 
 
 def check_protocol(
-    protocol: Protocol | type[Protocol],
+    protocol: Protocol | type[Protocol] | str,
     *,
     effort: float = 1.0,
     only: Iterable[str] = (),
@@ -152,7 +153,7 @@ def check_protocol(
 ) -> Report:
     """Run every check; raise CheckFailed, an AssertionError, that lists all that failed.
 
-    `protocol` is a description or its class, which stands for its defaults. `effort` scales how
+    `protocol` is an instance, a class, or a name such as "raft:reads=lease". `effort` scales how
     many walks, crash points and runs are tried: with 1 Multi-Paxos takes about half a minute of one
     core, 0.2 is for trying things out. `only` names the checks to run. What does not apply, by the
     protocol's tags, is warned of and listed in the report. Raises BadInput for an unknown check.
@@ -163,7 +164,7 @@ def check_protocol(
     by a short campaign (`concur.testing.mutants`).
     """
     subject = Subject(
-        _described(protocol), effort, transcripts=transcripts, unreachable=unreachable
+        as_protocol(protocol), effort, transcripts=transcripts, unreachable=unreachable
     )
     names = set(only)
     unknown = names - {check.__name__ for check in CHECKS}
@@ -248,7 +249,7 @@ def _killed(subject: Subject, mutant: Mutant) -> str:
 
 
 def parametrize_with_checks(
-    protocols: Iterable[Protocol | type[Protocol]],
+    protocols: Iterable[Protocol | type[Protocol] | str],
     *,
     effort: float = 1.0,
     transcripts: Places | None = None,
@@ -264,7 +265,7 @@ def parametrize_with_checks(
     places = _places(transcripts)
     pairs = []
     for given in protocols:
-        protocol = _described(given)
+        protocol = as_protocol(given)
         excused = tuple((unreachable or {}).get(protocol.label, {}).items())
         for check in CHECKS:
             name = f"{protocol!r}-{check.__name__}"
@@ -301,11 +302,3 @@ def _subject(
 ) -> Subject:
     """One for each protocol, so that its walks are done once for all checks."""
     return Subject(protocol, effort, transcripts=places, unreachable=dict(excused))
-
-
-def _described(protocol: Protocol | type[Protocol]) -> Protocol:
-    if isinstance(protocol, type) and issubclass(protocol, Protocol):
-        return protocol()
-    if isinstance(protocol, Protocol):
-        return protocol
-    raise BadInput(f"protocol: {protocol!r}, expected a Protocol or a subclass of it")

@@ -45,6 +45,7 @@ from concur.messages import Message
 from concur.node import Config, Node, patch
 from concur.parts.membership import OPERATOR
 from concur.properties import STANDARD, Broken, Property
+from concur.protocols import as_protocol
 from concur.testing.reach import Reach
 
 Key = tuple[str, TimerName]
@@ -132,7 +133,7 @@ class Cluster:
 
     def __init__(
         self,
-        protocol: Protocol,
+        protocol: Protocol | type[Protocol] | str,
         *,
         replicas: int,
         clients: int = 1,
@@ -143,6 +144,7 @@ class Cluster:
         watchers: tuple[Watcher, ...] = (),
         reach: Reach | None = None,
     ) -> None:
+        protocol = as_protocol(protocol)
         self.protocol = protocol.validate(replicas)
         self.reach = reach
         self.machine = machine

@@ -30,6 +30,7 @@ from typing import Any
 import msgspec
 
 from concur.base import Protocol
+from concur.protocols import as_protocol
 from concur.simulate.campaign import campaign
 from concur.simulate.case import Case, failures
 from concur.simulate.shrink import Shrunk, shrink
@@ -61,6 +62,11 @@ class Mutant(msgspec.Struct, frozen=True):
     spares: int = 0
     seconds: float = 10.0
     unbroken_seeds: tuple[int, ...] = ()
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
+        if self.unbroken is not None:
+            msgspec.structs.force_setattr(self, "unbroken", as_protocol(self.unbroken))
 
     @property
     def name(self) -> str:

@@ -24,6 +24,7 @@ from concur.chance import Stream
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Cast, Window
 from concur.faults.schedule import Schedule, cast_of
+from concur.protocols import as_protocol
 from concur.quorums import Quorums, fast, flexible, grid, joint, majority, weighted
 from concur.testing.cluster import Cluster
 
@@ -49,7 +50,7 @@ WEIGHTS_MAX = 5
 
 
 def schedules(
-    protocol: Protocol,
+    protocol: Protocol | type[Protocol] | str,
     *,
     replicas: int = 3,
     clients: int = 3,
@@ -64,7 +65,7 @@ def schedules(
     protocol's tags say it bears. Raises BadInput for a kind that does not exist, or that this
     protocol cannot have.
     """
-    cast = _cast(protocol, replicas, clients, spares)
+    cast = _cast(as_protocol(protocol), replicas, clients, spares)
     for name in kinds:
         if name not in KINDS:
             raise BadInput(f"fault kind {name!r}: unknown, expected some of {', '.join(KINDS)}")
@@ -199,12 +200,17 @@ def _weighted(weights: list[int]) -> SearchStrategy[Quorums]:
 
 
 def descriptions(
-    kind: type[Protocol], *, replicas: int = 3, **fixed: Any
+    kind: Protocol | type[Protocol] | str, *, replicas: int = 3, **fixed: Any
 ) -> SearchStrategy[Protocol]:
     """Descriptions of a protocol that so many replicas can run, a few parameters off their default.
 
-    Values follow from the declared constraints. `fixed` parameters stay as given.
+    Values follow from the declared constraints. `fixed` parameters stay as given, as do those that
+    a name such as "raft:reads=lease" or an instance sets to other than their defaults.
     """
+    if not isinstance(kind, type):
+        given = as_protocol(kind)
+        kind, values = type(given), given.get_params(deep=False)
+        fixed = {k: v for k, v in values.items() if v != given.parameters[k].default} | fixed
     free = {name: p for name, p in kind.parameters.items() if name not in fixed}
     options = {name: _values(declared, replicas) for name, declared in free.items()}
     varied = sorted(name for name, values in options.items() if values)

@@ -8,6 +8,7 @@ from typing import NoReturn
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import machine
+from concur.protocols import as_protocol
 from concur.testing.cluster import Violated
 from concur.testing.laboratory import Laboratory
 from concur.testing.reach import Reach
@@ -51,7 +52,7 @@ class Subject:
 
     def __init__(
         self,
-        protocol: Protocol,
+        protocol: Protocol | type[Protocol] | str,
         effort: float = 1.0,
         *,
         replicas: int = 0,
@@ -60,7 +61,7 @@ class Subject:
     ) -> None:
         if not effort > 0:
             raise BadInput(f"effort: {effort!r}, expected a number above 0")
-        self.protocol = protocol
+        self.protocol = as_protocol(protocol)
         self.effort = effort
         self.transcripts = None if transcripts is None else transcripts_in(transcripts)
         self.unreachable = dict(unreachable or {})

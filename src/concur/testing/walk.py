@@ -18,6 +18,7 @@ from concur.messages import Command
 from concur.node import SECOND
 from concur.parts.membership import order_body
 from concur.parts.transfer import TakeSnapshot
+from concur.protocols import as_protocol
 from concur.testing.cluster import Cluster, Letter, Seat, Violated, Watcher
 from concur.testing.reach import Reach
 from concur.workloads import default_workload
@@ -43,7 +44,7 @@ class Walk:
 
     def __init__(
         self,
-        protocol: Protocol,
+        protocol: Protocol | type[Protocol] | str,
         seed: int,
         *,
         replicas: int = 3,
@@ -52,6 +53,7 @@ class Walk:
         watchers: tuple[Watcher, ...] = (),
         reach: Reach | None = None,
     ) -> None:
+        protocol = as_protocol(protocol)
         self.machine: Machine[Any, Any] = machine(machine_name)
         self.seed = seed
         self.cluster = Cluster(

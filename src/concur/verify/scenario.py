@@ -19,6 +19,7 @@ from concur.machines import machine as machine_named
 from concur.node import Config
 from concur.parts.membership import OPERATOR, Order
 from concur.properties import STANDARD, Property
+from concur.protocols import as_protocol
 from concur.verify.bounds import BETWEEN_SERVERS, BOUND_MAX, TICK, bounds_of, timers_of
 from concur.verify.engine.behaviour import Behaviour
 from concur.verify.engine.packing import UNBOUNDED
@@ -88,6 +89,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     prologue: Sequence[str] = ()
     clock_max: int = 0
     skew_max: int | None = None
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
 
     @property
     def replicated(self) -> Machine[Any, Any]:

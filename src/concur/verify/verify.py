@@ -22,7 +22,7 @@ from concur.errors import BadInput
 from concur.machines import Machine
 from concur.parts.membership import Order
 from concur.properties import STANDARD, Property
-from concur.protocols import protocol as protocol_named
+from concur.protocols import as_protocol
 from concur.verify.budget import Budget, Progress, StoppedBy, memory_bytes
 from concur.verify.exploration import Exploration, Moment
 from concur.verify.explore import explore
@@ -143,7 +143,7 @@ def verify(
     Raises BadInput for what cannot be checked: wall clocks without bounds, leases.
     """
     scenario = Scenario(
-        protocol=_described(protocol),
+        protocol=as_protocol(protocol),
         replicas=replicas,
         clients=clients,
         commands=commands,
@@ -375,9 +375,3 @@ def _reductions(
     if chosen and strategy not in ("walks first", "breadth-first"):
         raise BadInput(f"reductions: strategy {strategy} has none; expected breadth-first")
     return chosen
-
-
-def _described(protocol: "Protocol | type[Protocol] | str") -> Protocol:
-    if isinstance(protocol, str):
-        protocol = protocol_named(protocol)
-    return protocol() if isinstance(protocol, type) else protocol

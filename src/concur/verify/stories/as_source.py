@@ -93,7 +93,7 @@ class Names:
     def kind(self, kind: type) -> str:
         """The name of a class, which is imported."""
         module, name = kind.__module__, kind.__qualname__
-        if module == "__main__" or not name.isidentifier():
+        if module == "__main__" or module.endswith(".py") or not name.isidentifier():
             raise BadInput(
                 f"regression test: {module}.{name} cannot be imported, expected a class at the top "
                 "of a module"

@@ -161,11 +161,13 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         save(self, path)
 
     @classmethod
-    def load(cls, path: str | Path, protocol: "Protocol | None" = None) -> Self:
+    def load(
+        cls, path: str | Path, protocol: "Protocol | type[Protocol] | str | None" = None
+    ) -> Self:
         """What `save` wrote. Raises BadInput if the file is something else.
 
         A protocol that is not one of Concur's must be given: a file does not decide which module is
-        imported.
+        imported. The parameters in the file replace those of `protocol`.
         """
         from concur.verify.stories.files import load
 

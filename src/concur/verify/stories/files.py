@@ -22,6 +22,7 @@ from concur.inputs import decode_text, parse_json, read_bytes
 from concur.machines import Machine
 from concur.machines import machine as machine_named
 from concur.properties import STANDARD
+from concur.protocols import as_protocol
 from concur.simulate.trace import address, parameters_of, protocol_of
 from concur.verify.bounds import BOUND_MAX
 from concur.verify.scenario import Scenario
@@ -122,7 +123,9 @@ def _command(machine: Machine[Any, Any], command: Any, path: str | Path) -> Any:
     return plain
 
 
-def load(path: str | Path, protocol: Protocol | None = None) -> dict[str, Any]:
+def load(
+    path: str | Path, protocol: Protocol | type[Protocol] | str | None = None
+) -> dict[str, Any]:
     """The fields of the story in a file. Raises BadInput if it is not one."""
     where = f"counterexample {path}"
     saved = _read(path, where)
@@ -145,8 +148,9 @@ def load(path: str | Path, protocol: Protocol | None = None) -> dict[str, Any]:
         )
     except (BadInput, TypeError, OverflowError) as error:
         raise BadInput(f"{where}: commands: {error}") from None
+    given = None if protocol is None else as_protocol(protocol)
     scenario = Scenario(
-        protocol=protocol_of(saved.protocol, saved.parameters, protocol),
+        protocol=protocol_of(saved.protocol, saved.parameters, given),
         machine=saved.machine,
         commands=commands,
         properties=tuple(PROPERTIES[name] for name in saved.properties),
