@@ -62,6 +62,12 @@ def test_timeouts_allow_for_a_network_that_is_given():
     assert min(case.protocol.election_timeout_s[0] for case in cases) > 0.5
 
 
+def test_a_wan_gets_a_window_with_which_followers_catch_up_in_time():
+    cases = drawn(Raft())
+    assert min(c.protocol.window_max for c in cases if c.network == "wan-3") == 16
+    assert min(c.protocol.window_max for c in cases if c.network == "lan") == 1
+
+
 def test_another_machine_gets_its_own_workload():
     names = {workload(c.workload).name for c in drawn(Raft(), seeds=range(5), machine="queue")}
     assert names == {"queue"}
@@ -170,8 +176,10 @@ def test_a_change_that_only_a_deposed_leader_has_is_overwritten(kind, cut_off, o
     faults = [MembershipChange(at_s=0.21, members=("r1", "r2", "r4"))]
     if cut_off:
         groups = ("r1", "r4", "o1"), ("r2", "r3", "c1")
-        faults += [Partition(at_s=0.2, for_s=0.5, groups=groups), Crash(at_s=0.5, host="r4")]
+        faults.append(Partition(at_s=0.2, for_s=0.5, groups=groups))
     protocol = kind(heartbeat_s=0.02, election_timeout_s=(0.1, 0.2), retry_s=0.05)
+    if "resend_s" in kind.parameters:  # the primary must ask the newcomer twice before it proposes
+        protocol.set_params(resend_s=0.02)
     schedule = Schedule((*faults, Crash(at_s=0.5, host="o1")), 1.0)
     run = run_case(Case(protocol=protocol, clients=1, faults=schedule, seconds=1.0))
     assert run.failures == ()

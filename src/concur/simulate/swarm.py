@@ -50,6 +50,9 @@ ELECTION_TIMEOUTS_S = (0.04, 0.1, 0.25)
 """The shortest election timeout, unless the network needs a longer one."""
 ROUND_TRIPS_MIN = 3
 """An election timeout is at least this many round trips, or elections would never end."""
+WAN_ROUND_TRIP_S, WAN_WINDOW_MIN = 0.01, 16
+"""A follower catches up by one window per round trip. Above this round trip a smaller window would
+miss the liveness bound without any bug."""
 
 PAUSES = (0.05, 0.1, 0.1, 0.3, 0.3, 1.0, 8.0)
 """A client's think time, in failovers. With the last the cluster is idle most of the time."""
@@ -163,6 +166,11 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
         timing = {name: value for name, value in timing.items() if name in free}
         if _accepts(protocol, replicas, timing):
             protocol.set_params(**timing)
+
+    if "window_max" in free and _round_trip(where) > WAN_ROUND_TRIP_S:
+        window = max(protocol.get_params()["window_max"], WAN_WINDOW_MIN)
+        if _accepts_value(protocol, replicas, "window_max", window):
+            protocol.set_params(window_max=window)
 
     unit_s = failover_s(protocol)
     seconds = field("seconds", [_ms(unit_s * count) for count in FAILOVERS])
