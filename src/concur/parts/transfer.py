@@ -158,6 +158,10 @@ class Snapshots(Node[L]):
         what is executed here is not what the rest of the replica's state goes with."""
         return None
 
+    def round_trip_max_s(self) -> float:
+        """Return the longest round trip under which the protocol makes progress; 0 if unknown."""
+        return 0.0
+
     def snapshot_sources(self) -> tuple[str, ...]:
         """Replicas that may hold a snapshot."""
         return tuple(r for r in self.config.universe if r != self.id)
@@ -298,16 +302,31 @@ class Snapshots(Node[L]):
     # --- receiving them --------------------------------------------------------------------------
 
     def fetch_snapshot(self, source: str) -> None:
-        """Ask `source` for its newest snapshot, unless a transfer is under way."""
+        """Ask `source` for its newest snapshot, unless a transfer from a live source is active."""
         if self.incoming is None:
             self.incoming = Incoming(source)
+            self._ask()
+        else:
+            self._prefer(source)
+
+    def _prefer(self, source: str) -> None:
+        """Replace a silent source by one that has just offered a snapshot.
+
+        The next replica in turn may be down or have no snapshot, and each costs several timeouts.
+        """
+        incoming = self.incoming
+        if incoming is not None and incoming.source != source and incoming.silent >= SILENT_MAX:
+            self.incoming = msgspec.structs.replace(incoming, source=source, silent=0)
             self._ask()
 
     def _ask(self) -> None:
         incoming = self.incoming
         assert incoming is not None
         self.send(incoming.source, FetchSnapshot(incoming.index, incoming.mark, incoming.offset))
-        self.set_timer("transfer", seconds(self.params.retry_s))
+        # A source must get a whole round trip before it is replaced, however short `retry_s` is:
+        # its answer is ignored afterwards, so the transfer would never end.
+        wait_s = max(self.params.retry_s, self.round_trip_max_s() / (SILENT_MAX + 1))
+        self.set_timer("transfer", seconds(wait_s))
 
     @on(Timer("transfer"))
     def transfer_stalled(self) -> None:
@@ -345,6 +364,7 @@ class Snapshots(Node[L]):
         if incoming is None:
             incoming = Incoming(source)
         elif incoming.source != source:
+            self._prefer(source)
             return
         if not incoming.same(m):  # another snapshot than before: begin with its first chunk
             incoming = Incoming(

@@ -150,6 +150,9 @@ class Learner(Acceptor):
     def executed_mark(self) -> Mark | None:
         return self.committed, ""
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return self.phase == FOLLOWING and mark[0] > self.committed
 

@@ -167,6 +167,9 @@ class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Memories["NOPaxos"]):
     def executed_mark(self) -> Mark | None:
         return self.mark(self.synced) if self.executed == self.synced else None
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return index > self.synced and not self.leads()
 

@@ -141,6 +141,9 @@ class Logged(Slices["Raft"]):
         # While a fetched one is being saved, the log does not reach what is executed.
         return None if self.installing else (self.committed, str(self.term_at(self.committed)))
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return self.role != LEADER and mark[0] > self.committed
 

@@ -151,6 +151,9 @@ class State(Slices["ViewstampedReplication"], Memories["ViewstampedReplication"]
         behind = self.awaits_disk or self.committed < self.configuration.start
         return None if behind else (self.committed, "")
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.committed and not self.leads()
 
