@@ -165,8 +165,6 @@ class Protocol(_Described):
     summary: ClassVar[str] = ""
     paper: ClassVar[str] = ""
     tags: ClassVar[Tags] = Tags()
-    fast_path: ClassVar[str] = ""
-    """What a write needs to take the fast path, if there is one; see `fast_path_commits`."""
     parameters: ClassVar[dict[str, Parameter]] = {}
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
@@ -217,10 +215,11 @@ class Protocol(_Described):
         """
         return (replicas - 1) // 2 if self.tags.crash_tolerant else 0
 
-    def fast_path_commits(self, observed: Mapping[str, int]) -> int | None:
-        """Return how many writes took the fast path, given how often each name was observed.
+    def slow_paths(self, observed: Mapping[str, int], writes: int) -> dict[str, int] | None:
+        """Return how many of `writes` missed the fast path, by what happened to them instead.
 
-        None, the default, means that the protocol has only one path.
+        `observed` counts the nodes' observations by name. Each key completes the sentence "40 % of
+        the writes ...". None, the default, means that the protocol has only one path.
         """
         return None
 

@@ -298,7 +298,7 @@ def test_a_difference_within_the_spread_is_not_ranked() -> None:
     found = pair([100, 110, 120, 130], [90, 95, 98, 105])
     assert not found.separated(found.rows[0], found.rows[1], "throughput")
     (line,) = [text for text in findings(found) if "hroughput" in text]
-    assert line == "Throughput: 96.5 to 115 commands/s, no difference beyond the noise of 4 seeds."
+    assert line == "Throughput: 96.5 to 115 commands/s, too close to rank."
 
 
 def test_more_seeds_separate_protocols_whose_ranges_overlap() -> None:

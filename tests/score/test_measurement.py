@@ -173,7 +173,8 @@ def test_the_fast_path_share_explains_slow_writes_across_regions():
     jit, raft = far.as_json()["rows"]
     assert jit["fast_path_share"] < 0.2
     assert raft["fast_path_share"] is None
-    assert any(line.startswith("jit-paxos is slower at writes") for line in far.findings())
+    (why,) = [line for line in far.findings() if line.startswith("jit-paxos is slower at writes")]
+    assert "fell back to the primary" in why
 
 
 def test_a_sweep_finds_the_knee_that_a_limit_sets():

@@ -56,7 +56,7 @@ def print_comparison(found: "Comparison") -> None:
     notes = [f"{name}: {changed}" for name, changed in meant.items()]
     if len(seeds) > 1:
         notes.append("Each metric is the median over the seeds; below it is their spread.")
-    notes += [conditions.modelled(found), *given.workload.notes(), *found.notes]
+    notes += [conditions.modelled(found), *given.workload.notes()]
     notes += [f"Not injected: {line}" for line in found.left_out]
     for line in notes:
         _paragraph(console, line, "dim")

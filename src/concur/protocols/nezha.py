@@ -149,7 +149,6 @@ class Nezha(JITPaxos):
     summary = "Clocks order commands, and replicas hold them back until the order is known."
     paper = "Geng et al., Nezha, PVLDB 16(4), 2022"
     tags = Tags(leader=True, needs=("synchronized_clock",))
-    fast_path = "writes to reach the replicas within hold_s, or else in timestamp order"
 
     hold_s: float = parameter(
         default=0.0002,

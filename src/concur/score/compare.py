@@ -25,7 +25,7 @@ from concur.score.setting import REPLICAS, Setting, cores, seeds_of, setting
 from concur.score.story import Shown, fitted, shown, story, withheld
 from concur.score.sweep import Sweep, at_rate, rate_range
 from concur.simulate.networks import Network
-from concur.workloads import Recorded, Workload
+from concur.workloads import Workload
 
 __all__ = [
     "ROW_METRICS",
@@ -265,13 +265,6 @@ def prepare(
             if isinstance(fault, RegionDown) and fault.region not in placement.replicas:
                 left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
     notes = [str(w.message) for w in caught if w.category is InputWarning]
-    if (
-        isinstance(given.workload, Recorded)
-        and given.workload.client_regions(given.clients) is None
-    ):
-        regions = sorted(set(placements[0].clients))
-        if len(given.network.regions) > 1:
-            notes.append(f"The trace has no region column; clients are in {', '.join(regions)}.")
     return Plan(
         protocols=wanted,
         labels=labels,

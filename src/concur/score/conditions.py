@@ -35,13 +35,18 @@ def placements(found: Comparison) -> list[str]:
     for (leader, regions), rows in groups.items():
         text = "no leader" if leader is None else f"leader in {leader}"
         chosen = given.leader is None and not any("leader=" in row.protocol for row in rows)
-        if chosen and len(given.network.regions) > 1 and regions[:1] == (leader,):
+        if chosen and regions[:1] == (leader,):
             text += " (best for these clients)"
         text += f"; {counted(len(regions), 'replica')}"
-        if len(given.network.regions) > 1:
-            counts = Counter(regions).items()
-            text += " in " + ", ".join(f"{r} ({n})" if n > 1 else r for r, n in counts)
+        counts = Counter(regions).items()
+        text += " in " + ", ".join(f"{r} ({n})" if n > 1 else r for r, n in counts)
+        if len(given.network.regions) == 1:
+            text = f"{counted(len(regions), 'replica')} at one site"
         lines.append(f"{names(rows)}: {text}." if len(groups) > 1 else f"{_capital(text)}.")
+    unplaced = given.workload.client_regions(given.clients) is None
+    if isinstance(given.workload, Recorded) and unplaced and len(given.network.regions) > 1:
+        used = {region for row in found.rows for region in row.latency_ms_by_region}
+        lines.append(f"The trace has no region column; clients are in {', '.join(sorted(used))}.")
     return lines
 
 

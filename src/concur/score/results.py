@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 SEEDS_TO_RANK = 4
 Z_TO_RANK = 2.16
 """The two-sided 3 % quantile of the normal distribution, which approximates that of U."""
-DIFFERENCE_MIN = 0.01
+DIFFERENCE_MIN = 0.03
 """Medians that differ by less than this share are not ranked, however small the spread."""
 
 ROW_METRICS = tuple(name for name in METRICS if name != "latency_ms_mean")
@@ -54,8 +54,6 @@ class Row(msgspec.Struct, frozen=True):
     runs: tuple[Run, ...]
     replica_regions: tuple[str, ...] = ()
     """The region of each replica."""
-    fast_path: str = ""
-    """What the protocol's fast path requires, if it has one."""
     sweep: Sweep | None = None
 
     @property
@@ -78,7 +76,8 @@ class Row(msgspec.Struct, frozen=True):
     @property
     def fast_path_share(self) -> float | None:
         """The share of writes that took the fast path, from 0 to 1; None without such a path."""
-        shares = [run.fast_path_share for run in self.runs if run.fast_path_share is not None]
+        paths = [run.slow_paths for run in self.runs if run.slow_paths is not None]
+        shares = [max(1 - sum(slow.values()), 0.0) for slow in paths]
         return statistics.median(shares) if shares and self.figures else None
 
     @property
@@ -300,7 +299,6 @@ def row_of(
         spread=spread,
         runs=runs,
         replica_regions=replica_regions[:1] if baseline else replica_regions,
-        fast_path=protocol.fast_path,
         sweep=None if broken else sweep,
     )
 

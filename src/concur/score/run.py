@@ -54,7 +54,8 @@ class Run(msgspec.Struct, frozen=True):
     leader_region: str | None = None
     leader_region_at_end: str | None = None
     leader_at_faults: tuple[str | None, ...] = ()
-    fast_path_share: float | None = None
+    slow_paths: dict[str, float] | None = None
+    """The share of writes on each path other than the fast one; None if there is no fast path."""
     queued_share: float = 0.0
     """The share of requests that waited in their client's queue."""
     saturated_at: float | None = None
@@ -100,8 +101,8 @@ def run(task: Task) -> Run:
     ).run(given.workload, faults=task.schedule, seconds=seconds, warmup_s=given.warmup_s)
     samples, origin_ns = done.samples_, done.origin_ns_
     span_ns = max(samples.to_ns - origin_ns, 1)
-    fast = task.protocol.fast_path_commits(samples.observed)
     writes = samples.writes_answered
+    slow = task.protocol.slow_paths(samples.observed, writes) if writes else None
     unloaded_ns = 2 * done.world_.round_trip_max_ns()
     calm_from_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
     requests = max(len(samples.latencies), 1)
@@ -118,7 +119,7 @@ def run(task: Task) -> Run:
         leader_region=done.leader_,
         leader_region_at_end=done.leader_region(),
         leader_at_faults=tuple(done.leader_at_faults_),
-        fast_path_share=None if fast is None or not writes else min(fast / writes, 1.0),
+        slow_paths=None if slow is None else {path: n / writes for path, n in slow.items()},
         queued_share=samples.queued / max(len(samples.due), 1),
         saturated_at=_saturation(samples, calm_from_ns) if given.workload.open_loop else None,
         limited_by_clients=bool(samples.queued)

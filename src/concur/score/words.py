@@ -193,11 +193,12 @@ def _best(found: Comparison, rows: list[Row], name: str, best_is: str, what: str
     if _value(best, name) == _value(rest[-1], name):
         return ""
     behind = [row for row in rest if found.separated(best, row, name)]
+    if not behind and name.startswith(("read_", "write_")):
+        return ""
     if not behind:
         low, high = sorted((_value(best, name), _value(rest[-1], name)))
         span = " to ".join(dict.fromkeys((figure(low), figure(high))))
-        seeds = counted(len(best.runs), "seed")
-        return f"{what}: {span} {unit}, no difference beyond the noise of {seeds}."
+        return f"{what}: {span} {unit}, too close to rank."
     text = f"{best_is}: {best.protocol}, {_with_range(best, name, unit)}"
     if tied := [row for row in rest if row not in behind]:
         text += f", tied with {names(tied)}"
@@ -209,6 +210,8 @@ def _margin(best: Row, other: Row, name: str, unit: str) -> str:
     side = "above" if one > two else "below"
     if not one or not two:
         return f"{figure(abs(one - two))} {unit} {side}"
+    if two >= 1.95 * one:
+        return f"{two / one:.1f} times lower than"
     return f"{one / two:.1f} times" if one >= 1.95 * two else f"{abs(one - two) / two:.0%} {side}"
 
 
@@ -228,15 +231,17 @@ def _fast_paths(rows: list[Row]) -> list[str]:
     for row in rows:
         if row.fast_path_share is None or row.figures[name] is None:
             continue
-        percent = "under 1%" if 0 < row.fast_path_share < 0.01 else f"{row.fast_path_share:.0%}"
-        share = f"{percent} of its writes took the fast path"
-        if plain and _value(row, name) > SURPRISE * min(plain) and row.fast_path_share < 0.5:
-            lines.append(
-                f"{row.protocol} is slower at writes ({_shown(row, name)} against "
-                f"{figure(min(plain))} ms): {share}, which needs {row.fast_path}."
-            )
-        else:
+        share = f"{row.fast_path_share:.0%} of its writes took the fast path"
+        if not plain or _value(row, name) <= SURPRISE * min(plain):
             lines.append(f"{row.protocol}: {share}.")
+            continue
+        runs = [run.slow_paths for run in row.runs if run.slow_paths]
+        slow = {path: statistics.median(run[path] for run in runs) for path in next(iter(runs), ())}
+        parts = [share, *(f"{part:.0%} {path}" for path, part in slow.items() if part >= 0.05)]
+        lines.append(
+            f"{row.protocol} is slower at writes ({_shown(row, name)} against "
+            f"{figure(min(plain))} ms): {'; '.join(parts)}."
+        )
     return lines
 
 

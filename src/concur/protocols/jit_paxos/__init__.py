@@ -110,7 +110,6 @@ class JITPaxos(ViewstampedReplication):
     summary = "Clients' clocks order commands; if a quorum agrees, one round trip and no messages."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     tags = Tags(leader=True, needs=("synchronized_clock",))
-    fast_path = "concurrent writes to reach every replica of its quorum in timestamp order"
 
     sync_s: float = parameter(
         default=0.001, above=0, doc="after which a primary says how far its log reaches"
@@ -143,8 +142,13 @@ class JITPaxos(ViewstampedReplication):
         """How many of them have to state the same, the primary among them."""
         return quorum_size(members)
 
-    def fast_path_commits(self, observed: Mapping[str, int]) -> int:
-        return observed.get("agreed", 0) - observed.get("agreed_after_repair", 0)
+    def slow_paths(self, observed: Mapping[str, int], writes: int) -> dict[str, int]:
+        repaired = "arrived out of timestamp order and needed a repair"
+        fell_back = "fell back to the primary (late, or the quorum was slower than patience_s)"
+        return {
+            repaired: observed.get("agreed_after_repair", 0),
+            fell_back: max(writes - observed.get("agreed", 0), 0),
+        }
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Nobody: who sent a command at the same time as another goes by their sessions' names."""
