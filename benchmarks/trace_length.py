@@ -1,0 +1,56 @@
+"""How the time of `compare` grows with the length of a trace.
+
+The trace has 1,000 requests a second, and half of them write a new key, so that the state grows
+too. Each round times a short trace and one ten times as long; the result is the median ratio.
+
+    python benchmarks/trace_length.py [--requests 10000] [--rounds 5] [--protocol raft]
+"""
+
+import argparse
+import random
+import statistics
+import tempfile
+import time
+from pathlib import Path
+
+from concur import compare
+
+
+def write_trace(path: Path, requests: int) -> None:
+    rng = random.Random(0)
+    rows = (
+        f"{i / 1000},put,key{i},100\n" if i % 2 else f"{i / 1000},get,key{rng.randrange(i + 1)},\n"
+        for i in range(requests)
+    )
+    path.write_text("time_s,f,key,value_bytes\n" + "".join(rows))
+
+
+def cpu_s(protocol: str, path: Path, requests: int) -> float:
+    """Return the CPU time to read, simulate and check a new trace."""
+    write_trace(path, requests)
+    start = time.process_time()
+    (row,) = compare(protocol, network="wan-3", replicas=3, workload=path, jobs=1).rows
+    assert row.valid is True
+    assert row.figures["commands"] == requests
+    return time.process_time() - start
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--requests", type=int, default=10_000)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--protocol", default="raft")
+    arguments = parser.parse_args()
+    ratios = []
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "ops.csv")
+        cpu_s(arguments.protocol, path, 100)  # imports and tables
+        for _ in range(arguments.rounds):
+            short, long = (cpu_s(arguments.protocol, path, arguments.requests * n) for n in (1, 10))
+            ratios.append(long / short)
+            print(f"{short:.2f} s, {long:.2f} s: {ratios[-1]:.1f} times", flush=True)
+    print(f"median: {statistics.median(ratios):.1f} times the time for 10 times the requests")
+
+
+if __name__ == "__main__":
+    main()
