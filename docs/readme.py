@@ -1,4 +1,4 @@
-"""Run what README.md shows and write the real output behind it.
+"""Run the examples in README.md and docs/choose.md, and write their real output below them.
 
 A block of Python or of shell that is followed by a line `<!-- example:NAME -->` is run, and the
 text block behind that line is replaced by what it printed. Run it after a change that users see.
@@ -13,12 +13,14 @@ import sys
 import tempfile
 from pathlib import Path
 
-README = Path(__file__).parent.parent / "README.md"
+ROOT = Path(__file__).resolve().parent.parent
+PAGES = (ROOT / "README.md", ROOT / "docs" / "choose.md")
 EXAMPLE = re.compile(
     r"```(?P<kind>python|sh)\n(?P<code>[^`]*?)```\n\n<!-- example:(?P<name>\w+) -->\n"
     r"```text\n(?P<output>[^`]*?)```"
 )
-LINES_MAX = 32
+LINES_MAX = 48
+FILE = re.compile(r"cat > (\S+) <<'END'\n(.*?\n)END", re.S)
 HEADER = "from concur import MultiPaxos, Simulation\n"
 
 
@@ -45,7 +47,11 @@ def main() -> None:
             head = found.group(0)[: found.start("output") - found.start()]
             return f"{head}{text}\n```"
 
-        README.write_text(EXAMPLE.sub(run, README.read_text()))
+        Path(folder, "examples").symlink_to(ROOT / "examples")
+        for page in PAGES:
+            for name, content in FILE.findall(page.read_text()):
+                Path(folder, name).write_text(content)
+            page.write_text(EXAMPLE.sub(run, page.read_text()))
 
 
 if __name__ == "__main__":

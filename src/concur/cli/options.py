@@ -39,7 +39,7 @@ Workload = Annotated[
 Faults = Annotated[
     str,
     typer.Option(
-        help="none, all (a random schedule from the seed), kind=count,... such as "
+        help="none, all (a random schedule from the seed), steered, kind=count,... such as "
         "leader-crash,partition=2 or region-down:tokyo, or a .json schedule (docs/faults.md). A "
         "kind that a protocol cannot have is rejected, or left out of a comparison with a note.",
         rich_help_panel=WORLD,

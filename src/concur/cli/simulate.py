@@ -140,7 +140,7 @@ def simulate(
     """
     from concur.cli.terminal import print_json
     from concur.files import check_target
-    from concur.protocols import protocol as find
+    from concur.protocols import as_protocol
     from concur.simulate.campaign import case_of, swarm_fixed
     from concur.simulate.case import Case
 
@@ -153,7 +153,7 @@ def simulate(
             raise BadInput(
                 f"--{what} {target}: a {what} is of one run, expected --seed, not --seeds"
             )
-    one = find(protocol)()
+    one = as_protocol(protocol)
     with_settings([one], settings)
     load, state = _load(workload, machine)
     options: dict[str, Any] = {

@@ -8,6 +8,7 @@ import msgspec
 from concur.base import Protocol
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
+from concur.protocols import as_protocol
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
 from concur.workloads import Workload
@@ -33,6 +34,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     liveness_s: float = 15.0
     check_s_max: float = 60.0
     check_every: int = 1
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
 
     def run(self, **options: Any) -> "Simulation":
         """Run it. Options are those of `Simulation.run` that change nothing: recorder, check."""

@@ -33,6 +33,7 @@ from concur.errors import BadInput
 from concur.faults.catalogue import AnyFault
 from concur.inputs import parse_json
 from concur.machines import Machine
+from concur.protocols import as_protocol
 from concur.protocols import protocol as find_protocol
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
@@ -218,7 +219,7 @@ def parameters_of(protocol: Protocol) -> dict[str, Any]:
     }
 
 
-def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | None) -> Protocol:
+def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | None) -> Protocol:
     """The inverse. A file does not decide which module is imported, so what is not one of Concur's
     must be `given`, or be a parameter of what is."""
     if given is None:
@@ -228,6 +229,7 @@ def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | None) 
                 f"expected --protocol {where} to say that importing it is meant"
             )
         given = find_protocol(where)()
+    given = as_protocol(given)
     values: dict[str, Any] = {}
     for name, value in parameters.items():
         if isinstance(value, dict) and value.keys() == {"protocol", "parameters"}:
@@ -358,7 +360,7 @@ def lines(path: str | Path) -> Iterator[bytes]:
             raise BadInput(f"trace {path}, line {number + 1}: more lines after the closing one")
 
 
-def simulation_of(found: Header, protocol: Protocol | None = None) -> "Simulation":
+def simulation_of(found: Header, protocol: Protocol | str | None = None) -> "Simulation":
     """The simulation that a header describes.
 
     A protocol that is not one of Concur's must be given as `protocol`: a file does not decide which
@@ -403,7 +405,7 @@ def replay(
     path: str | Path,
     *,
     stop_at: int | None = None,
-    protocol: Protocol | None = None,
+    protocol: Protocol | str | None = None,
     on_step: Callable[[bytes], None] | None = None,
     recorder: Callable[[Callable[[bytes], None]], Recorder] = Recorder,
 ) -> Replay:
