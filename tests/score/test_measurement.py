@@ -208,3 +208,56 @@ def test_a_workload_that_waits_for_results_cannot_be_swept():
 def test_too_many_seeds_are_rejected_before_they_are_listed():
     with pytest.raises(BadInput, match="seeds: too many"):
         compare("raft", seeds=range(10**30))
+
+
+def test_a_deposed_leader_that_restarts_is_not_taken_for_the_leader():
+    row = row_of(
+        "viewstamped-replication-on-disk", network="wan-3", workload=WRITES, clients=3,
+        faults="leader-crash", seconds=15,
+    )  # fmt: skip
+    assert row.runs[0].coverage["leadership transfers"] == 1
+    assert row.runs[0].leader_region_at_end == row.leader_region
+
+
+def test_a_backlog_under_a_long_deadline_is_not_a_violation():
+    row = row_of(
+        "raft:deadline_s=120", network="wan-3", workload="uniform:keys=20,rate_total=2000",
+        clients=1, client_regions="tokyo", leader="ireland", seconds=1,
+    )  # fmt: skip
+    assert row.valid is True
+    assert row.figures["rejected"] > 1000
+
+
+def test_a_short_deadline_is_neither_saturation_nor_a_lead_in_latency():
+    result = compare(
+        ["raft", "raft:deadline_s=0.15"], network="wan-5", workload="uniform:keys=9,rate_total=100",
+        clients=10, seconds=2, seeds=range(4), jobs=1,
+    )  # fmt: skip
+    assert result.rows[1].saturated_at is None
+    assert not any(line.startswith("Lowest") for line in result.findings())
+    assert any(line.startswith("Not ranked by latency") for line in result.findings())
+
+
+def test_a_fault_after_the_end_of_a_trace_is_reported_as_not_injected(tmp_path):
+    ops = trace(tmp_path, "f,key", ["get,a"] * 40)
+    result = compare(
+        "raft", network="wan-3", workload=ops, clients=2, client_regions="virginia",
+        replica_regions="virginia", faults="leader-crash", jobs=1,
+    )  # fmt: skip
+    assert result.left_out[0].startswith("1 of 1 faults on raft: the trace ended")
+
+
+def test_the_offered_load_is_that_of_the_part_of_a_trace_that_is_replayed(tmp_path):
+    ops = trace(tmp_path, "time_s,f,key", [f"{t},get,a" for t in (0, 0.25, 0.5, 100)])
+    with pytest.warns(InputWarning):
+        assert prepare("raft", workload=ops, seconds=1).setting.offered() == 6
+
+
+def test_a_disk_too_slow_for_elections_gets_a_note():
+    with pytest.warns(InputWarning, match="raise election_timeout_s"):
+        prepare("raft", disk_sync_ms=600)
+
+
+def test_the_load_phase_does_not_count_as_checked_operations():
+    row = row_of("raft", workload="ycsb-a:rate_total=50", seconds=1, warmup_s=0).as_json()
+    assert row["commands"] <= row["operations_checked"] < 200

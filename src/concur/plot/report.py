@@ -18,7 +18,7 @@ from concur.score import conditions
 from concur.score.formatting import figure, listed, names, numbered, spread
 from concur.score.metrics import METRICS
 from concur.score.results import Comparison, Row
-from concur.score.words import favours_the_near, findings, ranks
+from concur.score.words import favours_the_near, findings, has_rank, ranks
 from concur.simulate.liveness import PROPERTY
 from concur.simulate.simulation import LIVENESS_S
 
@@ -206,7 +206,7 @@ def _mark(row: Row) -> str:
 
 def _best(found: Comparison, name: str) -> str:
     """The protocol that leads the others beyond the spread, or ""."""
-    rows = [r for r in found.rows if not r.baseline and r.figures.get(name) is not None]
+    rows = [r for r in found.rows if not r.baseline and has_rank(r, name)]
     if len(rows) < 2 or not ranks(found, name):
         return ""
     sign = -1 if METRICS[name].better == "higher" else 1
@@ -321,7 +321,7 @@ def _checked(found: Comparison) -> str:
     rows = "\n".join(
         f'<tr><th scope="row">{escape(row.protocol)}</th>'
         f'<td class="text">{_mark(row)}</td>'
-        f"<td>{sum(run.verdict.operations for run in row.runs):,}</td>"
+        f"<td>{sum(run.operations for run in row.runs):,}</td>"
         f'<td class="text">{escape(", ".join(_algorithms(row)))}</td>'
         f'<td class="text">{_properties(row)}</td>'
         f'<td class="text wrap">{escape(row.reason) or "none"}</td></tr>'

@@ -265,6 +265,14 @@ def prepare(
             if isinstance(fault, RegionDown) and fault.region not in placement.replicas:
                 left_out.append(f"region-down on {label}: it has no replica in {fault.region}")
     notes = [str(w.message) for w in caught if w.category is InputWarning]
+    for label, protocol in zip(labels, wanted, strict=True):
+        timeout_s = getattr(protocol, "election_timeout_s", None)
+        if isinstance(timeout_s, tuple) and timeout_s[0] < given.round_trip_max_s():
+            notes.append(
+                f"{label}: a round trip and a sync take up to {given.round_trip_max_s():.2g} s, so "
+                "elections may never finish; raise election_timeout_s"
+            )
+            warnings.warn(notes[-1], InputWarning, stacklevel=3)
     return Plan(
         protocols=wanted,
         labels=labels,
@@ -361,10 +369,22 @@ class _Execution:
             rows=tuple(rows),
             skipped=plan.skipped,
             stories={seed: self._faults(seed, runs) for seed, runs in by_seed.items()},
-            left_out=plan.left_out,
+            left_out=(*plan.left_out, *self._too_late(rows)),
             complete=complete,
             notes=plan.notes,
         )
+
+    def _too_late(self, rows: list[Row]) -> Iterator[str]:
+        """Name the faults that came after the end of a trace, whose length was only estimated."""
+        plan = self.plan
+        for row in rows if plan.setting.whole_trace else ():
+            first = row.runs[0]
+            faults = plan.schedules[len(plan.placements[first.index].replicas), first.seed].faults
+            if late := [fault for fault in faults if fault.at_s > first.seconds]:
+                yield (
+                    f"{len(late)} of {len(faults)} faults on {row.protocol}: the trace ended "
+                    f"before them, at {first.seconds:.3g} s"
+                )
 
     def _faults(self, seed: int, runs: list[Run]) -> tuple[Shown, ...]:
         """Describe a seed's faults by region, as the first row has them."""

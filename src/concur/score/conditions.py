@@ -22,7 +22,10 @@ def load(found: Comparison) -> str:
 def measured(found: Comparison) -> str:
     """Return the part of each run that is measured."""
     given = found.setting
-    span = "the whole trace" if given.whole_trace else f"{given.seconds - given.warmup_s:g} s"
+    cut = isinstance(given.workload, Recorded) and given.workload.first is not None
+    span = f"{given.seconds - given.warmup_s:g} s"
+    if given.whole_trace:
+        span = "the start of the trace" if cut else "the whole trace"
     return f"{span} after {given.warmup_s:g} s of warm-up" if given.warmup_s else span
 
 

@@ -1,5 +1,6 @@
 """The simulation behind `compare`: it starts measuring only when the cluster is ready."""
 
+from collections import Counter
 from typing import Any
 
 from concur.effects import Outcome
@@ -35,8 +36,16 @@ class Measurement(Simulation):
         self.whole_trace = whole_trace
 
     def leader_region(self) -> str | None:
-        """Return the region of the replica that last became leader."""
+        """Return the region of the leader that most replicas follow.
+
+        The last replica to announce itself may be a deposed one that has just restarted.
+        """
         world = self.world_
+        nodes = (world.places[id].node for id in world.config.universe)
+        named = Counter(getattr(node, "leader", "") for node in nodes)
+        known = [id for id, _ in named.most_common() if id in world.config.universe]
+        if known and world.leader:
+            world.leader = world.places[known[0]].host.name  # for faults that hit "the leader"
         return world.region_of(world.leader) if world.leader else None
 
     def _start(self, world: World) -> None:

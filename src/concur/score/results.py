@@ -104,7 +104,7 @@ class Row(msgspec.Struct, frozen=True):
             "consistency": self.consistency,
             "valid": self.valid,
             "reason": self.reason,
-            "operations_checked": sum(run.verdict.operations for run in self.runs),
+            "operations_checked": sum(run.operations for run in self.runs),
             "seeds": [run.seed for run in self.runs],
             "parameters": self.parameters,
             "spread": self.spread,

@@ -64,6 +64,12 @@ class Run(msgspec.Struct, frozen=True):
     """Requests queued at the clients although the servers answered without delay."""
     seconds: float = 0.0
     """The length of the timeline."""
+    preloaded: int = 0
+
+    @property
+    def operations(self) -> int:
+        """How many checked operations went through the protocol; the load phase did not."""
+        return self.verdict.operations - self.preloaded
 
     @property
     def valid(self) -> "bool | str":
@@ -125,6 +131,7 @@ def run(task: Task) -> Run:
         limited_by_clients=bool(samples.queued)
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
+        preloaded=sum(1 for _ in given.workload.preload()),
     )
 
 
@@ -136,6 +143,8 @@ def _saturation(samples: Samples, calm_from_ns: int) -> float | None:
     """
     if not samples.due or not samples.ends:
         return None
+    if samples.rejected and not (samples.queued or samples.observed["overloaded"]):
+        return None  # requests miss a short deadline, but no queue grows
     start = max(samples.from_ns, calm_from_ns, *(end for _, end in samples.outages))
     end = samples.due[-1]
     if end <= start:

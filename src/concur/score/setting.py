@@ -3,6 +3,7 @@
 import math
 import os
 import warnings
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Any
@@ -106,6 +107,10 @@ def setting(
     load, state = load_and_machine(workload, machine)
     if isinstance(load, Mix) and load.written_first:  # load the records before measurement
         load = msgspec.structs.replace(load, written_first=False)
+    if seconds is not None:
+        between("seconds", seconds, 0.1, SECONDS_MAX)
+        if isinstance(load, Recorded):
+            load = _first_seconds(load, seconds)
     whole("replicas", replicas, 1, 1000)
     if spares is not None:
         whole("spares", spares, 0, 1000)
@@ -122,8 +127,6 @@ def setting(
             f"client regions: the trace {load.name} places its clients by its region column, "
             "expected only one of the two"
         )
-    if seconds is not None:
-        between("seconds", seconds, 0.1, SECONDS_MAX)
     whole_trace = False
     if isinstance(load, Recorded):
         seconds, whole_trace = _trace_length(load, seconds, count, round_trip_s)
@@ -179,6 +182,16 @@ def clients_for(rate: float, round_trip_s: float) -> int:
     return min(max(needed, CLIENTS), CLIENTS_ADDED_MAX)
 
 
+def _first_seconds(trace: Recorded, seconds: float) -> Recorded:
+    """Return the part of a timed trace that is due within `seconds`."""
+    duration_s = trace.duration_s()
+    if duration_s is None or duration_s <= seconds:
+        return trace
+    _note(f"{trace.name}: only the first {seconds:g} s of {duration_s:g} s are replayed")
+    first = bisect_right(trace.recording().times, seconds * trace.speed * 1e9)
+    return msgspec.structs.replace(trace, first=first, digest="")
+
+
 def _trace_length(
     trace: Recorded, seconds: float | None, clients: int, round_trip_s: float
 ) -> tuple[float, bool]:
@@ -190,9 +203,6 @@ def _trace_length(
             return seconds, False
         longest = max(map(len, trace.recording().split(clients)))
         return min(max(longest * (round_trip_s + trace.think_s), 0.001), SECONDS_MAX), True
-    if seconds is not None and seconds < duration_s:
-        _note(f"{trace.name}: only the first {seconds:g} s of {duration_s:g} s are replayed")
-        return seconds, False
     shorter = f"{trace.name}:speed=10 or --seconds 60"
     if duration_s >= SECONDS_MAX:
         raise BadInput(

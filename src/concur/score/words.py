@@ -24,6 +24,7 @@ READS_DIFFER = 1.2
 """Reads and writes are ranked separately if one takes this many times as long in some protocol."""
 SURPRISE = 1.05
 """A protocol with a fast path needs an explanation if its writes are this much slower."""
+FAILED_SHARE_MAX = 0.01
 QUEUED_SHARE_MIN = 0.01
 WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
 
@@ -64,6 +65,17 @@ def ranks(found: Comparison, name: str) -> bool:
     return True
 
 
+def has_rank(row: Row, name: str) -> bool:
+    """Return whether a row's metric can be ranked.
+
+    Failed requests end early, so a percentile flatters a row in which too many of them fail.
+    """
+    if row.figures.get(name) is None:
+        return False
+    failed = _value(row, "unanswered")
+    return "latency" not in name or failed <= FAILED_SHARE_MAX * (failed + _value(row, "commands"))
+
+
 # --- correctness ----------------------------------------------------------------------------------
 
 
@@ -87,7 +99,7 @@ def _verdict(found: Comparison) -> list[str]:
     right = [row for row in found.rows if row.valid is True]
     if not right:
         return []
-    operations = sum(run.verdict.operations for row in right for run in row.runs)
+    operations = sum(run.operations for row in right for run in row.runs)
     runs = counted(sum(len(row.runs) for row in right), "run")
     which = "Every history" if len(right) == len(found.rows) else f"The history of {names(right)}"
     return [f"{which} is linearizable ({counted(operations, 'operation')} in {runs})."]
@@ -116,6 +128,12 @@ def _limits(rows: list[Row]) -> list[str]:
     if rejecting:
         counts = listed([f"{row.protocol} {row.figures['rejected']:,.0f}" for row in rejecting])
         lines.append(f"Requests rejected by a full queue or at their deadline, per run: {counts}.")
+    name = "latency_ms_p50"
+    if failing := [r for r in rows if r.figures[name] and not r.baseline and not has_rank(r, name)]:
+        lines.append(
+            f"Not ranked by latency, as over {FAILED_SHARE_MAX:.0%} of the requests failed: "
+            f"{names(failing)}."
+        )
     queued = {
         row.protocol: statistics.median(run.queued_share for run in row.runs)
         for row in rows
@@ -185,7 +203,7 @@ def _summary(found: Comparison, row: Row) -> str:
 
 
 def _best(found: Comparison, rows: list[Row], name: str, best_is: str, what: str, unit: str) -> str:
-    rows = [row for row in rows if row.figures[name] is not None]
+    rows = [row for row in rows if has_rank(row, name)]
     if len(rows) < 2 or not ranks(found, name):
         return ""
     higher = METRICS[name].better == "higher"

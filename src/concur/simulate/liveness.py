@@ -48,10 +48,12 @@ class Liveness:
         self.violation: tuple[str, str] | None = None
         """The reason and the client of the first violation."""
         protocol = world.protocol
-        self.deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
-        self._impatient = self.deadline_ns < min(bound_ns, seconds(LogProtocol.deadline_s))
+        deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
+        self.deadline_ns = min(deadline_ns, bound_ns or deadline_ns)
+        """How long a request may wait in its client's queue; the run must outlast it."""
+        self._impatient = deadline_ns < min(bound_ns, seconds(LogProtocol.deadline_s))
         retries_ns = 2 * seconds(getattr(protocol, "retry_s", 0.0))
-        self._can_retry = self.deadline_ns >= retries_ns + ROUND_TRIPS_TO_RETRY * round_trip_ns
+        self._can_retry = deadline_ns >= retries_ns + ROUND_TRIPS_TO_RETRY * round_trip_ns
         self._silent_from_ns: int | None = None
 
     def needs_more_requests(self) -> bool:
@@ -74,6 +76,8 @@ class Liveness:
 
     def still_waiting(self, client: str, command: Any, sent_ns: int) -> None:
         """Judge a request that has not ended when the run stops."""
+        if self.world.now - min(sent_ns, self.answered_ns) < self.bound_ns:
+            return
         what = f"has no answer after {_s(self.world.now - sent_ns)}"
         self._blame(client, command, sent_ns, what)
 
