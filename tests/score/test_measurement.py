@@ -244,7 +244,7 @@ def test_a_fault_after_the_end_of_a_trace_is_reported_as_not_injected(tmp_path):
         "raft", network="wan-3", workload=ops, clients=2, client_regions="virginia",
         replica_regions="virginia", faults="leader-crash", jobs=1,
     )  # fmt: skip
-    assert result.left_out[0].startswith("1 of 1 faults on raft: the trace ended")
+    assert result.left_out[0].startswith("1 of 1 faults on raft: the load ended")
 
 
 def test_the_offered_load_is_that_of_the_part_of_a_trace_that_is_replayed(tmp_path):
@@ -261,3 +261,24 @@ def test_a_disk_too_slow_for_elections_gets_a_note():
 def test_the_load_phase_does_not_count_as_checked_operations():
     row = row_of("raft", workload="ycsb-a:rate_total=50", seconds=1, warmup_s=0).as_json()
     assert row["commands"] <= row["operations_checked"] < 200
+
+
+def test_a_region_that_holds_the_majority_is_named_as_fatal():
+    result = compare(
+        ["raft:replicas=3", "raft:replicas=4"], network="wan-3", workload=WRITES, clients=3,
+        faults="region-down:virginia", seconds=2, jobs=1,
+    )  # fmt: skip
+    assert [row.fatal_regions for row in result.rows] == [(), ("virginia",)]
+    assert result.findings()[0].startswith("raft:replicas=4 does not survive the loss of virginia")
+
+
+def test_a_run_without_answers_says_so_and_has_no_latency():
+    result = compare("raft:deadline_s=0.001", network="wan-3", workload=WRITES, seconds=1, jobs=1)
+    assert result.findings()[0].startswith("No command was answered")
+    assert result.rows[0].latency_ms_by_region == {}
+
+
+def test_a_trace_shorter_than_a_few_round_trips_cannot_be_swept(tmp_path):
+    ops = trace(tmp_path, "time_s,f,key", ["0,get,a", "0.02,get,a"])
+    with pytest.raises(BadInput, match=r"spans 0\.02 s, expected at least"):
+        compare("raft", network="wan-3", workload=ops, sweep=True)

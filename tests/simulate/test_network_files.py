@@ -216,3 +216,13 @@ def test_unclear_pings_are_rejected(tmp_path, name, content, message):
     write(tmp_path / name, content)
     with pytest.raises(BadInput, match=f"{name}: {message}"):
         network(tmp_path)
+
+
+@pytest.mark.filterwarnings("ignore::concur.errors.InputWarning")
+@pytest.mark.parametrize(
+    "text",
+    ["from,to,rtt,unit\na,b,31000,us\n", "from,to,rtt\na,b,31000\nAll values in microseconds\n"],
+)
+def test_a_unit_in_its_own_column_or_below_the_table_counts(tmp_path, text):
+    (tmp_path / "rtt.csv").write_text(text)
+    assert network(tmp_path / "rtt.csv").one_way_ns[0][1] == 15_500_000

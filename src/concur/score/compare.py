@@ -361,7 +361,12 @@ class _Execution:
                 sweep = self.sweeps[i] if self.sweeps[i].points else None
                 steps = tuple(r for r in self.sweep_runs if r.index == i)
                 regions = plan.placements[i].replicas
-                rows.append(row_of(plan.labels[i], protocol, own, regions, sweep, steps))
+                row = row_of(plan.labels[i], protocol, own, regions, sweep, steps)
+                faults = plan.schedules[len(regions), own[0].seed].faults
+                down = sorted({fault.region for fault in faults if isinstance(fault, RegionDown)})
+                tolerated = protocol.crash_tolerance(len(regions))
+                fatal = tuple(region for region in down if regions.count(region) > tolerated)
+                rows.append(msgspec.structs.replace(row, fatal_regions=fatal))
         return Comparison(
             setting=plan.setting,
             faults=plan.faults,
@@ -375,14 +380,14 @@ class _Execution:
         )
 
     def _too_late(self, rows: list[Row]) -> Iterator[str]:
-        """Name the faults that came after the end of a trace, whose length was only estimated."""
+        """Name the faults that were scheduled after the end of the load."""
         plan = self.plan
-        for row in rows if plan.setting.whole_trace else ():
+        for row in rows:
             first = row.runs[0]
             faults = plan.schedules[len(plan.placements[first.index].replicas), first.seed].faults
             if late := [fault for fault in faults if fault.at_s > first.seconds]:
                 yield (
-                    f"{len(late)} of {len(faults)} faults on {row.protocol}: the trace ended "
+                    f"{len(late)} of {len(faults)} faults on {row.protocol}: the load ended "
                     f"before them, at {first.seconds:.3g} s"
                 )
 

@@ -55,6 +55,8 @@ class Row(msgspec.Struct, frozen=True):
     replica_regions: tuple[str, ...] = ()
     """The region of each replica."""
     sweep: Sweep | None = None
+    fatal_regions: tuple[str, ...] = ()
+    """The regions that failed with more replicas than the protocol tolerates."""
 
     @property
     def leader_region(self) -> str | None:
@@ -64,7 +66,7 @@ class Row(msgspec.Struct, frozen=True):
     @property
     def latency_ms_by_region(self) -> dict[str, dict[str, float]]:
         """`{region: {"p50": ms, "p99": ms}}` for the regions whose clients sent requests."""
-        each = [run.latency_ms_by_region for run in self.runs if self.figures]
+        each = [run.latency_ms_by_region for run in self.runs if self.figures.get("commands")]
         return {
             region: {
                 name: statistics.median(one[region][name] for one in each if region in one)

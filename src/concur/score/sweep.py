@@ -119,7 +119,13 @@ def rate_range(given: Setting, most: float | None) -> tuple[float, float]:
     if isinstance(load, Recorded):
         if offered is None:
             raise BadInput(f"sweep: {load.name} is not spread over time, expected a timed trace")
-        rate = _rounded(load.operations() / sum(_window_s(given)))
+        shortest_s = sum(_window_s(given))
+        if given.seconds < shortest_s:
+            raise BadInput(
+                f"sweep: {load.name} spans {given.seconds:.3g} s, expected at least "
+                f"{shortest_s:.3g} s on this network"
+            )
+        rate = _rounded(load.operations() / shortest_s)
         most = min(most, max(rate, offered))
         return min(offered, most), most
     first = min(offered or RATE_FIRST, RATE_FIRST, most)

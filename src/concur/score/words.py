@@ -35,6 +35,8 @@ def findings(found: Comparison) -> list[str]:
     contenders = [row for row in measured if not row.baseline]
     return [
         *_violations(found),
+        *_nothing_answered(measured),
+        *_lost_quorums(measured),
         *_saturation(found, measured),
         *_knees(measured),
         *_ranking(found, contenders or measured),
@@ -106,6 +108,24 @@ def _verdict(found: Comparison) -> list[str]:
 
 
 # --- load -----------------------------------------------------------------------------------------
+
+
+def _nothing_answered(rows: list[Row]) -> list[str]:
+    idle = [row for row in rows if not row.figures["commands"]]
+    if not idle:
+        return []
+    return [f"No command was answered in the measured time, so no latency is known: {names(idle)}."]
+
+
+def _lost_quorums(rows: list[Row]) -> list[str]:
+    return [
+        f"{row.protocol} does not survive the loss of {region}, which holds "
+        f"{row.replica_regions.count(region)} of its {counted(len(row.replica_regions), 'replica')}"
+        ": it is down until the region returns, however long that takes."
+        for row in rows
+        for region in row.fatal_regions
+        if not row.baseline
+    ]
 
 
 def _saturation(found: Comparison, rows: list[Row]) -> list[str]:
@@ -180,6 +200,8 @@ def _knees(rows: list[Row]) -> list[str]:
 
 def _ranking(found: Comparison, rows: list[Row]) -> list[str]:
     rows = [row for row in rows if row.figures.get("latency_ms_p50") is not None]
+    if len(rows) > 1 and min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
+        rows = [row for row in rows if has_rank(row, "latency_ms_p50")] or rows
     if not rows:
         return []
     if len(rows) == 1:

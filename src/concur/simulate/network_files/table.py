@@ -35,6 +35,7 @@ _DELAY_COLUMNS = (  # by preference
     re.compile(_DELAY),
     re.compile(rf"(?:{_DELAY}_)?(?:median|p50)(?:_{_DELAY})?"),
 )
+_UNIT_COLUMN = re.compile("units?")
 _NO_REGION = re.compile(
     r"unnamed_\d+|id|index|no|row|count|samples|total|sum|avg|average|mean|median|min|max|notes?"
 )
@@ -124,13 +125,15 @@ class _Reader:
         ):
             self.units = {at: ns for at, cell in enumerate(first) if (ns := heading(cell)[1])}
             del self.rows[0]
+        footer = []
         while self.rows and self._is_prose(self.rows[-1][1]):
-            text.note(f"ignored {shown(self.rows.pop()[1][0])} below the table")
-        for line in table.title:
+            footer.append(self.rows.pop()[1][0])
+            text.note(f"ignored {shown(footer[-1])} below the table")
+        for line in (*table.title, *footer):
             if re.search("one_?way", fold(line)) and not re.search("rtt|round_?trip", fold(line)):
                 text.note("the title mentions one-way delays; head them one_way_ms if they are")
             units = {NS_PER_UNIT.get(fold(word)) for word in re.findall(r"\w+", line)}
-            if re.search(_DELAY, fold(line)) and _MS not in units:
+            if re.search(_DELAY + "|values|numbers", fold(line)) and _MS not in units:
                 for word in _UNIT_IN_TITLE.findall(line):
                     if word != "US":
                         self.unit_ns = NS_PER_UNIT.get(fold(word), self.unit_ns)
@@ -181,7 +184,12 @@ class _Reader:
         if not self.rows:
             reject(self.header_at, "no rows", "one pair of regions in each row")
         source, target, delay = columns
-        others = [name for at, name in enumerate(self.header) if name and at not in columns]
+        unit = self._column(_UNIT_COLUMN)
+        for _, row in self.rows:
+            if unit is not None and unit < len(row) and not is_missing(row[delay]):
+                row[delay] = f"{row[delay]} {row[unit]}".strip()
+        used = (*columns, unit)
+        others = [name for at, name in enumerate(self.header) if name and at not in used]
         note_ignored(self.text, others)
         self._prepare(self.header[delay], (row[delay] for _, row in self.rows))
         trips = RoundTrips()
