@@ -13,11 +13,12 @@ from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
 from concur.serve.cluster_id import Announcement, Record, conflict
 from concur.serve.disk import Damaged, Disk, Mismatch
+from concur.serve.local import make
 from concur.serve.peers import Peers, WrongCluster, committed_id
 from concur.serve.readiness import Readiness
 from concur.serve.server import Server
 from concur.values import Map
-from tests.serve.servers import nodes
+from tests.serve.servers import Nodes, nodes
 from tests.serve.sites import playing_on, until
 
 play = playing_on("asyncio")
@@ -231,3 +232,49 @@ def test_the_stored_format_is_read_and_damage_is_found(tmp_path):
     path.write_text('{"format": 2}')
     with pytest.raises(Mismatch, match="later version"):
         cluster_id.read(Disk(tmp_path))
+
+
+def test_a_spare_does_not_carry_an_earlier_id_into_the_new_cluster(tmp_path):
+    async def main():
+        cluster = Nodes.__new__(Nodes)
+        cluster.servers = {}
+        cluster.configs = make(tmp_path / "c", protocol("raft")(), 3, "kv", 0, spares=1)
+        try:
+            for name in (*ALL, "r4"):
+                await cluster.start(name)
+            old_id = await agreed_id(cluster)
+            await stop_all(cluster)
+            initialise_again(cluster, "r1", "r2", "r4")
+            old, spare = await cluster.start("r3"), await cluster.start("r4")
+            await until(lambda: "r3" in spare.peers.announced)
+            assert spare.peers.record.id == ""
+            await cluster.start("r1"), await cluster.start("r2")
+            await rejection(old)
+            await cluster.crash("r3")
+            await until(lambda: spare.peers.record.id)
+            assert spare.peers.record.id == cluster.servers["r1"].peers.record.id != old_id
+        finally:
+            await stop_all(cluster)
+
+    play(main)
+
+
+@pytest.mark.parametrize("name", ["raft", "multi-paxos"])
+def test_a_node_that_has_recovered_from_a_wipe_completes_an_upgrade(tmp_path, name, monkeypatch):
+    async def main():
+        async with nodes(tmp_path, protocol(name)()) as cluster:
+            leader = await cluster.leader()
+            last_old, wiped = (node for node in ALL if node != leader)
+            await put(cluster, "x", 1)
+            await cluster.crash(wiped)
+            shutil.rmtree(storage(cluster, wiped))
+            server = await cluster.start(wiped)
+            while await Readiness(server).why_not():
+                await asyncio.sleep(0.01)
+            await cluster.crash(last_old)
+            monkeypatch.undo()
+            await agreed_id(cluster)
+            assert await get(cluster, "x") == 1
+
+    monkeypatch.setattr(Peers, "_can_draw", lambda self: False)  # as beside a version without IDs
+    play(main)

@@ -7,8 +7,8 @@ belongs to the application, so only the first member ever draws.
 
 **Adopting.** A node stores the ID when it executes that command or when a peer announces it,
 whichever comes first. So the ID outlives the session, and no holder's message reaches a node that
-could still draw another. A wiped node cannot tell an earlier cluster from its own, so it waits
-until a majority announces one ID; its recovery needs a majority anyway.
+could still draw another. A spare, or a wiped node that has not recovered, cannot tell an earlier
+cluster from its own. It waits until a majority announces one ID, as no quorum counts on it yet.
 
 **Checking.** An announcement is the first frame on each link, so it precedes the protocol's
 messages. Those of a peer in conflict (`cluster_id.conflict`) are dropped. Clients and versions
@@ -179,9 +179,19 @@ class Peers:
             id = theirs.record.id
             if not id or id in rejected:
                 continue
-            if self.record.origin != "wiped" or _is_majority(self._holders(id), theirs.members):
+            checked = self._node in theirs.members and not self._has_lost_state()
+            if checked or _is_majority(self._holders(id), theirs.members):
                 self._adopt(id, theirs.record.founded)
                 return
+
+    def _has_lost_state(self) -> bool:
+        """Return whether this node was wiped and is not known to have recovered."""
+        if self.record.origin != "wiped":
+            return False
+        place = self.server.host.places.get(self._node)
+        if place is None or not place.node.began or not self.server.protocol.tags.recovers_wiped:
+            return True
+        return is_recovering(place.node)
 
     def _adopt(self, id: str, founded: bool) -> None:
         if self._store(replace(self.record, id=id, founded=founded)):
