@@ -250,3 +250,22 @@ def test_it_names_the_initial_value_that_makes_a_history_valid(options, operatio
 def test_the_initial_value_is_quoted_for_a_shell():
     edn('0 get nil | ""', extra=':key "a"')
     assert """valid with --initial '""'.""" in concur("check", "h", "--model", "kv").stdout
+
+
+@pytest.mark.parametrize(
+    ("model", "f", "argument", "result"),
+    [
+        ("multi-register", "txn", [["r", "x", None]], [["r", "x", 7]]),
+        ("register", "cas", [1, 2], 0),
+    ],
+)
+def test_a_misspelt_value_is_rejected_where_a_result_is_optional(model, f, argument, result):
+    events = [{"type": "invoke", "value": argument}, {"type": "ok", "vaule": result}]
+    Path("h").write_text("".join(json.dumps({"process": 0, "f": f} | e) + "\n" for e in events))
+    assert "'vaule'" in refused("check", "h", "--model", model)
+
+
+def test_a_write_that_completes_with_another_value_gets_a_note():
+    edn("0 write 1 | 2")
+    (note,) = concur_json("check", "h", "--model", "register")["notes"]
+    assert "the invoked value counts" in note

@@ -36,7 +36,9 @@ def test_stdout_is_one_json_object_and_stderr_is_silent(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
 def test_a_reader_that_left_is_no_verdict(options: list[str], tmp_path: Path) -> None:
-    (tmp_path / "h.jsonl").write_text("")
+    (tmp_path / "h.jsonl").write_text(
+        '{"process": 0, "type": "invoke", "f": "get", "key": "x", "time": 1}\n'
+    )
     command = [*CONCUR, "check", "h.jsonl", "--model", "kv", *options]
     reading, writing = os.pipe()
     os.close(reading)

@@ -18,7 +18,7 @@ TAKES_VALUE = frozenset({
 })  # fmt: skip
 RETURNS_VALUE = frozenset({
     "read", "get", "fetch-add", "contains", "dequeue", "drain", "peek", "length", "pop",
-    "delete-min", "find-min", "scan", "holder", "generate",
+    "delete-min", "find-min", "scan", "holder", "generate", "txn",
 })  # fmt: skip
 
 TIMES_IGNORED = "times are ignored, since the first event has none"
@@ -69,10 +69,10 @@ class Members:
     def ignore(self, names: Collection[str]) -> None:
         """Report the unknown ones among the members of an event.
 
-        Raises BadInput for one that looks like a misspelt `key` or `time`: without those the
-        history would have another meaning.
+        Raises BadInput for one that looks like a misspelt `key`, `time` or `value`: without
+        those the history would have another meaning.
         """
-        absent = [name for name in ("key", "time") if self.prefix + name not in names]
+        absent = [name for name in ("key", "time", "value") if self.prefix + name not in names]
         for name in names:
             if name in self.seen:
                 continue
