@@ -83,7 +83,7 @@ def test_it_is_found_by_name_and_not_among_all() -> None:
 
 
 def test_comparisons_leave_it_out_and_say_why_unless_it_is_named() -> None:
-    assert prepare(seconds=1.0).skipped["jit-paxos-2020"] == "is an exhibit, known to be wrong"
+    assert prepare(seconds=1.0).skipped["jit-paxos-2020"] == "is known to be incorrect"
     named: list[Protocol] = [JITPaxos2020()]
     assert [p.label for p in prepare(named, seconds=1.0).protocols] == ["jit-paxos-2020"]
 
