@@ -30,7 +30,7 @@ from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDis
 from concur.serve import disk as disks
 from concur.serve import snapshots
 from concur.serve import store as stores
-from concur.serve.disk import LOCK
+from concur.serve.disk import LOCK, Disk
 from concur.serve.store import (
     Damaged,
     Identity,
@@ -235,13 +235,14 @@ def test_the_lock_of_a_dead_process_is_waited_for(
 def test_a_journal_goes_on_though_connections_took_all_files(directory: Path) -> None:
     store = open_store(directory, segment_bytes_max=1000)
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    most = max(map(int, os.listdir("/dev/fd"))) + 64  # above whatever other tests have left open
     taken = []
     try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (min(limits[0], 256), limits[1]))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(limits[0], most), limits[1]))
         with contextlib.suppress(OSError):
-            while len(taken) < 256:
+            while len(taken) < most:
                 taken.append(os.open(os.devnull, os.O_RDONLY))
-        assert len(taken) < 256
+        assert len(taken) < most
         for number in range(20):
             store.append("r1", term(number))
             store.sync()
@@ -253,6 +254,12 @@ def test_a_journal_goes_on_though_connections_took_all_files(directory: Path) ->
     store = open_store(directory)
     assert store.images == {"r1": {("", "term"): 19}}
     store.close()
+
+
+def test_a_disk_that_is_not_locked_keeps_no_descriptor(tmp_path: Path) -> None:
+    disk = Disk(tmp_path)
+    disk.close(os.open(os.devnull, os.O_RDONLY))
+    assert disk._spare == []
 
 
 def test_damage_is_told_and_the_old_files_are_set_aside(directory: Path) -> None:

@@ -179,7 +179,8 @@ class Disk:
 
     def close(self, file: int) -> None:
         os.close(file)
-        self._hold_spare()
+        if self._lock >= 0:  # only `release` closes the spare descriptors
+            self._hold_spare()
 
     def rename(self, old: str, new: str) -> None:
         os.rename(self.directory / old, self.directory / new)
