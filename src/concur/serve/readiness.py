@@ -54,13 +54,13 @@ class Readiness:
             return ""
         # With quorums of other sizes, a minority may be enough to serve.
         flexible = getattr(server.protocol, "phase2_quorum", None)
-        if not flexible and (why := self._why_no_majority()):
-            return why
-        if not self.caught_up:
+        why = ""
+        if not self.caught_up:  # first, since a node that has just started is still connecting
             why = await self._catch_up()
-            if why:
-                return why
-            await self._await_cluster_id()
+            if not why:
+                await self._await_cluster_id()
+        if why := ("" if flexible else self._why_no_majority()) or why:
+            return why
         if getattr(node, "incoming", None) is not None:
             return "it fetches a snapshot"
         if self.server.protocol.tags.leader and getattr(node, "leader", "?") == "":
