@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 import canary
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History, check, model, read_jsonl
 from concur.histories.stream import check_stream
 from concur.machines.base import Machine

@@ -29,9 +29,9 @@ from cluster.processes import Broken
 from cluster.system import System
 from cluster.systems import SYSTEMS, running
 
+from concur._internal.parallel import unwinding
 from concur.errors import ConcurError
-from concur.parallel import unwinding
-from concur.serve.process import run_loop
+from concur.serve.system.process import run_loop
 
 DEFAULT = (
     "raft", "multi-paxos", "viewstamped-replication", "viewstamped-replication-on-disk", "etcd",

@@ -26,11 +26,11 @@ from cluster.system import System
 from cluster.systems import OURS, running
 from cluster.workload import GetsOfAll, Puts, Table
 
-from concur.parallel import unwinding
+from concur._internal.parallel import unwinding
 from concur.serve.load.drive import Address, Load
-from concur.serve.load.figures import Answers
+from concur.serve.load.measurements import Answers
 from concur.serve.load.resp import command
-from concur.serve.process import run_loop
+from concur.serve.system.process import run_loop
 
 CONNECTIONS = 256
 BUSY = 8

@@ -37,9 +37,9 @@ from cluster.systems import OURS, PEERS, SYSTEMS, running
 from cluster.tables import HEAD, line, show, show_layers, show_ratios
 from cluster.workload import ASKS
 
+from concur._internal.parallel import unwinding
 from concur.errors import ConcurError
-from concur.parallel import unwinding
-from concur.serve.process import run_loop
+from concur.serve.system.process import run_loop
 
 
 def main() -> int:

@@ -26,7 +26,7 @@ from concur.machines import Batch, redis
 from concur.serve.redis import MACHINE, Gateway, RedisServer
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.replies import BULK, DONE
-from concur.serve.resp import Parser, RequestLimits
+from concur.serve.redis.resp import Parser, RequestLimits
 
 KEYS = 10_000
 VALUE = b"x" * 128

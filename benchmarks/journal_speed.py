@@ -29,10 +29,10 @@ from concur.logs import LogDelta
 from concur.machines import machine
 from concur.messages import Command, encode
 from concur.node import Node
-from concur.parts.sessions import Sessions
 from concur.protocols.raft import Raft
 from concur.protocols.raft.messages import Entry
-from concur.serve.store import Identity, Store
+from concur.serve.storage.store import Identity, Store
+from concur.sessions import Sessions
 
 RECORD_BYTES = 200
 GROUPS = (1, 10, 100)

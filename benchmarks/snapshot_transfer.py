@@ -1,7 +1,8 @@
 """How long a step takes in which a replica sends a part of a snapshot, and one that takes it over.
 
 The same replica sends twice: as in a simulation, where it has to encode the snapshot first, and as
-in a real cluster, where the driver has the saved file (`concur.serve.images`). CPU time.
+in a real cluster, where the driver has the saved file (`concur.serve.storage.snapshot_reader`). CPU
+time.
 
     python benchmarks/snapshot_transfer.py [--keys 300000]
 """
@@ -20,11 +21,11 @@ from concur.effects import Snapshot
 from concur.machines import Batch, Redis
 from concur.machines.keyspace import Keyspace, bind
 from concur.messages import digest
-from concur.parts.sessions import Sessions
 from concur.parts.transfer import decode_snapshot, encode_snapshot
-from concur.serve.disk import Disk
-from concur.serve.images import Images
-from concur.serve.snapshots import content, name_of
+from concur.serve.storage.disk import Disk
+from concur.serve.storage.snapshot_reader import Images
+from concur.serve.storage.snapshots import content, name_of
+from concur.sessions import Sessions
 
 CHUNK_BYTES = 1 << 18
 

@@ -23,8 +23,8 @@ import canary
 import trustme
 import uvloop
 
-from concur.serve.tls import client_context, server_context
-from concur.serve.transport import Transport
+from concur.serve.net.tls import client_context, server_context
+from concur.serve.net.transport import Transport
 
 TURNS_UNDER_WAY_MAX = 40
 ROUND_TRIPS = 2_000

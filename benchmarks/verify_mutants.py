@@ -30,7 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from concur.base import Protocol
 from concur.verify import Budget, Scenario, Verification, explore, verify_scenario
-from concur.verify.stories.counterexample import Counterexample
+from concur.verify.counterexamples.counterexample import Counterexample
 from tests.verify.fast_paxos import MODELS
 from tests.verify.mutants_found import BENIGN, DEPTH, MUTANTS, Found, Way
 

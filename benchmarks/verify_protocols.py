@@ -25,6 +25,7 @@ from typing import Any
 
 import canary
 
+from concur._internal.plural import counted
 from concur.machines.kv import Put
 from concur.protocols import all_protocols
 from concur.protocols.multi_paxos import MultiPaxos
@@ -36,7 +37,6 @@ from concur.protocols.viewstamped_replication import (
 )
 from concur.verify import Budget, Scenario, verify_scenario
 from concur.verify.reductions.cross_check import cross_check
-from concur.wording import counted
 
 PLAIN_RAFT: dict[str, Any] = {
     "pre_vote": False,

@@ -10,9 +10,9 @@ from cluster.processes import Process
 from cluster.system import System, four_letters, http_get
 from concur.protocols import protocol
 from concur.serve import local
-from concur.serve.addresses import split_address
 from concur.serve.config import NodeConfig
 from concur.serve.load.resp import RespWire
+from concur.serve.net.addresses import split_address
 
 
 class Ours(System):

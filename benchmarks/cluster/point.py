@@ -38,7 +38,7 @@ class Point(msgspec.Struct, frozen=True):
     server_us: tuple[float, ...]
     """CPU microseconds for each command, by node, the leader first."""
     layers_us: tuple[dict[str, float], ...]
-    """The same by layer, of systems that tell (`concur.serve.layers`)."""
+    """The same by layer, of systems that tell (`concur.serve.ops.profiler`)."""
     others_cores: float
     """CPU of the other systems that are running, idle."""
     sync_ms: float

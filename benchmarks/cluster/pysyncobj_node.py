@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
 from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
-from concur.serve.load.figures import Answers
+from concur.serve.load.measurements import Answers
 from concur.serve.load.wire import Answer, More, Refusal, Wire
 
 pysyncobj: Any = importlib.import_module("pysyncobj")

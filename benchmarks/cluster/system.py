@@ -13,7 +13,7 @@ from typing import Any
 from cluster.processes import Process, wait_for
 from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
 from concur.serve.load.drive import Address, Load
-from concur.serve.load.figures import Answers
+from concur.serve.load.measurements import Answers
 from concur.serve.load.wire import Wire
 
 START_S_MAX = 60.0

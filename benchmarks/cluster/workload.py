@@ -10,7 +10,7 @@ from itertools import cycle
 
 from concur.errors import ConcurError
 from concur.serve.load.drive import Asker
-from concur.serve.load.figures import Answers
+from concur.serve.load.measurements import Answers
 from concur.serve.load.wire import Answer, Refusal, Wire
 
 KEYS = 10_000

@@ -24,9 +24,9 @@ import msgspec
 import nopaxos
 from setting import COSTS, RACK, show
 
+from concur._internal.parallel import in_processes
 from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput
-from concur.parallel import in_processes
 from concur.protocols import protocol
 from concur.simulate.simulation import Simulation
 from concur.workloads.kv import Mix

@@ -26,8 +26,8 @@ from typing import Any
 import setting
 
 from concur import MultiPaxos
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.effects import Decide, Observe, Send
 from concur.machines import KeyValue
 from concur.machines.kv import Put

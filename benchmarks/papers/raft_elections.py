@@ -31,9 +31,9 @@ import canary
 import msgspec
 
 from concur import Raft, Simulation
-from concur.chance import Stream
+from concur._internal.parallel import in_processes
+from concur._internal.rng import Stream
 from concur.machines.kv import Put
-from concur.parallel import in_processes
 from concur.simulate.networks import Network
 
 RANGES_MS = (

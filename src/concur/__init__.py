@@ -5,9 +5,11 @@ command line load when they are first used.
 """
 
 import importlib
+import sys
 from typing import TYPE_CHECKING, Any
 
 from concur import compiled
+from concur._internal import moved
 from concur.errors import BadInput, ConcurError
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from concur.values import Map, Set
 
 compiled.prefer()
+sys.meta_path.insert(0, moved.Importer())
 
 _HOME = {
     "Comparison": "concur.score.results",

@@ -315,7 +315,7 @@ class Protocol(_Described):
 
     def _repr_html_(self) -> str:
         """What a notebook shows."""
-        from concur.card import card
+        from concur._internal.card import card
 
         return card(self)
 
@@ -348,7 +348,7 @@ def parse_value(text: str, where: str) -> Any:
 
     Raises BadInput, starting with `where`, if it nests too deeply or is not valid Unicode.
     """
-    from concur.inputs import check_json_depth, parse_json  # not needed at import time
+    from concur._internal.inputs import check_json_depth, parse_json  # not needed at import time
 
     if any("\ud800" <= char <= "\udfff" for char in text):
         raise BadInput(f"{where}: not text, expected UTF-8")

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self, TypeVar
 import msgspec
 from msgspec.structs import astuple
 
-from concur.declarations import (
+from concur._internal.declarations import (
     Trigger,
     collect_fields,
     collect_handlers,
@@ -33,6 +33,7 @@ from concur.declarations import (
     invariant,
     on,
 )
+from concur._internal.slots import Slotted
 from concur.effects import (
     CancelTimer,
     Change,
@@ -63,8 +64,7 @@ from concur.effects import (
 )
 from concur.logs import Leadership, Log
 from concur.messages import Command, Message, check_value
-from concur.parts.sessions import Sessions
-from concur.slots import Slotted
+from concur.sessions import Sessions
 from concur.values import Map
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar, overload
 import immutables
 import msgspec
 
-from concur.drafts import Draft
+from concur._internal.transient import Draft
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -154,7 +154,7 @@ class Map(Generic[K, V]):
 
     def exchange(self, pairs: dict[K, V]) -> "tuple[Map[K, V], list[V | None]]":
         """As `update`, and the values that those keys had before, None for none. Faster for a
-        large map that goes from one exchange to the next (`concur.drafts`).
+        large map that goes from one exchange to the next (`concur._internal.transient`).
 
         The result keeps what later exchanges overwrite, so `settle` one that is kept for long.
         """

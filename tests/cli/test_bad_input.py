@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from concur.serve import process
+from concur.serve.system import process
 from concur.simulate.simulation import Simulation
 from tests.cli.helpers import TINY, concur, refused
 

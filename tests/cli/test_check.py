@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 import concur.histories as histories
 from concur.cli import app
 from concur.cli import check as verb
-from concur.cli.questions import Question
+from concur.cli.check.modes import Question
 from concur.histories import History, read_history, write_history
 from concur.histories.formats import reading
 from tests.cli.helpers import concur, concur_json, refused

@@ -94,7 +94,7 @@ def test_ctrl_c_ends_a_comparison_at_once_and_leaves_nothing(jobs: str, tmp_path
 
 BUSY = """
 import pathlib
-from concur.parallel import in_processes
+from concur._internal.parallel import in_processes
 
 def work(name):
     pathlib.Path(name).touch()

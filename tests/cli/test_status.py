@@ -139,7 +139,7 @@ def test_a_node_that_is_down_has_a_row_and_gives_status_1(raft: Running) -> None
 
 
 def test_a_node_that_is_not_ready_says_why(raft: Running, monkeypatch: pytest.MonkeyPatch) -> None:
-    from concur.serve.readiness import Readiness
+    from concur.serve.ops.readiness import Readiness
 
     async def why_not(self: Readiness) -> str:
         return "it knows no leader"
@@ -273,7 +273,7 @@ def test_a_wrong_token_is_refused(raft: Running) -> None:
 def test_what_did_not_happen_and_what_nobody_knows_differ(
     raft: Running, monkeypatch: pytest.MonkeyPatch, error: str, code: int
 ) -> None:
-    from concur.cli import admin
+    from concur.cli.cluster import admin
 
     monkeypatch.setattr(admin, "act", lambda door, target: {
         "node": "r1", "address": door.address, "outcome": error, "error": "why"})  # fmt: skip
@@ -307,7 +307,7 @@ def test_admin_without_a_subcommand_prints_help_and_no_error():
 def test_what_a_node_says_stays_text(monkeypatch):
     text = "[/bold]\x1b[2J"
     said = {"node": text, "cluster": text, "leader": text, "why_not_ready": text}
-    monkeypatch.setattr("concur.cli.doors.Door.ask", lambda *_: (200, dict(said)))
+    monkeypatch.setattr("concur.cli.cluster.endpoints.Door.ask", lambda *_: (200, dict(said)))
     done = concur("status", "127.0.0.1:1")
     assert "\x1b" not in done.stdout + done.stderr
     assert done.stdout.count(r"[/bold]\x1b[2J") == 3

@@ -11,9 +11,10 @@ from typing import Any, get_args
 
 import pytest
 
-from concur.cli import searching, terminal
-from concur.cli.scenarios import budget_of, reductions_of, scenario_of, strategy_of
-from concur.cli.verified import Answer, in_words, script
+from concur.cli import terminal
+from concur.cli.verify import progress as searching
+from concur.cli.verify.options import budget_of, reductions_of, scenario_of, strategy_of
+from concur.cli.verify.report import Answer, in_words, script
 from concur.errors import BadInput
 from concur.machines.counter import Counter
 from concur.machines.kv import Get, Put
@@ -393,7 +394,7 @@ main()
     "module",
     [
         "typer",
-        "concur.cli.verified",
+        "concur.cli.verify.report",
         "concur.protocols",
         "concur.verify.scenario",
         "concur.verify.walks.walk",

@@ -8,7 +8,7 @@ from itertools import islice
 
 import pytest
 
-from concur.chance import WORD, Stream
+from concur._internal.rng import WORD, Stream
 
 GOLDEN = [
     4063343513, 916356593, 3570511961, 991480299, 2837885061, 1092124038, 4216572973, 1595349979,
@@ -27,7 +27,7 @@ def test_first_draws_never_change() -> None:
 
 
 PROGRAM = """
-from concur.chance import Stream
+from concur._internal.rng import Stream
 s = Stream(7, "delay", "r1", "r2")
 print([next(s) for _ in range(18)], s.below(10**30), s.uniform(-1, 1), s.shuffled("abcdefgh"))
 """

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from concur.drafts import Draft
+from concur._internal.transient import Draft
 from concur.machines import Batch, Redis
 from concur.machines.redis import Set
 from concur.messages import encode

@@ -2,8 +2,8 @@
 
 import pytest
 
+from concur._internal.inputs import DEPTH_MAX, parse_json, parse_toml, read_json, read_toml
 from concur.errors import BadInput
-from concur.inputs import DEPTH_MAX, parse_json, parse_toml, read_json, read_toml
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from concur._internal.slots import SLOTS
 from concur.effects import Change, Persist, TurnEnd
 from concur.node import Config, Node, durable
-from concur.slots import SLOTS
 
 
 class Left(Node[Any]):

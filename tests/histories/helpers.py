@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History, Operation, Specification
 from concur.histories.identity import identity
 from concur.machines.base import Refused

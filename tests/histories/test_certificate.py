@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.histories import History, check, model
 from concur.histories.certificate import read_certificate, verify, write_certificate

@@ -8,14 +8,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.histories import History, check
 from concur.histories.certificate import verify
+from concur.histories.linearizability.product import Product
+from concur.histories.linearizability.search import Search
+from concur.histories.linearizability.timeline import strict
 from concur.histories.polynomial.register import zones
-from concur.histories.product import Product
-from concur.histories.search import Search
-from concur.histories.timeline import strict
 from concur.machines.counter import Counter
 from concur.machines.kv import KeyValue
 from concur.machines.queue import Queue

@@ -9,9 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History, Operation, Specification, check
-from concur.histories.admission import admitted
 from concur.histories.explanation import (
     Explanation,
     explain,
@@ -19,11 +18,12 @@ from concur.histories.explanation import (
     questions,
     reduction,
     stuck,
-    words,
 )
+from concur.histories.explanation import phrases as words
 from concur.histories.explanation.questions import forgotten
 from concur.histories.explanation.reduction import Reduced, Reduction
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import admitted
 from concur.histories.models import MODELS, Nondeterministic, model
 from concur.histories.stream import check_stream
 from concur.histories.weaker import check_consistency

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.histories import History
 from concur.histories.jepsen import counter, queue_, set_, set_full, total_queue, unique_ids
-from concur.histories.timeline import strict
+from concur.histories.linearizability.timeline import strict
 from tests.histories.helpers import Call, history_of, precedes
 
 

@@ -2,11 +2,12 @@
 
 import pytest
 
-from concur.chance import Stream
-from concur.histories import check, search
+from concur._internal.rng import Stream
+from concur.histories import check
+from concur.histories.linearizability import search
+from concur.histories.linearizability.search import OutOfBudget, Search
+from concur.histories.linearizability.timeline import strict
 from concur.histories.models import model
-from concur.histories.search import OutOfBudget, Search
-from concur.histories.timeline import strict
 from concur.machines.register import Register
 from tests.histories.helpers import Call, history_of, random_calls
 

@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
-from concur.histories import Event, History, check, ends
+from concur.histories import Event, History, check
 from concur.histories import stream as streaming
+from concur.histories.linearizability import end_states as ends
 from concur.histories.models import model
 from concur.histories.stream import check_stream
 from concur.machines import machine

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines import (
     Adaptor,

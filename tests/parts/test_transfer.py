@@ -8,6 +8,7 @@ import pytest
 from concur.base import Protocol
 from concur.effects import Deliver, Snapshot
 from concur.machines import machine
+from concur.manual.cluster import Cluster
 from concur.messages import digest, encode
 from concur.node import SECOND
 from concur.parts import transfer
@@ -17,7 +18,6 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.multi_paxos.messages import LearnRequest
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
-from concur.testing.cluster import Cluster
 from tests.protocols.harness import Table, apart
 
 

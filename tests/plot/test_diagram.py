@@ -10,13 +10,13 @@ from xml.etree import ElementTree
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.drawing.layout import width
+from concur._internal.drawing.palette import style_of
+from concur._internal.rng import Stream
 from concur.plot.diagram import draw
-from concur.plot.layout import width
-from concur.plot.palette import style_of
-from concur.plot.witness import NEVER, Arrow, Mark, Span, Told
+from concur.plot.recorder import NEVER, Arrow, Mark, Span, Told
 from concur.protocols.multi_paxos.messages import Heartbeat, LearnRequest
-from concur.score.story import Shown
+from concur.score.faults import Shown
 from tests.cli.helpers import concur
 from tests.tidy.repository import ROOT
 

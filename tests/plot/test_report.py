@@ -10,13 +10,13 @@ from xml.etree import ElementTree
 import msgspec
 import pytest
 
+from concur._internal.drawing.palette import HUES, VARIABLES, looks
+from concur._internal.output import check_target
 from concur.errors import BadInput
-from concur.files import check_target
-from concur.plot import charts
-from concur.plot.palette import HUES, VARIABLES, looks
-from concur.plot.report import html, require_matplotlib, write_report
 from concur.protocols import all_protocols
 from concur.score.compare import Comparison
+from concur.score.report import charts
+from concur.score.report.page import html, require_matplotlib, write_report
 from tests.score.made import comparison, configurations, many, row, run
 
 pytest.importorskip("matplotlib")

@@ -2,15 +2,15 @@
 
 import math
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import Verdict
 from concur.properties import Violation
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.unreplicated import Unreplicated
+from concur.score.faults import Shown
 from concur.score.results import Comparison, Row, row_of
 from concur.score.run import BINS, LATENCY_STEPS, Run
 from concur.score.setting import setting
-from concur.score.story import Shown
 
 
 def verdict(valid: "bool | str" = True, reason: str = "every read has its write") -> Verdict:

@@ -13,11 +13,11 @@ from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.score.compare import Comparison, Stopped, compare, execute, prepare
+from concur.score.faults import fitted, hosts, shown, story, withheld
+from concur.score.findings import findings
 from concur.score.formatting import figure, listed
-from concur.score.metrics import METRICS, metric
 from concur.score.setting import default_seconds, load_and_machine, seeds_of, setting
-from concur.score.story import fitted, hosts, shown, story, withheld
-from concur.score.words import findings
+from concur.simulate.named_metrics import METRICS, metric
 from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World

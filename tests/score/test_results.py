@@ -8,8 +8,8 @@ import pytest
 
 import concur
 from concur import BadInput, Raft, all_protocols, compare
-from concur.plot.report import html
 from concur.protocols import as_protocol
+from concur.score.report.page import html
 
 OWN = """
 from concur import Raft

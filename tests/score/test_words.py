@@ -4,8 +4,8 @@ import pytest
 
 from concur.cli.compare import print_comparison
 from concur.score.compare import Row
+from concur.score.findings import findings
 from concur.score.formatting import numbered, spread
-from concur.score.words import findings
 from tests.score.made import comparison, configurations, many, row, run
 
 

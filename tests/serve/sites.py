@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from concur.errors import BadInput
-from concur.serve.frames import Hello, Reader, control, header, heard
-from concur.serve.handshake import Identity
-from concur.serve.transport import Limits, Transport
+from concur.serve.net.frames import Hello, Reader, control, header, heard
+from concur.serve.net.handshake import Identity
+from concur.serve.net.transport import Limits, Transport
 
 DEADLINE_S = 60.0
 """For conditions that hold within milliseconds on a machine that has nothing else to do."""

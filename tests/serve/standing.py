@@ -9,8 +9,8 @@ from concur.base import Protocol
 from concur.machines import machine
 from concur.machines.batch import Batch
 from concur.machines.kv import Put
-from concur.serve.admin import Admin
 from concur.serve.config import Listen, NodeConfig, Security, universe
+from concur.serve.ops.admin import Admin
 from concur.serve.server import Server
 from tests.serve.memory import GENEROUS_S, Cluster
 

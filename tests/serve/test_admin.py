@@ -18,16 +18,16 @@ from concur.errors import BadInput
 from concur.machines.keyspace import Keyspace, bind
 from concur.machines.kv import Put
 from concur.parts.client import Request
-from concur.parts.sessions import IN_FLIGHT_MAX
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
-from concur.serve import readiness
-from concur.serve.admin import Admin
-from concur.serve.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
+from concur.serve.ops import readiness
+from concur.serve.ops.admin import Admin
+from concur.serve.ops.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from concur.serve.server import Server
+from concur.sessions import IN_FLIGHT_MAX
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
 from tests.serve.standing import Standing, ask, bearer, parsed, send

@@ -15,7 +15,7 @@ from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
 from concur.serve.config import Security
 from concur.serve.load.target import target, who
-from concur.serve.readiness import Readiness
+from concur.serve.ops.readiness import Readiness
 from tests.cli.helpers import concur
 from tests.serve.servers import Nodes
 from tests.serve.sites import playing_on

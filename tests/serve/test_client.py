@@ -44,7 +44,7 @@ from concur.serve.client import (
 )
 from concur.serve.config import runs_on_tcp
 from concur.serve.local import make
-from concur.serve.tls import door_context
+from concur.serve.net.tls import door_context
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
 from tests.serve.test_tls import Authority

@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 from concur.machines.kv import Get, KeyValue, Put
-from concur.parts.sessions import Sessions, opening
 from concur.protocols import protocol
 from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
 from concur.serve.cluster_id import Announcement, Record, conflict
-from concur.serve.disk import Damaged, Disk, Mismatch
 from concur.serve.local import make
+from concur.serve.ops.readiness import Readiness
 from concur.serve.peers import Peers, WrongCluster, committed_id
-from concur.serve.readiness import Readiness
 from concur.serve.server import Server
+from concur.serve.storage.disk import Damaged, Disk, Mismatch
+from concur.sessions import Sessions, opening
 from concur.values import Map
 from tests.serve.servers import Nodes, nodes
 from tests.serve.sites import playing_on, until
@@ -112,7 +112,7 @@ def test_without_a_majority_neither_cluster_hears_the_other(tmp_path):
 
 @pytest.mark.parametrize("name", RECOVERING)
 def test_a_wiped_node_adopts_the_id_after_its_session_has_expired(tmp_path, name, monkeypatch):
-    monkeypatch.setattr("concur.parts.sessions.SESSIONS_MAX", 2)
+    monkeypatch.setattr("concur.sessions.SESSIONS_MAX", 2)
 
     async def main():
         async with nodes(tmp_path, protocol(name)(snapshot_every=2)) as cluster:

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.machines.kv import Get, Put
 from concur.protocols import all_protocols
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient
-from concur.serve.sectors import BLANK
-from concur.serve.store import Damaged
+from concur.serve.storage.sectors import BLANK
+from concur.serve.storage.store import Damaged
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import Nodes, nodes
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from concur.serve.disk import WRITE_BYTES_MAX, Disk
+from concur.serve.storage.disk import WRITE_BYTES_MAX, Disk
 
 
 @pytest.mark.parametrize("size", [1, WRITE_BYTES_MAX, 3 * WRITE_BYTES_MAX + 1])

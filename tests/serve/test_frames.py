@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
-from concur.serve.frames import (
+from concur.serve.net.frames import (
     CONTROL_BYTES_MAX,
     VERSION,
     Announce,

@@ -11,9 +11,9 @@ from concur.machines.kv import Put
 from concur.machines.redis import Get, Set
 from concur.serve.client import AsyncClient
 from concur.serve.config import read
-from concur.serve.disk import Mismatch
 from concur.serve.local import free_ports
 from concur.serve.server import Server
+from concur.serve.storage.disk import Mismatch
 from tests.serve.memory import GENEROUS_S
 
 GROUP = """

@@ -11,19 +11,19 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.effects import Change, Persist, patch
 from concur.errors import BadInput
 from concur.logs import Base, Log, LogDelta
 from concur.node import Node, durable
 from concur.protocols import all_protocols
-from concur.serve import identity as identities
-from concur.serve import journal as journals
-from concur.serve.disk import SECTOR_BYTES, Damaged, Mismatch, SyncFailed
-from concur.serve.fields import CHUNK_BYTES, Fields, encode_image, encode_record
-from concur.serve.journal import Journal
-from concur.serve.sectors import BLANK, CONTENT_BYTES, Broken, seal, seed_of, unseal
-from concur.serve.store import Store
+from concur.serve.storage import identity as identities
+from concur.serve.storage import journal as journals
+from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Mismatch, SyncFailed
+from concur.serve.storage.fields import CHUNK_BYTES, Fields, encode_image, encode_record
+from concur.serve.storage.journal import Journal
+from concur.serve.storage.sectors import BLANK, CONTENT_BYTES, Broken, seal, seed_of, unseal
+from concur.serve.storage.store import Store
 from concur.testing.disks import MemoryDisk, PowerLoss
 from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, Keeper, Life, same
 from concur.values import Map, Set
@@ -101,7 +101,7 @@ def test_a_sector_of_zeros_is_never_written() -> None:
 
 
 def test_a_sector_that_is_written_is_never_blank(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("concur.serve.sectors.crc32", lambda data, seed: 0)
+    monkeypatch.setattr("concur.serve.storage.sectors.crc32", lambda data, seed: 0)
     payload = BLANK[4:] * 3
     assert unseal(memoryview(seal([payload], SEED)), 0, SEED) == (payload, 4 * SECTOR_BYTES)
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from concur.serve import layers
-from concur.serve.layers import LAYERS, LOOP, framed, layer_of
+from concur.serve.ops import profiler as layers
+from concur.serve.ops.profiler import LAYERS, LOOP, framed, layer_of
 
 
 def defined_in(module: str, source: str, **names: Any) -> Callable[..., Any]:
@@ -31,7 +31,7 @@ CALLS = "def f():\n    return g()"
 
 def test_time_counts_for_the_innermost_module_that_has_a_layer() -> None:
     helps = defined_in("concur.values", CALLS, g=here)
-    writes = defined_in("concur.serve.journal", CALLS, g=helps)
+    writes = defined_in("concur.serve.storage.journal", CALLS, g=helps)
     turns = defined_in("concur.serve.host", CALLS, g=writes)
     assert layer_of(turns()) == "journal"
     assert layer_of(defined_in("concur.protocols.raft.log", CALLS, g=helps)()) == "protocol"
@@ -42,11 +42,11 @@ def test_time_counts_for_the_innermost_module_that_has_a_layer() -> None:
 
 def test_what_came_before_the_first_instruction_of_a_function_was_its_callers() -> None:
     def look(frame: FrameType, event: str, _: Any) -> None:
-        if event == "call" and frame.f_globals["__name__"] == "concur.serve.links":
+        if event == "call" and frame.f_globals["__name__"] == "concur.serve.net.links":
             seen.append(layer_of(frame))
 
     seen: list[str] = []
-    received = defined_in("concur.serve.links", "def f():\n    return 1")
+    received = defined_in("concur.serve.net.links", "def f():\n    return 1")
     before = sys.getprofile()
     sys.setprofile(look)
     try:
@@ -80,7 +80,7 @@ def watched() -> Iterator[None]:
 
 def test_all_cpu_time_is_counted(watched: None) -> None:
     busy = defined_in(
-        "concur.serve.journal",
+        "concur.serve.storage.journal",
         "def f():\n    while sum(cpu_s.values()) < 0.1:\n        pass",
         cpu_s=layers.cpu_s,
     )
@@ -95,7 +95,7 @@ def test_an_interpreter_that_has_served_ends_by_itself() -> None:
     """It takes its handlers of signals away before it ends, and then works on for a while."""
     source = """if True:
         import signal, time
-        from concur.serve.layers import EVERY_S, watched
+        from concur.serve.ops.profiler import EVERY_S, watched
         with watched():
             pass
         signal.signal(signal.SIGPROF, signal.SIG_DFL)  # as at the end

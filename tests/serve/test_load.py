@@ -10,7 +10,7 @@ from concur.errors import BadInput
 from concur.serve.load import bench as bench_module
 from concur.serve.load.bench import Bench, Plan, bench
 from concur.serve.load.drive import Asker, Load, Refused, Unreachable
-from concur.serve.load.figures import Answers
+from concur.serve.load.measurements import Answers
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.target import target
 from concur.serve.load.wire import MORE, Answer, Garbled, Refusal, Wire

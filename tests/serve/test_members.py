@@ -15,9 +15,9 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.serve.client import AsyncClient, Description
-from concur.serve.disk import Mismatch
 from concur.serve.local import free_ports, make
 from concur.serve.server import Server
+from concur.serve.storage.disk import Mismatch
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import Nodes
 from tests.serve.standing import ask, bearer

@@ -12,9 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
-from concur.serve import lookout
-from concur.serve.durations import Durations
-from concur.serve.lookout import Lookout
+from concur.serve.ops import watchdog as lookout
+from concur.serve.ops.histogram import Durations
+from concur.serve.ops.watchdog import Lookout
 from tests.serve.standing import Standing, ask
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}

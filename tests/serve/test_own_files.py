@@ -8,9 +8,10 @@ import pytest
 from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand
 from concur.protocols.raft import Raft
-from concur.serve import disk, local
+from concur.serve import local
 from concur.serve.client import AsyncClient
-from concur.serve.store import Store
+from concur.serve.storage import disk
+from concur.serve.storage.store import Store
 from concur.testing.storage import IDENTITY, KINDS, MACHINE
 from tests.serve.servers import nodes
 from tests.serve.sites import playing_on

@@ -12,11 +12,11 @@ from concur.effects import Definite, Indefinite, Ok
 from concur.histories import History, check
 from concur.machines import Redis, batch, redis
 from concur.parts.batching import COMMAND_BYTES_MAX
-from concur.serve.pace import CROWD_MIN, PASS_MAX, REACHED_MIN
+from concur.serve.batch_pacer import CROWD_MIN, PASS_MAX, REACHED_MIN
 from concur.serve.redis import MACHINE, Limits
 from concur.serve.redis.commands import takes_long
 from concur.serve.redis.local import ENTRIES
-from concur.serve.resp import RequestLimits
+from concur.serve.redis.resp import RequestLimits
 from tests.serve.gateways import Client, Rig, request
 
 NOWHERE = Indefinite("no answer to 3 requests")

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from concur.serve.resp import (
+from concur.serve.redis.resp import (
     INLINE_MAX,
     Parser,
     ProtocolError,

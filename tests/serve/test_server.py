@@ -15,8 +15,8 @@ from concur.machines.kv import Get, Put
 from concur.node import on
 from concur.protocols.raft import Raft
 from concur.protocols.raft.recovery import Replica
-from concur.serve import files
 from concur.serve.client import AsyncClient
+from concur.serve.system import fd_limits as files
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
 

@@ -12,13 +12,13 @@ from concur.effects import Deliver, Effect, Send, Snapshot
 from concur.machines import machine
 from concur.machines.kv import Get, Put
 from concur.parts import transfer
-from concur.parts.sessions import Sessions
 from concur.parts.transfer import FetchSnapshot
 from concur.protocols import all_protocols
 from concur.serve.client import AsyncClient
-from concur.serve.disk import Disk
-from concur.serve.images import UNREAD_MAX, Images
-from concur.serve.snapshots import content, name_of
+from concur.serve.storage.disk import Disk
+from concur.serve.storage.snapshot_reader import UNREAD_MAX, Images
+from concur.serve.storage.snapshots import content, name_of
+from concur.sessions import Sessions
 from tests.parts.test_transfer import lagging
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes

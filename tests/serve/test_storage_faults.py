@@ -7,9 +7,9 @@ import pytest
 
 from concur.errors import BadInput
 from concur.messages import digest
-from concur.serve import journal, sectors, snapshots, store
-from concur.serve.identity import WIPING
-from concur.serve.store import Store
+from concur.serve.storage import journal, sectors, snapshots, store
+from concur.serve.storage.identity import WIPING
+from concur.serve.storage.store import Store
 from concur.testing.disks import MemoryDisk
 from concur.testing.storage import CHECKS, Check, CheckFailed, check_storage
 

@@ -24,14 +24,14 @@ from concur.effects import Change, Effect, Event, Persist, SaveSnapshot, Snapsho
 from concur.errors import BadInput
 from concur.machines import Adaptor
 from concur.machines.kv import KeyValue
+from concur.manual.cluster import Cluster, Seat
 from concur.node import Node
-from concur.parts.sessions import Sessions
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
-from concur.serve import disk as disks
-from concur.serve import snapshots
-from concur.serve import store as stores
-from concur.serve.disk import LOCK, Disk
-from concur.serve.store import (
+from concur.serve.storage import disk as disks
+from concur.serve.storage import snapshots
+from concur.serve.storage import store as stores
+from concur.serve.storage.disk import LOCK, Disk
+from concur.serve.storage.store import (
     Damaged,
     Identity,
     Locked,
@@ -40,7 +40,7 @@ from concur.serve.store import (
     Store,
     SyncFailed,
 )
-from concur.testing.cluster import Cluster, Seat
+from concur.sessions import Sessions
 from concur.testing.storage import Keeper, same, snapshot_at
 from concur.testing.walk import Walk
 
@@ -200,7 +200,7 @@ def test_a_locked_directory_is_refused_to_all_others(directory: Path) -> None:
         open_store(directory, wiped=True)
     code = (
         "import sys; from pathlib import Path; from concur.machines.kv import KeyValue\n"
-        "from concur.serve.store import Identity, Locked, Store\n"
+        "from concur.serve.storage.store import Identity, Locked, Store\n"
         "from concur.testing.storage import Keeper\n"
         "try: Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'), {'r1': Keeper},"
         " KeyValue())\n"
@@ -536,7 +536,7 @@ def test_a_child_ends_without_what_its_parent_would_do_at_its_end(tmp_path: Path
         "import atexit, logging, select, sys; from pathlib import Path\n"
         "from concur.machines.kv import KeyValue\n"
         "from concur.effects import SaveSnapshot\n"
-        "from concur.serve.store import Identity, Store\n"
+        "from concur.serve.storage.store import Identity, Store\n"
         "from concur.testing.storage import Keeper, snapshot_at\n"
         "atexit.register(print, 'at exit'); logging.basicConfig()\n"
         "class Bad(KeyValue):\n"
@@ -703,7 +703,7 @@ def test_a_stopped_process_loses_nothing_that_was_synced(tmp_path: Path) -> None
     code = (
         "import sys; from pathlib import Path; from concur.machines.kv import KeyValue\n"
         "from concur.effects import Change, Persist\n"
-        "from concur.serve.store import Identity, Store\n"
+        "from concur.serve.storage.store import Identity, Store\n"
         "from concur.testing.storage import Keeper\n"
         "store = Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'),"
         " {'r1': Keeper}, KeyValue(), initialise=not Path(sys.argv[1]).exists(),"

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 import trustme
 
-from concur.collector import resting
-from concur.serve import sweeping
-from concur.serve.addresses import split_address
+from concur._internal.gc_pause import resting
+from concur.serve.net.addresses import split_address
 from concur.serve.redis.server import RedisServer
+from concur.serve.system import gc_tuning as sweeping
 from tests.serve.servers import nodes
 from tests.serve.sites import Play, Site, on_each_loop, playing_on, until
 

@@ -12,7 +12,7 @@ from concur.machines.kv import Put
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.serve.local import make
-from concur.serve.thrift import Thrift
+from concur.serve.thrifty import Thrift
 from tests.serve.memory import GENEROUS_S, Cluster
 from tests.serve.test_host import Told
 
@@ -28,7 +28,7 @@ def sends(what: str, *to: str) -> list[Effect]:
 def test_those_who_answer_in_time_are_asked_first_and_the_others_get_all_together(
     slow: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: 0.0)
+    monkeypatch.setattr("concur.serve.thrifty.monotonic", lambda: 0.0)
 
     async def main() -> None:
         sent: list[Send] = []
@@ -38,7 +38,7 @@ def test_those_who_answer_in_time_are_asked_first_and_the_others_get_all_togethe
             left = thrift.spare([*sends(what, *PEERS, "c1"), RECORD])
             assert left == [*sends(what, "r2", "r3", "c1"), RECORD]
         thrift.hear("r3")
-        monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: 1.0)
+        monkeypatch.setattr("concur.serve.thrifty.monotonic", lambda: 1.0)
         if slow:
             thrift.hear("r2")
         assert sent == []
@@ -53,10 +53,10 @@ def test_who_is_late_is_passed_over_even_if_heartbeats_always_come_before_the_ti
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def main() -> None:
-        monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: 0.0)
+        monkeypatch.setattr("concur.serve.thrifty.monotonic", lambda: 0.0)
         thrift = Thrift(("r2", "r3"), GENEROUS_S, print, print)
         assert thrift.spare([*sends("a", "r2", "r3"), RECORD]) == [*sends("a", "r2"), RECORD]
-        monkeypatch.setattr("concur.serve.thrift.monotonic", lambda: GENEROUS_S / 2)
+        monkeypatch.setattr("concur.serve.thrifty.monotonic", lambda: GENEROUS_S / 2)
         thrift.catch_up("r3")
         assert thrift.spare([*sends("b", "r2", "r3"), RECORD]) == [*sends("b", "r3"), RECORD]
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
-from concur.serve.tls import (
+from concur.serve.net.tls import (
     certificate_names,
     client_context,
     is_mutual,

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
-from concur.serve.frames import (
+from concur.serve.net.frames import (
     ROUTES_MAX,
     VERSION,
     Announce,
@@ -24,7 +24,7 @@ from concur.serve.frames import (
     control,
     header,
 )
-from concur.serve.transport import Limits
+from concur.serve.net.transport import Limits
 from tests.serve.sites import (
     DEADLINE_S,
     QUICK,
@@ -322,7 +322,7 @@ def test_a_link_says_how_long_an_answer_takes() -> None:
 
 PEER = """
 import asyncio, sys
-from concur.serve.transport import Transport
+from concur.serve.net.transport import Transport
 
 async def main():
     transport = Transport(cluster="test", hosted=("r2",), receive=lambda *frame: None)

@@ -22,8 +22,8 @@ from redis.asyncio import Redis
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.histories import History
 from concur.histories.record import Recorder
 from concur.machines.redis import Cas, Get, Set

@@ -16,12 +16,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from concur import BadInput, MultiPaxos, Simulation, all_protocols, compiled
-from concur.simulate.agenda import Agenda
 from concur.simulate.costs import Costs, Cpu, Disk
+from concur.simulate.event_queue import Agenda
 from tests.cli.helpers import concur
 
 needs_translations = pytest.mark.skipif(not compiled.IN_USE, reason="nothing is compiled here")
-PureAgenda = runpy.run_path(str(compiled.source_of("concur.simulate.agenda")))["Agenda"]
+PureAgenda = runpy.run_path(str(compiled.source_of("concur.simulate.event_queue")))["Agenda"]
 
 
 def python(*arguments: str, **environment: str) -> str:

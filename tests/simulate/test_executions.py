@@ -6,7 +6,7 @@ from concur import MultiPaxos, Simulation
 from concur.machines.adaptor import Adaptor
 from concur.machines.kv import KeyValue, KvCommand, KvState
 from concur.messages import Command, decode
-from concur.parts.sessions import Sessions, opening
+from concur.sessions import Sessions, opening
 from concur.simulate.executions import REMEMBERED_MAX, Executions
 from concur.values import Map
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from concur._internal.rng import Stream
 from concur.base import Tags
-from concur.chance import Stream
 from concur.effects import Observe
 from concur.faults.base import Fault
 from concur.faults.catalogue import (

@@ -15,7 +15,7 @@ from concur.parts.memory import (
     ReadCell,
     WriteCell,
 )
-from concur.testing.laboratory import Replayed
+from concur.testing.checks.steps import Replayed
 
 
 class Cells(Protocol):

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from concur.manual.transcripts import replay
 from concur.testing import CHECKS
-from concur.testing.transcripts import replay
 from tests.cli.helpers import concur
 
 ROOT = Path(__file__).parents[2]

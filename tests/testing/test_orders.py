@@ -9,8 +9,8 @@ from concur.base import Protocol, Tags
 from concur.protocols import all_protocols
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.testing import CheckFailed, CheckSkipped, check_protocol
-from concur.testing.orders import every_order_within_small_bounds_is_safe
-from concur.testing.subject import Subject
+from concur.testing.checks.model_check import every_order_within_small_bounds_is_safe
+from concur.testing.checks.subject import Subject
 from concur.verify import Scenario
 from concur.verify.nodes.node_system import NodeSystem
 from examples.primary_backup import PrimaryBackup

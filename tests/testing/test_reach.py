@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 from concur.errors import BadInput
+from concur.manual.reach import handlers_of
+from concur.manual.transcripts import reached_by, transcripts_in
 from concur.protocols.multi_paxos import MultiPaxos, Replica
 from concur.testing import CheckFailed, Cluster, Reach, Walk, check_protocol
-from concur.testing.reach import handlers_of
-from concur.testing.subject import Subject, tightened
-from concur.testing.transcripts import reached_by, transcripts_in
+from concur.testing.checks.subject import Subject, tightened
 from examples.primary_backup import PrimaryBackup
 from examples.primary_backup import Replica as Backup
 from tests.small.virtual_log import VirtualLog

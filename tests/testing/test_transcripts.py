@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from concur.errors import BadInput
-from concur.testing.transcripts import Transcript, parse, replay, run_transcript
+from concur.manual.transcripts import Transcript, parse, replay, run_transcript
 
 START = "quiet start unreplicated replicas=1 clients=1 machine=register"
 

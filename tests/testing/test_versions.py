@@ -6,8 +6,8 @@ from typing import Any, Literal
 import msgspec
 import pytest
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.effects import Timer
 from concur.errors import BadInput
 from concur.logs import Log
@@ -16,7 +16,7 @@ from concur.node import invariant, on
 from concur.parts.client import Request
 from concur.protocols import all_protocols
 from concur.testing import CheckFailed, check_protocol
-from concur.testing.versions import (
+from concur.testing.checks.wire import (
     ADDED,
     FromTheFuture,
     _Endless,

@@ -26,30 +26,36 @@ PURE = {
     "operator", "types", "typing",
 }  # fmt: skip
 BUILDING_BLOCKS = (
-    "concur.base", "concur.clocks", "concur.collector", "concur.effects", "concur.errors",
+    "concur.base", "concur.clocks", "concur._internal.gc_pause", "concur.effects", "concur.errors",
     "concur.logs", "concur.messages", "concur.node", "concur.parts", "concur.quorums",
-    "concur.values",
+    "concur.sessions", "concur.values",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base"}
-CATALOGUE = {"importlib", "inspect", "pkgutil", "re", "concur.user_files"}  # to find protocols
+CATALOGUE = {
+    "importlib",
+    "inspect",
+    "pkgutil",
+    "re",
+    "concur._internal.user_files",
+}  # to find protocols
 # A machine's apply has no inputs but state and command; check_machine, which looks for others, may.
 IMPURE = {"asyncio", "datetime", "random", "secrets", "socket", "time", "uuid"}
 CHECKS_MACHINES = {"concur.machines.check", "concur.machines.probe"}
 # Never on a wire or a disk. check_machine and check_protocol hand what they check to processes
 # of their own, and check that a protocol survives it.
-PICKLES = CHECKS_MACHINES | {"concur.testing.descriptions", "concur.testing.hash_seeds"}
+PICKLES = CHECKS_MACHINES | {"concur.testing.checks.static", "concur.testing.checks.hash_seeds"}
 
 # The simplest core modules: they know nothing of nodes and protocols.
 VALUES = (
     "concur.clocks", "concur.effects", "concur.errors", "concur.logs", "concur.messages",
     "concur.quorums", "concur.values",
 )  # fmt: skip
-CORE = (*VALUES, "concur.base", "concur.node", "concur.parts")
+CORE = (*VALUES, "concur.base", "concur.node", "concur.parts", "concur.sessions")
 ABOVE_THE_CORE = tuple(
     f"concur.{driver}"
     for driver in (
-        "cli", "faults", "histories", "plot", "protocols", "score", "search", "serve", "simulate",
-        "testing", "verify", "watch", "workloads",
+        "cli", "faults", "histories", "manual", "plot", "protocols", "score", "search", "serve",
+        "simulate", "testing", "verify", "watch", "workloads",
     )
 )  # fmt: skip
 
@@ -104,7 +110,7 @@ def test_imports_point_one_way() -> None:
         ("concur.protocols.raft", "import socket, typing"),
         ("concur.protocols.raft", "from collections import deque"),
         ("concur.protocols.raft", "from concur.simulate import Simulation"),
-        ("concur.protocols.raft", "from concur.chance import Stream"),
+        ("concur.protocols.raft", "from concur._internal.rng import Stream"),
         ("concur.protocols.raft", "from importlib import import_module"),
         ("concur.protocols", "import time"),
         ("concur.protocols.raft.election", "from ...simulate import Simulation"),

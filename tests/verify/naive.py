@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from itertools import product
 from typing import Any, NamedTuple
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.verify import Behaviour, Observer, Parts, Step
 
 

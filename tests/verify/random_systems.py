@@ -3,7 +3,7 @@ the order of what it hears matters."""
 
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.verify.engine.behaviour import Behaviour, Observer, Step
 from concur.verify.engine.system import Action, System
 

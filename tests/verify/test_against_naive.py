@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.verify import UNBOUNDED, Budget, System, explore
 from tests.verify.naive import Naive, Plain, Remainder, Scripted, plain
 

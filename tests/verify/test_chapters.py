@@ -4,12 +4,12 @@ from itertools import pairwise
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.protocols.raft import Raft
 from concur.verify.budget import Budget
 from concur.verify.scenario import Scenario
-from concur.verify.walks.chapters import Chapters
-from concur.verify.walks.endings import Endings
+from concur.verify.walks.corpus import Endings
+from concur.verify.walks.phases import Chapters
 from concur.verify.walks.walk import walk
 from tests.mutants.raft import CALM
 from tests.verify.mutants_found import PUTS
@@ -48,7 +48,7 @@ def test_the_same_dice_tell_the_same(scenario: Scenario) -> None:
 
 
 def test_each_group_of_servers_hears_of_what_happens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("concur.verify.walks.chapters.BY_DICE", 1 << 30)
+    monkeypatch.setattr("concur.verify.walks.phases.BY_DICE", 1 << 30)
     system = Scenario(protocol=Raft(**CALM), commands=0, timeouts_max="election@r1=1").system()
     (first,) = system.initial()
     chapters = Chapters(system)

@@ -6,7 +6,8 @@ import pytest
 from concur.parts.transfer import SnapshotChunk
 from concur.protocols import protocol
 from concur.verify import verify
-from concur.verify.nodes import histories, stage
+from concur.verify.nodes import histories
+from concur.verify.nodes import step as stage
 from concur.verify.reductions.renaming import NotRenamed, Renaming
 from tests.cli.helpers import concur_json, refused
 

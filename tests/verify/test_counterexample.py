@@ -13,19 +13,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines.kv import Get, Put
+from concur.manual.transcripts import parse
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
-from concur.testing.transcripts import parse
 from concur.verify.budget import Budget
+from concur.verify.counterexamples.counterexample import Counterexample, NotSo
+from concur.verify.counterexamples.minimise import needed
+from concur.verify.counterexamples.replay import Retrace
 from concur.verify.scenario import Scenario
-from concur.verify.stories.counterexample import Counterexample, NotSo
-from concur.verify.stories.minimise import needed
-from concur.verify.stories.retrace import Retrace
 from concur.verify.verify import verify_scenario
 from tests.cli.helpers import concur, concur_json, refused
 from tests.mutants.multi_paxos import P7
@@ -324,7 +324,7 @@ def test_a_diagram_is_one_file_that_needs_no_other(property: str, tmp_path: Path
 
 def test_a_diagram_of_too_much_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     story = walked(RIGHT["Raft"], 0, 40)
-    monkeypatch.setattr("concur.verify.stories.picture.ITEMS_MAX", 20)
+    monkeypatch.setattr("concur.verify.counterexamples.picture.ITEMS_MAX", 20)
     with pytest.raises(BadInput, match="expected a story that is minimised"):
         story.diagram(tmp_path / "story.svg")
     with pytest.raises(BadInput, match=r"ends in \.svg or \.html"):

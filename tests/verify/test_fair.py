@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.verify import Budget
 from concur.verify.liveness.fair import (
     AlwaysEventually,

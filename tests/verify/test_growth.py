@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from concur.cli import searching
+from concur.cli.verify import progress as searching
 from concur.machines.kv import Get
 from concur.protocols import all_protocols
 from concur.protocols.multi_paxos import MultiPaxos

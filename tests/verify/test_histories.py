@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.effects import Complete, Decide, Definite, Indefinite, Invoke, Observe, Ok, Outcome
 from concur.histories import History
 from concur.machines import KeyValue
@@ -13,7 +13,7 @@ from concur.messages import NOOP, Command, encode
 from concur.properties import STANDARD
 from concur.verify.nodes.histories import Judge, Judged
 from concur.verify.nodes.host import LOST
-from concur.verify.nodes.stage import Fact, Wrong
+from concur.verify.nodes.step import Fact, Wrong
 
 MACHINE = KeyValue()
 SCRIPTS: dict[str, tuple[Any, ...]] = {

@@ -9,8 +9,8 @@ import pytest
 
 from concur.base import Protocol
 from concur.verify import Budget, Scenario, explore, verify_scenario
-from concur.verify.stories.counterexample import Counterexample
-from concur.verify.stories.retrace import Retrace
+from concur.verify.counterexamples.counterexample import Counterexample
+from concur.verify.counterexamples.replay import Retrace
 from tests.verify.fast_paxos import MODELS
 from tests.verify.mutants_found import BENIGN, DEPTH, MUTANTS, Found
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.effects import (
     CancelTimer,
     Deliver,
@@ -29,7 +29,7 @@ from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.testing.unsafe import send_before_durable
 from concur.verify.nodes.host import HostState, _words
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.nodes.stage import Packet
+from concur.verify.nodes.step import Packet
 from concur.verify.scenario import Scenario
 from tests.verify.ping import (
     Batching,

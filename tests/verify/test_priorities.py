@@ -5,7 +5,7 @@ from itertools import permutations
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines.kv import Put
 from concur.protocols.raft import Raft

@@ -20,8 +20,8 @@ from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.values import Map, Set
 from concur.verify import Behaviour, Budget, Scenario, Step, System, explore, verify
 from concur.verify.budget import Meter
-from concur.verify.reductions.images import Asymmetric
 from concur.verify.reductions.interchangeable import symmetry_of
+from concur.verify.reductions.permuted import Asymmetric
 from concur.verify.reductions.reduced import REDUCTIONS, Search, explore_reduced
 from concur.verify.reductions.renaming import NotRenamed, Renaming, difference
 from concur.verify.reductions.symmetry import Symmetry

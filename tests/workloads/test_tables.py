@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from concur.chance import WORD, Stream
+from concur._internal.rng import WORD, Stream
 from concur.workloads.tables import exponential_gaps, zipf, zipf_table
 
 

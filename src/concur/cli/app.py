@@ -12,21 +12,10 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from concur.cli import (
-    admin,
-    bench,
-    check,
-    compare,
-    list,
-    replay,
-    serve,
-    simulate,
-    status,
-    up,
-    verify,
-)
+from concur._internal.parallel import unwinding
+from concur.cli import check, compare, list, replay, simulate, verify
+from concur.cli.cluster import admin, bench, serve, status, up
 from concur.errors import BadInput, InputWarning
-from concur.parallel import unwinding
 
 UsageError: type[Exception] = next(
     kind

@@ -154,8 +154,8 @@ def compare(
     from concur.score.compare import Stopped, execute, prepare
 
     if html is not None:
-        from concur.files import check_target
-        from concur.plot.report import require_matplotlib
+        from concur._internal.output import check_target
+        from concur.score.report.page import require_matplotlib
 
         require_matplotlib()
         check_target("report", html)
@@ -196,7 +196,7 @@ def compare(
         err().print(f"concur: stopped {when}{without}", style="yellow")
         return 130
     if html is not None:
-        from concur.plot.report import write_report
+        from concur.score.report.page import write_report
 
         write_report(found, html, command=_command())
         err().print(f"wrote {html}", soft_wrap=True)

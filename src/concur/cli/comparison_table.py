@@ -89,7 +89,7 @@ def _skipped(found: "Comparison", width: int) -> str:
 
 def _metrics(console: "Console", found: "Comparison") -> None:
     from concur.score.formatting import figure, spread
-    from concur.score.metrics import METRICS
+    from concur.simulate.named_metrics import METRICS
 
     rows = found.rows
 

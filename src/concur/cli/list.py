@@ -60,7 +60,7 @@ def _print(protocol: "Protocol", *, explain: bool) -> None:
     import msgspec
     from rich.padding import Padding
 
-    from concur.card import traits
+    from concur._internal.card import traits
     from concur.cli.terminal import out
 
     console, parameters = out(), type(protocol).parameters

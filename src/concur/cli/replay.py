@@ -14,7 +14,7 @@ from concur.errors import BadInput
 if TYPE_CHECKING:
     from concur.base import Protocol
     from concur.node import Config
-    from concur.plot.witness import Bound, Witness
+    from concur.plot.recorder import Bound, Witness
     from concur.simulate.trace import Header, Replay
 
 EXAMPLES = """Examples:
@@ -158,13 +158,13 @@ def replay(
     """
     from concur.cli.terminal import err, print_json
     from concur.plot.recorded import FileWitness
-    from concur.plot.witness import Witness
+    from concur.plot.recorder import Witness
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
-    from concur.verify.stories.files import is_story
+    from concur.verify.counterexamples.files import is_story
 
     if is_story(trace):
-        from concur.cli.story import replay_story
+        from concur.cli.verify.replay import replay_story
 
         _only_for_traces(
             {"--against": against, "--from": begin, "--to": end, "--nodes": nodes, "--hide": hide}
@@ -297,7 +297,7 @@ def _only_for_traces(options: dict[str, Any]) -> None:
 
 
 def _check_diagram(diagram: Path, trace: Path) -> None:
-    from concur.files import check_target
+    from concur._internal.output import check_target
 
     if diagram.exists() and diagram.samefile(trace):
         raise BadInput(f"--diagram {diagram}: that is the trace itself, expected another file")
@@ -337,7 +337,7 @@ def _check_part(
 
 
 def _check_nodes(header: "Header", given: "Protocol | None", names: tuple[str, ...]) -> None:
-    from concur.plot.witness import CLIENTS, refuse_node
+    from concur.plot.recorder import CLIENTS, refuse_node
 
     config = _config(header, given)
     known = [id for _, ids in config.roles for id in ids]
@@ -367,7 +367,7 @@ UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "µs": 10**3, "ns": 1}
 
 
 def _bound(option: str, text: str | None) -> "Bound | None":
-    from concur.plot.witness import Bound
+    from concur.plot.recorder import Bound
 
     if text is None:
         return None
@@ -441,7 +441,7 @@ def _as_json(
     last: list[bytes],
     from_file: FromFile | None,
 ) -> dict[str, Any]:
-    from concur.inputs import parse_json
+    from concur._internal.inputs import parse_json
 
     return {
         "same": done.same,

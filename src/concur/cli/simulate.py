@@ -138,8 +138,8 @@ def simulate(
     clients, network, load, length and protocol parameters of its run, and most runs steer their
     faults toward rare conditions, as --faults steered does. Options that you give stay fixed.
     """
+    from concur._internal.output import check_target
     from concur.cli.terminal import print_json
-    from concur.files import check_target
     from concur.protocols import as_protocol
     from concur.simulate.campaign import case_of, swarm_fixed
     from concur.simulate.case import Case
@@ -215,8 +215,8 @@ def _check(case: "Case") -> None:
     """
     from concur.base import REPLICAS_MAX
     from concur.errors import between, whole
+    from concur.score.faults import impossible
     from concur.score.setting import find_network
-    from concur.score.story import impossible
 
     find_network(case.network)
     whole("clients", case.clients, 1, 100_000)

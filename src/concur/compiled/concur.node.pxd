@@ -2,7 +2,7 @@ cimport cython
 from cpython.long cimport PyLong_FromDouble
 from libc.math cimport rint
 
-from concur.slots cimport Slotted
+from concur._internal.slots cimport Slotted
 from concur.values cimport Map
 
 cdef class Node(Slotted):

@@ -1,7 +1,7 @@
 cimport cython
 
 from concur.node cimport Node
-from concur.serve.thrift cimport Thrift
+from concur.serve.thrifty cimport Thrift
 
 @cython.final
 cdef class Ringing:

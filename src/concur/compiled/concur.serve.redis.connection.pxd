@@ -1,8 +1,8 @@
 cimport cython
 
-from concur.serve.pace cimport Lane
+from concur.serve.batch_pacer cimport Lane
 from concur.serve.redis.gateway cimport Gateway
-from concur.serve.resp cimport Parser
+from concur.serve.redis.resp cimport Parser
 
 cdef class RespConnection:
     cdef Gateway _gateway

@@ -1,6 +1,6 @@
 cimport cython
 
-from concur.simulate.agenda cimport Agenda
+from concur.simulate.event_queue cimport Agenda
 from concur.simulate.hosts cimport Host, Place
 from concur.simulate.links cimport Link
 

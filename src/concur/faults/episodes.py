@@ -9,8 +9,8 @@ wait for what nodes observe, and measures time in failovers, so it knows no prot
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.faults.base import LEADER, Fault, followers
 from concur.faults.catalogue import (
     ClientCrash,

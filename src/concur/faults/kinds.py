@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from concur._internal.rng import Stream
 from concur.base import Tags
-from concur.chance import Stream
 from concur.faults.base import LEADER, Fault
 from concur.faults.catalogue import (
     Amnesia,

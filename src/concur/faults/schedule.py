@@ -34,8 +34,9 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.inputs import read_json
+from concur._internal.rng import Stream
 from concur.base import Protocol, Tags
-from concur.chance import Stream
 from concur.errors import BadInput
 from concur.faults.base import LEADER, Fault, followers
 from concur.faults.catalogue import (
@@ -48,7 +49,6 @@ from concur.faults.catalogue import (
 )
 from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
 from concur.faults.kinds import KINDS, REGION_DOWN, Cast, Kind, Window, kind_named
-from concur.inputs import read_json
 
 RANDOM = ("all", "steered", *(f"steered:{name}" for name in EPISODES))
 """Schedules that are drawn from every kind of fault that a protocol can have."""

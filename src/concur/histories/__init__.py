@@ -13,9 +13,9 @@ from concur.histories.formats import (
     write_jsonl,
 )
 from concur.histories.history import CompletionType, Event, EventType, History, Operation
+from concur.histories.linearizability.specification import Specification
 from concur.histories.models import MODELS, Nondeterministic, model
 from concur.histories.record import Recorder
-from concur.histories.specification import Specification
 from concur.histories.verdict import Valid, Verdict
 
 __all__ = [

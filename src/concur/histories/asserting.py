@@ -16,9 +16,9 @@ from concur.errors import BadInput, InputWarning
 from concur.histories.check import check, steps_within
 from concur.histories.formats.base import plain
 from concur.histories.history import History
+from concur.histories.linearizability.specification import Specification
 from concur.histories.models import DROPPED, UNSET
 from concur.histories.models import model as named
-from concur.histories.specification import Specification
 from concur.histories.verdict import Verdict
 
 

@@ -22,16 +22,16 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.inputs import read_json
+from concur._internal.output import write_whole
 from concur.errors import BadInput
-from concur.files import write_whole
-from concur.histories.admission import admitted, agrees
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
-from concur.histories.relevant import Relevant
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
-from concur.inputs import read_json
+from concur.histories.linearizability.admission import admitted, agrees
+from concur.histories.linearizability.relevant import Relevant
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 
 SHOWN_MAX = 24
 """Lines about the faults of a certificate."""

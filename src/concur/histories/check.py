@@ -17,24 +17,30 @@ from functools import cached_property
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from concur.collector import resting
+from concur._internal.gc_pause import resting
 from concur.errors import BadInput
-from concur.histories.admission import admitted
 from concur.histories.certificate import merged, verify
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import holds_bool, identity
-from concur.histories.lookahead import LOOKAHEADS, PROSPECTS, Fact, Lookahead, Prospect
+from concur.histories.linearizability.admission import admitted
+from concur.histories.linearizability.lookahead import (
+    LOOKAHEADS,
+    PROSPECTS,
+    Fact,
+    Lookahead,
+    Prospect,
+)
+from concur.histories.linearizability.product import Product
+from concur.histories.linearizability.relevant import Relevant
+from concur.histories.linearizability.search import OutOfBudget, Search
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import loose, strict
 from concur.histories.models import model
 from concur.histories.models.kv import KvModel
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
 from concur.histories.models.queue import QueueModel
 from concur.histories.polynomial import DECIDERS, Decision
-from concur.histories.product import Product
-from concur.histories.relevant import Relevant
-from concur.histories.search import OutOfBudget, Search
-from concur.histories.specification import Specification
-from concur.histories.timeline import loose, strict
 from concur.histories.verdict import Valid, Verdict
 from concur.machines.queue import Queue
 

@@ -11,11 +11,11 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.histories import models
-from concur.histories.admission import admitted
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import admitted
+from concur.histories.linearizability.specification import Specification
 from concur.histories.polynomial.base import READS, WRITES
-from concur.histories.specification import Specification
 from concur.histories.verdict import Verdict
 
 CANDIDATES_MAX = 6

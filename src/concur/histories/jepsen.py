@@ -43,7 +43,7 @@ from concur.errors import BadInput
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
-from concur.histories.timeline import loose
+from concur.histories.linearizability.timeline import loose
 from concur.histories.verdict import Valid, Verdict
 
 SHOWN_MAX = 8

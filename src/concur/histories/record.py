@@ -37,8 +37,8 @@ from types import TracebackType
 from typing import Any, ParamSpec, Self, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from concur.histories.admission import BLIND, MISMATCH
 from concur.histories.history import CompletionType, History, held
+from concur.histories.linearizability.admission import BLIND, MISMATCH
 from concur.histories.models import MODELS
 
 ERROR_CHARS_MAX = 200

@@ -6,28 +6,29 @@ point*; then all its possible states are computed, and the operations are forgot
 Wing's locality ("Linearizability: a correctness condition for concurrent objects", TOPLAS 12(3),
 1990, theorem 1) lets us do so object by object, each at its own points.
 
-What is computed there, and why it is not too much, is said in `concur.histories.ends`. What has no
-outcome may take effect at any later time, so it stays with its object until it must have. Where
-there are too many ways in which it may have, `ends` are more states than there are, and `sure` are
-some of them: if nothing is left of the former the history is wrong, if something is left of the
-latter in every object it is right, and else nobody knows.
+What is computed there, and why it is not too much, is said in
+`concur.histories.linearizability.end_states`. What has no outcome may take effect at any later
+time, so it stays with its object until it must have. Where there are too many ways in which it may
+have, `ends` are more states than there are, and `sure` are some of them: if nothing is left of the
+former the history is wrong, if something is left of the latter in every object it is right, and
+else nobody knows.
 
 **What it costs.** Linear in the history, times the configurations, which are few as long as few
 operations overlap; they are bounded by a budget, after which the object is undecided. An object
-that is never quiet (or not long enough for a piece to fill up) is not cut at all; nor is one
-that could be in too many states, like a queue into which many put at once. So one operation that
-has neither an outcome nor an `info` keeps its object whole. At the end `check` gets it, with all
-its algorithms. Then memory grows with that object. Else it holds KEPT_MAX operations, those without
-an outcome, and for each object that is not as it was at first its states: about a kilobyte.
+that is never quiet (or not long enough for a piece to fill up) is not cut at all; nor is one that
+could be in too many states, like a queue into which many put at once. So one operation that has
+neither an outcome nor an `info` keeps its object whole. At the end `check` gets it, with all its
+algorithms. Then memory grows with that object. Else it holds KEPT_MAX operations, those without an
+outcome, and for each object that is not as it was at first its states: about a kilobyte.
 
 **Traps.** Events at the same time are concurrent, so a piece ends only if the next call is strictly
 later than every return. Events may come a little out of order: so many are held back and sorted.
 What comes later than that is refused, also if the history is wrong without it: so all of it is
 read. If two processes both return and call again in the same instant, locality fails
-(`concur.histories.timeline`): then `ends` are those that the loose order allows, and no less; what
-is wrong for them is wrong. `sure` are those that the strict order allows, which is one for all
-objects; if every object has one, the history is right. And an operation that touches all objects,
-like a scan, joins them, which is too late once one has been cut.
+(`concur.histories.linearizability.timeline`): then `ends` are those that the loose order allows,
+and no less; what is wrong for them is wrong. `sure` are those that the strict order allows, which
+is one for all objects; if every object has one, the history is right. And an operation that touches
+all objects, like a scan, joins them, which is too late once one has been cut.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -37,22 +38,22 @@ from typing import Any, NamedTuple
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.admission import Admitted, admitted_events, dropped
 from concur.histories.check import STEPS_MAX, check
-from concur.histories.ends import (
+from concur.histories.explain import phrase
+from concur.histories.formats.reading import history_of
+from concur.histories.history import Event, History, Operation
+from concur.histories.identity import identity
+from concur.histories.linearizability.admission import Admitted, admitted_events, dropped
+from concur.histories.linearizability.end_states import (
     OutOfBudget,
     States,
     TooMany,
     Walk,
     Wrong,
 )
-from concur.histories.explain import phrase
-from concur.histories.formats.reading import history_of
-from concur.histories.history import Event, History, Operation
-from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import NEVER, Timeline, loose
 from concur.histories.models import model
-from concur.histories.specification import Specification
-from concur.histories.timeline import NEVER, Timeline, loose
 from concur.histories.verdict import Valid, Verdict
 
 PIECE_MIN = 256
@@ -489,8 +490,9 @@ def _surely(walk: Walk, ends: Ends) -> Ends:
 
 
 def _strict(kept: list[_Kept]) -> Timeline:
-    """Ranks that are those of `concur.histories.timeline.strict` for all objects together, as far
-    as this object goes: calls, then what a process does on both sides of an instant, then returns.
+    """Ranks that are those of `concur.histories.linearizability.timeline.strict` for all objects
+    together, as far as this object goes: calls, then what a process does on both sides of an
+    instant, then returns.
     """
     events: list[tuple[int, int, int, int]] = []
     for position, one in enumerate(kept):

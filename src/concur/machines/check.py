@@ -27,7 +27,7 @@ from typing import Any
 
 import msgspec
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.machines.load import load

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines.base import Machine, MachineError, refuse_result

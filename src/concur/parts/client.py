@@ -10,7 +10,7 @@ For each `Invoke` it emits `Complete` exactly once:
 * `Indefinite` after `deadline_s`, or when its session expired, so that nobody can tell whether the
   command was executed.
 
-Commands run in a session (`concur.parts.sessions`), which is opened through the log when the first
+Commands run in a session (`concur.sessions`), which is opened through the log when the first
 one comes, so a command may be sent any number of times, to any replica. Read-only commands bypass
 the log where the protocol has a read path. All state is volatile: a client that restarts is a new
 client, with names that no earlier incarnation used.
@@ -26,7 +26,7 @@ from concur.errors import BadInput
 from concur.messages import Command, Message, SessionName, decode
 from concur.node import Node, invariant, on, seconds
 from concur.parts.parameters import LogProtocol
-from concur.parts.sessions import IN_FLIGHT_MAX, opening
+from concur.sessions import IN_FLIGHT_MAX, opening
 
 C = TypeVar("C", bound=LogProtocol)
 

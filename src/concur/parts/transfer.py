@@ -19,14 +19,14 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from concur.collector import resting
+from concur._internal.gc_pause import resting
 from concur.effects import Snapshot, SnapshotSaved, Timer
 from concur.errors import BadInput
 from concur.logs import Mark
 from concur.messages import COUNT_MAX, Command, Message, decode, digest, encode
 from concur.node import Node, on, seconds
 from concur.parts.parameters import LogProtocol
-from concur.parts.sessions import Sessions
+from concur.sessions import Sessions
 
 L = TypeVar("L", bound=LogProtocol)
 

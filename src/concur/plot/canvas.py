@@ -14,8 +14,8 @@ from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from concur._internal.drawing.palette import GRID, INK, MUTED, PAPER, VARIABLES
 from concur.errors import BadInput
-from concur.plot.palette import GRID, INK, MUTED, PAPER, VARIABLES
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

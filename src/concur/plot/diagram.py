@@ -15,12 +15,12 @@ from html import escape
 from itertools import pairwise
 from pathlib import Path
 
-from concur.files import write_whole
-from concur.plot.charts import letters
-from concur.plot.layout import FONT, WIDE, Heights, Labels, Point, width
-from concur.plot.palette import style_of
-from concur.plot.witness import DECIDED, NEVER, Arrow, Mark, Span, Told
-from concur.score.story import Shown
+from concur._internal.drawing.layout import FONT, WIDE, Heights, Labels, Point, width
+from concur._internal.drawing.palette import style_of
+from concur._internal.output import write_whole
+from concur.plot.recorder import DECIDED, NEVER, Arrow, Mark, Span, Told
+from concur.score.faults import Shown
+from concur.score.report.charts import letters
 
 LEFT, TOP = 92.0, 104.0
 """Room for the times on the left, and for the title and the names at the top."""

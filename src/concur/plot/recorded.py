@@ -12,14 +12,14 @@ from typing import Annotated, Any
 
 import msgspec
 
+from concur._internal.inputs import parse_json
 from concur.effects import Complete, Decide, Invoke, Observe, Start, Timer
 from concur.errors import BadInput
-from concur.inputs import parse_json
 from concur.machines import machine
-from concur.plot.witness import NEVER, Arrow, Witness
-from concur.score.story import Shown, in_words
+from concur.manual.render import Renderer
+from concur.plot.recorder import NEVER, Arrow, Witness
+from concur.score.faults import Shown, in_words
 from concur.simulate.trace import Header, lines
-from concur.testing.render import Renderer
 
 SLACK_NS = 10_000_000
 """Allowance for disk syncs and queues between the steps that send and handle a message."""

@@ -12,9 +12,9 @@ import re
 from importlib.metadata import entry_points
 from typing import Any, TypeGuard
 
+from concur._internal.user_files import import_file, pickle_by_path
 from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput
-from concur.user_files import import_file, pickle_by_path
 
 GROUP = "concur.protocols"
 

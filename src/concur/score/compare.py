@@ -11,18 +11,18 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.parallel import in_processes
 from concur.base import Protocol
 from concur.errors import BadInput, InputWarning, whole
 from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
-from concur.parallel import in_processes
 from concur.score.candidates import Named, chosen
+from concur.score.faults import Shown, fitted, shown, story, withheld
 from concur.score.placement import Placement, place
 from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Comparison, Row, row_of
 from concur.score.run import Run, Task, run
 from concur.score.setting import REPLICAS, Setting, cores, seeds_of, setting
-from concur.score.story import Shown, fitted, shown, story, withheld
 from concur.score.sweep import Sweep, at_rate, rate_range
 from concur.simulate.networks import Network
 from concur.workloads import Workload

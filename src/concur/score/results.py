@@ -16,11 +16,11 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.score.metrics import METRICS
+from concur.score.faults import Shown
 from concur.score.run import Run
 from concur.score.setting import Setting
-from concur.score.story import Shown
 from concur.score.sweep import Sweep
+from concur.simulate.named_metrics import METRICS
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -37,7 +37,7 @@ ROW_METRICS = tuple(name for name in METRICS if name != "latency_ms_mean")
 class Row(msgspec.Struct, frozen=True):
     """One protocol of a comparison.
 
-    `figures` holds the medians over the seeds by metric name (`concur.score.metrics`), and
+    `figures` holds the medians over the seeds by metric name (`concur.simulate.named_metrics`), and
     `spread` the lowest and highest value. Both are empty if a run violated a property: an incorrect
     protocol has no speed. A `baseline` stops when its one server is down, and is never ranked.
     """
@@ -158,7 +158,7 @@ class Comparison(msgspec.Struct, frozen=True):
 
     def findings(self) -> list[str]:
         """Return what the comparison shows, in sentences."""
-        from concur.score.words import findings
+        from concur.score.findings import findings
 
         return findings(self)
 
@@ -242,7 +242,7 @@ class Comparison(msgspec.Struct, frozen=True):
         return self._plot("sweep")
 
     def _plot(self, name: str) -> "Figure":
-        from concur.plot.charts import figure_of
+        from concur.score.report.charts import figure_of
 
         return figure_of(self, name)
 
@@ -256,7 +256,7 @@ class Comparison(msgspec.Struct, frozen=True):
         )
 
     def _repr_html_(self) -> str:
-        from concur.plot.notebook import summary
+        from concur.score.report.notebook import summary
 
         return summary(self)
 

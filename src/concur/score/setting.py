@@ -12,7 +12,7 @@ import msgspec
 
 from concur.errors import BadInput, InputWarning, between, whole
 from concur.machines import Machine, machine
-from concur.parts.sessions import IN_FLIGHT_MAX
+from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.costs import Costs, Disk
 from concur.simulate.networks import Network, network
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload

@@ -36,17 +36,17 @@ from concur.machines.redis import DbSize
 from concur.messages import Codec, Message, encode
 from concur.node import Config
 from concur.parts import batching
-from concur.parts.sessions import IN_FLIGHT_MAX
-from concur.serve.addresses import split_address
+from concur.serve.batch_pacer import Lane
 from concur.serve.config import NODES_MAX
 from concur.serve.description import Description, TlsFiles, describe
 from concur.serve.host import Host
-from concur.serve.pace import Lane
-from concur.serve.refusals import why
-from concur.serve.ticks import is_timed, tick
-from concur.serve.tls import client_context
-from concur.serve.transport import Transport
-from concur.serve.uptime import uptime_ns
+from concur.serve.net.addresses import split_address
+from concur.serve.net.tls import client_context
+from concur.serve.net.transport import Transport
+from concur.serve.redis.ticks import is_timed, tick
+from concur.serve.rejections import why
+from concur.serve.system.uptime import uptime_ns
+from concur.sessions import IN_FLIGHT_MAX
 
 T = TypeVar("T")
 

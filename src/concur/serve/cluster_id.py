@@ -12,9 +12,9 @@ import msgspec
 
 from concur.messages import Message
 from concur.serve.config import NODES_MAX
-from concur.serve.disk import Damaged, Disk, replace
-from concur.serve.identity import ADVICE, read_versioned
-from concur.serve.layout import CLUSTER_ID as FILE
+from concur.serve.storage.disk import Damaged, Disk, replace
+from concur.serve.storage.identity import ADVICE, read_versioned
+from concur.serve.storage.layout import CLUSTER_ID as FILE
 
 FORMAT = 1
 

@@ -43,13 +43,13 @@ from typing import Annotated, Any
 
 import msgspec
 
+from concur._internal.inputs import read_toml
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.inputs import read_toml
 from concur.node import Config
 from concur.protocols import protocol as protocol_named
-from concur.serve.addresses import split_address
-from concur.serve.paths import expand
+from concur.serve.net.addresses import split_address
+from concur.serve.system.paths import expand
 
 FILE_BYTES_MAX = 1 << 20
 NODES_MAX = 100

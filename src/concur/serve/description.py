@@ -8,13 +8,13 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.inputs import parse_json
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.inputs import parse_json
 from concur.protocols import as_protocol
 from concur.serve.config import NodeConfig, read
-from concur.serve.paths import expand
-from concur.serve.tls import client_context, verifying_context
+from concur.serve.net.tls import client_context, verifying_context
+from concur.serve.system.paths import expand
 
 TlsFiles = tuple[str | Path, str | Path, str | Path]
 

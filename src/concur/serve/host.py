@@ -28,8 +28,8 @@ from collections.abc import Callable, Mapping
 from operator import itemgetter
 from typing import Any, Protocol
 
+from concur._internal.rng import Stream
 from concur.base import Role
-from concur.chance import Stream
 from concur.effects import (
     CancelTimer,
     Complete,
@@ -54,10 +54,10 @@ from concur.effects import (
 from concur.errors import ConcurError
 from concur.messages import Message, encode
 from concur.node import Config, Node
-from concur.serve.layers import framed
-from concur.serve.lookout import Lookout
-from concur.serve.thrift import Thrift
-from concur.serve.uptime import uptime_ns
+from concur.serve.ops.profiler import framed
+from concur.serve.ops.watchdog import Lookout
+from concur.serve.system.uptime import uptime_ns
+from concur.serve.thrifty import Thrift
 
 log = logging.getLogger("concur.serve.host")
 
@@ -77,7 +77,7 @@ class Stopped(ConcurError):
 
 
 class Disk(Protocol):
-    """What a host asks of its storage (`concur.serve.store.Store`)."""
+    """What a host asks of its storage (`concur.serve.storage.store.Store`)."""
 
     @property
     def dirty(self) -> bool:
@@ -91,7 +91,7 @@ class Disk(Protocol):
 
 
 class Network(Protocol):
-    """What a host asks of its transport (`concur.serve.transport.Transport`)."""
+    """What a host asks of its transport (`concur.serve.net.transport.Transport`)."""
 
     def send(self, group: str, source: str, to: str, path: str, message: bytes) -> bool: ...
 
@@ -164,7 +164,7 @@ class Host:
         thrifty_s: float = 0.0,
     ) -> None:
         """`observe` hears what nodes decide and observe, once it is visible. `seed` decides jitter
-        and choices; None takes one from the system. For `thrifty_s` see `concur.serve.thrift`."""
+        and choices; None takes one from the system. For `thrifty_s` see `concur.serve.thrifty`."""
         self.network = network
         self.disk = disk
         self.group = group

@@ -27,14 +27,14 @@ from typing import Annotated, Any
 
 import msgspec
 
+from concur._internal.inputs import read_toml
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.inputs import read_toml
-from concur.serve import layout
-from concur.serve.addresses import cannot_listen
 from concur.serve.config import NODES_MAX, NodeConfig, read, universe
-from concur.serve.disk import Disk, make_directories, replace
+from concur.serve.net.addresses import cannot_listen
 from concur.serve.server import Server
+from concur.serve.storage import layout
+from concur.serve.storage.disk import Disk, make_directories, replace
 
 RESTART_AFTER_S = 0.5
 RESTART_AFTER_S_MAX = 10.0
@@ -62,7 +62,7 @@ round trips of a continent; here one takes less than a millisecond. And leases n
 far the clocks of nodes drift apart: here all go by the same one. Nodes take their snapshots at the
 same time and on the same cores, so they take few: one for 100,000 small puts, as etcd does."""
 THRIFTY_S = 0.05
-"""Its nodes share cores and a disk (`concur.serve.thrift`). A heartbeat takes along what waits,
+"""Its nodes share cores and a disk (`concur.serve.thrifty`). A heartbeat takes along what waits,
 so to wait for longer would spare nothing."""
 QUORUMS = {"phase1_quorum", "phase2_quorum"}
 """With one of these parameters a majority may be no quorum, nor with spares, which may become

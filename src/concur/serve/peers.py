@@ -24,10 +24,10 @@ from msgspec.structs import replace
 
 from concur.messages import Codec, encode
 from concur.parts.client import Request
-from concur.parts.sessions import Sessions, opening
 from concur.serve import cluster_id
 from concur.serve.cluster_id import Announcement, Record, conflict
-from concur.serve.disk import Mismatch, SyncFailed
+from concur.serve.storage.disk import Mismatch, SyncFailed
+from concur.sessions import Sessions, opening
 
 if TYPE_CHECKING:
     import asyncio

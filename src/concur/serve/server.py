@@ -18,21 +18,21 @@ from concur.machines.keyspace import Keyspace, due
 from concur.messages import Codec, Message, encode
 from concur.node import Config, Node
 from concur.parts.membership import Order, TransferLeadership
-from concur.serve import layers
-from concur.serve.addresses import cannot_listen, join_address, split_address
-from concur.serve.admin import Admin
 from concur.serve.client import LOCAL_CODEC, LOCALLY, LocalRead, LocalResult, Nodes, WhoIsThere
 from concur.serve.config import NodeConfig, universe
-from concur.serve.files import files_max, gateway_share, peers_share
 from concur.serve.host import Host
-from concur.serve.identity import ADVICE
+from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.net.tls import client_context, door_context, refuse_exposed, server_context
+from concur.serve.net.transport import Limits, Transport
+from concur.serve.ops import profiler as layers
+from concur.serve.ops.admin import Admin
 from concur.serve.peers import ROUTE, Peers
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits as GatewayLimits
 from concur.serve.redis.server import LOOK_S, RedisServer
-from concur.serve.store import SET_ASIDE, Damaged, Identity, Missing, Store
-from concur.serve.tls import client_context, door_context, refuse_exposed, server_context
-from concur.serve.transport import Limits, Transport
+from concur.serve.storage.identity import ADVICE
+from concur.serve.storage.store import SET_ASIDE, Damaged, Identity, Missing, Store
+from concur.serve.system.fd_limits import files_max, gateway_share, peers_share
 
 log = logging.getLogger("concur.serve")
 

@@ -15,11 +15,11 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.parallel import in_processes
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Cast, kind_named
 from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, spares_for
-from concur.parallel import in_processes
 from concur.protocols import as_protocol, split_settings
 from concur.simulate.case import Case, failures
 from concur.simulate.conditions import Conditions

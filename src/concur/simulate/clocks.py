@@ -6,7 +6,7 @@ fast or slow. `Network.clock_skew_ns` bounds by how much two clocks differ then.
 a clock that is wrong, drifts or jumps.
 """
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 
 CORRECTED_EVERY_NS = 1_000_000_000
 """Between two corrections, as PTP does by default; each host has its own moment."""

@@ -11,7 +11,7 @@ Some commands are executed again all the same, to notice a machine that is not p
 from typing import Any, Self
 
 from concur.messages import Command
-from concur.parts.sessions import Sessions
+from concur.sessions import Sessions
 from concur.values import Map
 
 Outcome = tuple[Any, Sessions, bytes | None]

@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING, Any
 
+from concur._internal.rng import Stream
 from concur.base import Role
-from concur.chance import Stream
 from concur.effects import (
     CancelTimer,
     Change,

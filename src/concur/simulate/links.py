@@ -8,7 +8,7 @@ tells both ends.
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from concur.chance import WORD, Stream
+from concur._internal.rng import WORD, Stream
 from concur.simulate.networks import Network
 
 if TYPE_CHECKING:

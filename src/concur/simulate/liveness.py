@@ -16,7 +16,7 @@ from concur.effects import Definite, Ok, Outcome
 from concur.node import seconds
 from concur.parts.client import DEADLINE_PASSED, OVERLOADED
 from concur.parts.parameters import LogProtocol
-from concur.parts.sessions import SESSIONS_MAX
+from concur.sessions import SESSIONS_MAX
 from concur.simulate.world import World
 
 PROPERTY = "every_command_completes_after_healing"

@@ -9,7 +9,7 @@ omission). The queue rejects a request when it is full, or when the request's de
 from collections import deque
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.histories import History
 from concur.machines import Machine

@@ -125,7 +125,9 @@ class Samples:
         self._end_stall(now_ns if self._waiting else self._idle_from_ns)
 
     def metrics(self) -> dict[str, float]:
-        """Return the metrics of `concur.score.metrics` by name; a latency is 0 without samples."""
+        """Return the metrics of `concur.simulate.named_metrics` by name; a latency is 0 without
+        samples.
+        """
         ordered = sorted(self.latencies)
         count = len(self.ends)
         span_s = (self.to_ns - self.from_ns) / 1e9

@@ -20,11 +20,11 @@ from concur.machines import Machine, MachineError, machine
 from concur.node import SECOND, seconds
 from concur.properties import STANDARD, Property, Violation
 from concur.protocols import as_protocol
-from concur.score.metrics import metric
 from concur.simulate.costs import Costs
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
 from concur.simulate.metrics import OUTAGE_NS, Samples
+from concur.simulate.named_metrics import metric
 from concur.simulate.networks import Network, network
 from concur.simulate.preload import preloaded
 from concur.simulate.world import World

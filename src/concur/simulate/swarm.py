@@ -13,8 +13,8 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
 from concur.node import Config

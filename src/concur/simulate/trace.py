@@ -15,6 +15,7 @@ from typing import IO, TYPE_CHECKING, Any
 import msgspec
 
 import concur
+from concur._internal.inputs import parse_json
 from concur.base import Protocol
 from concur.effects import (
     CancelTimer,
@@ -31,7 +32,6 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.faults.catalogue import AnyFault
-from concur.inputs import parse_json
 from concur.machines import Machine
 from concur.protocols import as_protocol
 from concur.protocols import protocol as find_protocol

@@ -2,8 +2,8 @@
 
 What is to happen stands in an agenda as (time, order, action, argument); ties are broken by the
 order in which things were scheduled, so a run is a function of its parameters and seed. Chance
-comes from streams keyed by what they are for (`concur.chance`), so that taking one fault away
-leaves the rest alone.
+comes from streams keyed by what they are for (`concur._internal.rng`), so that taking one fault
+away leaves the rest alone.
 
 A host takes what queued while its CPU was busy as one turn (CORE.md, 14): it handles each message
 at its cost, ends the turn, and syncs its disk once for all of them. What a step makes visible
@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import structs
 
+from concur._internal.gc_pause import resting
 from concur.base import Protocol
-from concur.collector import resting
 from concur.effects import (
     Complete,
     Decide,
@@ -39,8 +39,8 @@ from concur.messages import encode
 from concur.node import SECOND, Config, seconds
 from concur.parts.membership import OPERATOR, Order
 from concur.properties import STANDARD, Broken, Property, Violation
-from concur.simulate.agenda import Agenda
 from concur.simulate.costs import Costs
+from concur.simulate.event_queue import Agenda
 from concur.simulate.executions import Executions
 from concur.simulate.hosts import Host, Place
 from concur.simulate.links import Link

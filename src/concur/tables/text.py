@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from itertools import chain
 from typing import IO
 
+from concur._internal.inputs import encoding_of
 from concur.errors import BadInput, InputWarning
-from concur.inputs import encoding_of
 
 LINE_BYTES_MAX = 8 << 20
 NOTES_MAX = 20

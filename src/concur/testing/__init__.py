@@ -10,6 +10,9 @@ and `Walk` drive nodes by hand and by dice, and `Reach` says which handlers they
 for Hypothesis are in `concur.testing.strategies`. All of it, by example: `docs/testing.md`.
 """
 
+from concur.manual.cluster import Cluster, Violated
+from concur.manual.reach import Handler, Reach
+from concur.manual.transcripts import run_transcript
 from concur.testing.check import (
     CHECKS,
     CheckSkipped,
@@ -18,11 +21,8 @@ from concur.testing.check import (
     killed_by,
     parametrize_with_checks,
 )
-from concur.testing.cluster import Cluster, Violated
+from concur.testing.checks.subject import CheckFailed, Inapplicable, Subject
 from concur.testing.mutants import Catch, Mutant, hunt
-from concur.testing.reach import Handler, Reach
-from concur.testing.subject import CheckFailed, Inapplicable, Subject
-from concur.testing.transcripts import run_transcript
 from concur.testing.walk import Walk
 
 __all__ = [

@@ -23,8 +23,18 @@ import msgspec
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.protocols import as_protocol
-from concur.testing.crashes import crashes_after_every_record_keep_the_properties
-from concur.testing.descriptions import (
+from concur.testing.checks.crashes import crashes_after_every_record_keep_the_properties
+from concur.testing.checks.hash_seeds import runs_are_the_same_under_two_hash_seeds
+from concur.testing.checks.model_check import every_order_within_small_bounds_is_safe
+from concur.testing.checks.simulation import (
+    duplication_is_tolerated,
+    every_machine_stays_linearizable,
+    loss_is_tolerated,
+    reordering_is_tolerated,
+    states_and_messages_stay_bounded,
+    wiped_replicas_recover,
+)
+from concur.testing.checks.static import (
     description_says_what_it_is,
     imports_bring_in_no_hidden_inputs,
     messages_are_declared_right,
@@ -34,24 +44,8 @@ from concur.testing.descriptions import (
     roles_are_well_formed,
     wrong_parameters_are_refused,
 )
-from concur.testing.hash_seeds import runs_are_the_same_under_two_hash_seeds
-from concur.testing.mutants import Mutant, alarms, caught_with, hunt
-from concur.testing.orders import every_order_within_small_bounds_is_safe
-from concur.testing.runs import (
-    duplication_is_tolerated,
-    every_machine_stays_linearizable,
-    loss_is_tolerated,
-    reordering_is_tolerated,
-    states_and_messages_stay_bounded,
-    wiped_replicas_recover,
-)
-from concur.testing.subject import CheckFailed, Inapplicable, Places, Subject
-from concur.testing.versions import (
-    malformed_messages_are_refused,
-    messages_of_other_versions_are_understood,
-    strange_messages_stop_no_node,
-)
-from concur.testing.walks import (
+from concur.testing.checks.subject import CheckFailed, Inapplicable, Places, Subject
+from concur.testing.checks.walks import (
     commands_complete_after_healing,
     every_handler_is_reached,
     every_message_is_handled,
@@ -68,6 +62,12 @@ from concur.testing.walks import (
     steps_depend_on_state_event_and_inputs_alone,
     values_are_never_edited_in_place,
 )
+from concur.testing.checks.wire import (
+    malformed_messages_are_refused,
+    messages_of_other_versions_are_understood,
+    strange_messages_stop_no_node,
+)
+from concur.testing.mutants import Mutant, alarms, caught_with, hunt
 
 Check = Callable[[Subject], None]
 

@@ -19,8 +19,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from concur.chance import Stream
-from concur.serve.disk import LOCK, SECTOR_BYTES, Disk, Locked, Missing
+from concur._internal.rng import Stream
+from concur.serve.storage.disk import LOCK, SECTOR_BYTES, Disk, Locked, Missing
 
 
 class PowerLoss(BaseException):

@@ -4,9 +4,9 @@
     check_storage(MyStore.open)
 
 A store does all its work on files through the `Disk` that it is opened with in place of a
-directory, as `concur.serve.store.Store` does; so the suite can cut the power between any two
-operations, lose any sectors that were not synced, flip bits, cut files short, and fill the disk.
-Each check runs small lives of a store beside a model of what it must remember:
+directory, as `concur.serve.storage.store.Store` does; so the suite can cut the power between any
+two operations, lose any sectors that were not synced, flip bits, cut files short, and fill the
+disk. Each check runs small lives of a store beside a model of what it must remember:
 
 * **The prefix property.** After a power loss the images are those of some record, not earlier than
   the last that a sync returned for, and not in the middle of one. That holds for what survives a
@@ -21,17 +21,25 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.effects import Persist, SaveSnapshot, Snapshot
 from concur.errors import BadInput, ConcurError
 from concur.logs import Log
 from concur.machines.kv import KeyValue, Put
 from concur.node import Node, change_of, durable
-from concur.parts.sessions import Sessions
-from concur.serve.disk import SECTOR_BYTES
-from concur.serve.store import Damaged, Identity, Locked, Mismatch, Missing, Store, SyncFailed
+from concur.serve.storage.disk import SECTOR_BYTES
+from concur.serve.storage.store import (
+    Damaged,
+    Identity,
+    Locked,
+    Mismatch,
+    Missing,
+    Store,
+    SyncFailed,
+)
+from concur.sessions import Sessions
+from concur.testing.checks.subject import CheckFailed
 from concur.testing.disks import MemoryDisk, PowerLoss
-from concur.testing.subject import CheckFailed
 from concur.values import Map, Set
 
 Open = Callable[..., Store]

@@ -19,14 +19,14 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.rng import Stream
 from concur.base import Parameter, Protocol
-from concur.chance import Stream
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Cast, Window
 from concur.faults.schedule import Schedule, cast_of
+from concur.manual.cluster import Cluster
 from concur.protocols import as_protocol
 from concur.quorums import Quorums, fast, flexible, grid, joint, majority, weighted
-from concur.testing.cluster import Cluster
 
 try:
     from hypothesis import strategies as st

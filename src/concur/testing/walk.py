@@ -9,18 +9,18 @@ pass in order, and asks for one more command of each client. It is a function of
 
 from typing import Any
 
+from concur._internal.rng import Stream
 from concur.base import Protocol
-from concur.chance import Stream
 from concur.effects import Decide, Definite, Deliver, Effect, Indefinite, Ok, Outcome
 from concur.histories import History, Verdict, check
 from concur.machines import Machine, machine
+from concur.manual.cluster import Cluster, Letter, Seat, Violated, Watcher
+from concur.manual.reach import Reach
 from concur.messages import Command
 from concur.node import SECOND
 from concur.parts.membership import order_body
 from concur.parts.transfer import TakeSnapshot
 from concur.protocols import as_protocol
-from concur.testing.cluster import Cluster, Letter, Seat, Violated, Watcher
-from concur.testing.reach import Reach
 from concur.workloads import default_workload
 
 NEAR = 12

@@ -6,6 +6,7 @@ exchange messages.
 """
 
 from concur.verify.budget import Budget, Progress
+from concur.verify.counterexamples.counterexample import Counterexample
 from concur.verify.engine.behaviour import Behaviour, Observer, Step, Unobserved
 from concur.verify.engine.packing import UNBOUNDED
 from concur.verify.engine.system import Action, Parts, System
@@ -13,7 +14,6 @@ from concur.verify.exploration import Exploration, Moment
 from concur.verify.explore import explore
 from concur.verify.model import Model
 from concur.verify.scenario import Scenario
-from concur.verify.stories.counterexample import Counterexample
 from concur.verify.verify import Verification, verify, verify_scenario
 from concur.verify.walks.walk import walk
 

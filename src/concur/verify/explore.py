@@ -15,13 +15,13 @@ one of canonical states, and the trace one of real states that have these as can
 from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar, get_args
 
+from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Exploration, Inconsistent, Moment, Strategy, Trace
 from concur.verify.large.compact import Rest, go_on
 from concur.verify.large.frontier import DiskFull
 from concur.verify.model import Model
-from concur.wording import counted
 
 S = TypeVar("S")
 

@@ -64,7 +64,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     * `spares`: replicas that are no members at first, but may become members.
     * `orders`: what an operator asks for, in this order, each at any time ("members=r1,r2,r4",
       "leader=r2", or as `concur.parts.membership.Order`).
-    * `prologue`: what has happened before, which costs nothing (`concur.verify.nodes.prologue`).
+    * `prologue`: what has happened before, which costs nothing (`concur.verify.nodes.prefix`).
     * `clock_max`: up to which tick (of a second) wall clocks are explored, if the protocol reads
       any; 0: it must not. `skew_max`: by how many ticks they may be wrong at the most, None: they
       know nothing of each other (`concur.verify.nodes.clocks`).

@@ -16,8 +16,8 @@ from typing import Any, Literal
 
 import msgspec
 
+from concur._internal.gc_pause import young_only
 from concur.base import Protocol
-from concur.collector import young_only
 from concur.errors import BadInput
 from concur.machines import Machine
 from concur.parts.membership import Order
@@ -40,7 +40,7 @@ from concur.verify.reductions.saturation import explore_saturating, saturable
 from concur.verify.reductions.symmetry import Symmetry
 from concur.verify.scenario import Scenario
 from concur.verify.walks.campaign import walk_many
-from concur.verify.walks.chapters import Chapters
+from concur.verify.walks.phases import Chapters
 from concur.verify.walks.priorities import DEPTH, walk_by_priorities
 from concur.verify.walks.walk import walk
 

@@ -13,8 +13,8 @@ from typing import Any, get_args
 
 import msgspec
 
+from concur._internal.inputs import read_toml
 from concur.errors import BadInput
-from concur.inputs import read_toml
 from concur.machines import Machine, all_machines
 from concur.tables.cells import shown
 from concur.tables.text import is_decoration, open_text, warn

@@ -18,7 +18,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from concur.chance import WORD, Stream
+from concur._internal.rng import WORD, Stream
 from concur.errors import BadInput
 from concur.machines import Machine, machine
 from concur.machines.kv import VALUE_LENGTH_MAX

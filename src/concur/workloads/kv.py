@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any, Literal
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.machines.kv import (
     KEY_LENGTH_MAX,
     SCAN_LIMIT_MAX,

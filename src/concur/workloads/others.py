@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines import Machine, MachineError, counter, lock, queue, register
 from concur.machines.load import load

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.machines import redis
 from concur.workloads.base import ClientScript, Values, Written
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from functools import lru_cache
 
-from concur.chance import WORD, Stream
+from concur._internal.rng import WORD, Stream
 
 _CONTEXT = Context(prec=30, rounding=ROUND_HALF_EVEN)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.histories import (
     History,

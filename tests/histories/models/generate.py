@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History
 from tests.histories.helpers import Call, history_of
 from tests.histories.models.plain import Impossible, Plain

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.histories import History, assert_consistent, check
 from concur.histories.models import UNKNOWN, Asked, Nondeterministic, model, nondeterministic

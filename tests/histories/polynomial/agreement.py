@@ -6,13 +6,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History, Operation
-from concur.histories.admission import admitted, dropped
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import admitted, dropped
+from concur.histories.linearizability.search import Search
+from concur.histories.linearizability.timeline import NEVER, Timeline, strict
 from concur.histories.polynomial import Decider
-from concur.histories.search import Search
-from concur.histories.timeline import NEVER, Timeline, strict
 from tests.histories.polynomial.order_helpers import check_order
 
 Brute = Callable[[History], bool]

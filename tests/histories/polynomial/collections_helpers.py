@@ -10,9 +10,11 @@ from typing import Any
 
 import msgspec
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History, Operation, Specification
-from concur.histories.lookahead import PROSPECTS
+from concur.histories.linearizability.lookahead import PROSPECTS
+from concur.histories.linearizability.search import OutOfBudget, Search
+from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.models.queue import QueueModel
 from concur.histories.models.stack import StackModel
@@ -20,8 +22,6 @@ from concur.histories.polynomial import Decider
 from concur.histories.polynomial.priority_queue import priority_queue
 from concur.histories.polynomial.queue import queue
 from concur.histories.polynomial.stack import stack
-from concur.histories.search import OutOfBudget, Search
-from concur.histories.timeline import NEVER, Timeline
 from concur.machines.queue import Queue
 from tests.histories.helpers import Call, brute_force, history_of
 from tests.histories.polynomial.agreement import object_of

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 
 from concur.histories import Operation, Specification
-from concur.histories.admission import unrecorded
 from concur.histories.identity import identity
-from concur.histories.search import BLIND
-from concur.histories.timeline import NEVER, Timeline
+from concur.histories.linearizability.admission import unrecorded
+from concur.histories.linearizability.search import BLIND
+from concur.histories.linearizability.timeline import NEVER, Timeline
 
 
 def check_order(

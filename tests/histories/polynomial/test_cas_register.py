@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History
-from concur.histories.admission import admitted
+from concur.histories.linearizability.admission import admitted
 from concur.histories.models import model
 from concur.histories.polynomial.base import SHOWN_MAX
 from concur.histories.polynomial.cas_register import blocks

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import check, explain, model
 from concur.histories.polynomial.overwritten import overwritten
 from tests.histories.helpers import Call, brute_force, history_of, random_calls

@@ -3,7 +3,7 @@
 from collections import Counter
 from dataclasses import replace
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories.models.queue import QueueModel
 from concur.histories.polynomial import DECIDERS
 from concur.histories.polynomial.queue import queue

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
 from concur.histories.polynomial import DECIDERS

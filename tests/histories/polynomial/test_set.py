@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
 from concur.histories.polynomial.set import values

@@ -347,7 +347,7 @@ def k_atomic(small: Small, k: int) -> bool:
         return True
 
     # All keys at once: at equal times "within one process" makes no interval order, and then even
-    # linearizability is not local (see `concur.histories.timeline`).
+    # linearizability is not local (see `concur.histories.linearizability.timeline`).
     return any(
         legal([ops[i] for i in order])
         for ops in small.subsets()

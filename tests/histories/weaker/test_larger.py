@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.histories import History, check
-from concur.histories.timeline import strict
+from concur.histories.linearizability.timeline import strict
 from concur.histories.weaker import check_consistency
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget

@@ -7,7 +7,7 @@ a crash or a restart. A sync happens at random moments, and what waits for it is
 from collections import deque
 from typing import Any
 
-from concur.chance import Stream
+from concur._internal.rng import Stream
 from concur.effects import (
     CancelTimer,
     Complete,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
 
-from concur.histories.explanation import words
+from concur.histories.explanation import phrases as words
 from concur.histories.formats.base import plain
 
 if TYPE_CHECKING:

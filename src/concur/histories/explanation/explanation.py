@@ -6,24 +6,24 @@ from time import perf_counter
 
 import msgspec
 
-from concur.histories.admission import admitted
+from concur._internal.plural import counted
 from concur.histories.check import STEPS_MAX, check
 from concur.histories.explain import PHRASE_CHARS_MAX, describe
-from concur.histories.explanation import words
+from concur.histories.explanation import phrases as words
 from concur.histories.explanation.questions import forgotten
 from concur.histories.explanation.reduction import Reduced, Reduction
 from concur.histories.explanation.stuck import Stuck, stuck
 from concur.histories.formats.base import plain
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import admitted
+from concur.histories.linearizability.specification import Specification
 from concur.histories.models import model
 from concur.histories.models.set import SetModel
 from concur.histories.opaque import FileHistory
-from concur.histories.specification import Specification
 from concur.histories.verdict import Verdict
 from concur.machines.counter import Counter
 from concur.machines.lock import Lock
-from concur.wording import counted
 
 DRAWN_MAX = 60
 """Operations that a picture shows."""
@@ -292,7 +292,7 @@ def _told(some: Sequence[Shown], shown: Sequence[Shown], clock: words.Clock) -> 
 
 
 def _before(a: Shown, b: Shown) -> bool:
-    """Real time, as `concur.histories.timeline` has it."""
+    """Real time, as `concur.histories.linearizability.timeline` has it."""
     if a.op.return_ns is None:
         return False
     if a.recorded.process == b.recorded.process:

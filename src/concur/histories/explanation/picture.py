@@ -10,11 +10,11 @@ from html import escape
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
-from concur.histories.explanation import words
+from concur._internal.drawing.layout import width
+from concur._internal.drawing.palette import style_of
+from concur.histories.explanation import phrases as words
 from concur.histories.explanation.bars import Layout, chosen, foot
 from concur.histories.formats.base import plain
-from concur.plot.layout import width
-from concur.plot.palette import style_of
 
 if TYPE_CHECKING:
     from concur.histories.explanation.explanation import Explanation, Shown
@@ -49,7 +49,9 @@ ol { padding-left: 0; list-style: none; } li { margin: 4px 0; max-width: 88ch; }
 
 def svg(found: "Explanation") -> str:
     """The picture as the text of an SVG file."""
-    return _drawn(found, (files("concur.plot") / "palette.css").read_text("utf-8") + STYLE)
+    return _drawn(
+        found, (files("concur._internal.drawing") / "palette.css").read_text("utf-8") + STYLE
+    )
 
 
 def html(found: "Explanation") -> str:

@@ -6,16 +6,16 @@ from typing import Any
 
 import msgspec
 
-from concur.histories.admission import Admitted, admitted, dropped, separate
 from concur.histories.check import check
+from concur.histories.explanation.masked import Untold, untold
 from concur.histories.explanation.registers import OneRegister
-from concur.histories.explanation.untold import Untold, untold
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import Admitted, admitted, dropped, separate
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline, loose
 from concur.histories.models.nondeterministic import Nondeterministic
 from concur.histories.models.set import SetModel
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline, loose
 from concur.histories.verdict import Verdict
 
 ASK_STEPS_MAX = 20_000

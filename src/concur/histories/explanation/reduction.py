@@ -48,9 +48,9 @@ from typing import NamedTuple
 from concur.histories.check import STEPS_MAX
 from concur.histories.explanation.questions import Questions, forgotten
 from concur.histories.history import History, Operation
+from concur.histories.linearizability.timeline import NEVER
 from concur.histories.models.nondeterministic import Nondeterministic
 from concur.histories.opaque import FileHistory
-from concur.histories.timeline import NEVER
 
 SHORT = 5_000
 """Operations of an object in which it does not take long to find the first contradiction."""

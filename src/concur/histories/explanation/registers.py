@@ -31,10 +31,10 @@ from typing import Any
 
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.models.kv import KvModel
 from concur.histories.models.register import CasRegisterModel, RegisterModel
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
 

@@ -12,14 +12,14 @@ from typing import Any
 
 import msgspec
 
-from concur.histories.admission import Admitted
 from concur.histories.check import check
 from concur.histories.explain import PHRASE_CHARS_MAX
-from concur.histories.explanation import words
-from concur.histories.explanation.untold import Untold, untold
+from concur.histories.explanation import phrases as words
+from concur.histories.explanation.masked import Untold, untold
 from concur.histories.history import Operation
+from concur.histories.linearizability.admission import Admitted
+from concur.histories.linearizability.specification import Specification
 from concur.histories.models.nondeterministic import Nondeterministic
-from concur.histories.specification import Specification
 from concur.machines.base import Refused
 
 STEPS_MAX = 100_000

@@ -21,10 +21,10 @@ from typing import Any, BinaryIO
 
 import msgspec
 
+from concur._internal.inputs import encoding_of
 from concur.errors import BadInput
 from concur.histories.history import Event
 from concur.histories.identity import identity
-from concur.inputs import encoding_of
 
 LINE_BYTES_MAX = 4 << 20
 """A longer line or event is nothing that a person or a client would produce."""

@@ -29,6 +29,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
+from concur._internal.inputs import parse_json
 from concur.errors import BadInput
 from concur.histories.formats.base import (
     HALF_A_PAIR,
@@ -44,7 +45,6 @@ from concur.histories.formats.values import MAP, SYMBOL, EdnSet, Form
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, History
 from concur.histories.opaque import Opaque
-from concur.inputs import parse_json
 
 CHUNK_EVENTS = 4096
 ATOMS_MAX = 50_000

@@ -15,11 +15,11 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
 from concur.histories.formats.base import LINE_BYTES_MAX, Source
 from concur.histories.formats.jepsen import from_json_members, jepsen_events
 from concur.histories.history import Event
-from concur.inputs import DEPTH_MAX, check_json_depth
 
 HEAD = re.compile(rb"\s*\[\s*(?:\{\s*(?:\"|\})|\])")
 BLANK = re.compile(r"[\s]*")

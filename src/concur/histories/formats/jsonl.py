@@ -24,6 +24,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
 from concur.histories.formats.base import (
     TIME_MAX,
@@ -38,7 +39,6 @@ from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, EventType, History
 from concur.histories.opaque import Opaque
-from concur.inputs import DEPTH_MAX, check_json_depth
 
 NAMES_MAX = 1000
 """Of so many different names of operations one copy is kept; a real history has a handful."""

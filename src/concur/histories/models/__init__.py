@@ -10,6 +10,7 @@ import importlib
 from typing import Any
 
 from concur.errors import BadInput
+from concur.histories.linearizability.specification import Specification
 from concur.histories.models.base import DROPPED, EVIDENCE, FAILED_CAS, UNSET, Model
 from concur.histories.models.counter import CounterModel, FetchAddModel
 from concur.histories.models.kv import KvModel
@@ -22,7 +23,6 @@ from concur.histories.models.queue import QueueModel
 from concur.histories.models.register import CasRegisterModel, RegisterModel
 from concur.histories.models.set import SetModel
 from concur.histories.models.stack import StackModel
-from concur.histories.specification import Specification
 from concur.machines.load import load
 
 __all__ = [

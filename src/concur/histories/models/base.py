@@ -9,10 +9,10 @@ from typing import Any, ClassVar
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.admission import MISMATCH
 from concur.histories.explain import phrase
 from concur.histories.history import Event
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import MISMATCH
 from concur.histories.opaque import Opaque
 from concur.machines.base import Machine, refuse_scalar
 

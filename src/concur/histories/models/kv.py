@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from concur.histories.identity import identity
-from concur.histories.lookahead import Lookahead, kv_hopeful
+from concur.histories.linearizability.lookahead import Lookahead, kv_hopeful
 from concur.histories.models.base import Model, any_value, name_of
 from concur.machines.base import Refused
 from concur.machines.kv import (

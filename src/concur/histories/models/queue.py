@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.lookahead import found_it_empty
+from concur.histories.linearizability.lookahead import found_it_empty
 from concur.histories.models.base import Model, name_of, values_of
 from concur.machines.base import refuse_scalar
 from concur.machines.queue import VALUE_LENGTH_MAX, Items, Queue, QueueCommand, QueueState

@@ -2,7 +2,7 @@
 
 In general the problem is NP-complete, so each of these algorithms asks something of the history,
 usually that no value is written, added or pushed twice; where that does not hold it says so, and
-`concur.histories.search` decides.
+`concur.histories.linearizability.search` decides.
 """
 
 from concur.histories.models.counter import CounterModel, FetchAddModel

@@ -5,8 +5,8 @@ from typing import Any, NamedTuple, TypeVar
 
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 
 READS = frozenset({"read", "get"})
 WRITES = frozenset({"write", "put"})

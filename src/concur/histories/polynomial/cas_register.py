@@ -46,10 +46,12 @@ value.
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from concur.histories.admission import unrecorded
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import unrecorded
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import (
     INITIAL,
     READS,
@@ -61,8 +63,6 @@ from concur.histories.polynomial.base import (
 from concur.histories.polynomial.clusters import Block, Cluster
 from concur.histories.polynomial.mismatch import Evidence, Spare
 from concur.histories.polynomial.overlap import overlap
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 
 
 def blocks(

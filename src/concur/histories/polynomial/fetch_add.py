@@ -22,10 +22,10 @@ from itertools import pairwise
 from concur.histories.explain import describe
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision
 from concur.histories.polynomial.sweep import Stuck, sweep
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 from concur.machines.base import INT_MAX, INT_MIN
 
 ANONYMOUS = -1

@@ -8,14 +8,14 @@ needs no further algorithm.
 from collections.abc import Sequence
 from typing import Any
 
-from concur.histories.admission import unrecorded
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import unrecorded
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision
 from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
-from concur.histories.specification import Specification
-from concur.histories.timeline import NEVER, Timeline
 
 
 def lifetimes(

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from heapq import heappop, heappush
 
 from concur.histories.history import Operation
+from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import Decision
-from concur.histories.timeline import NEVER, Timeline
 
 
 def with_lengths(

@@ -27,11 +27,11 @@ from typing import Any
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision
 from concur.histories.polynomial.lock_tokens import tokens
 from concur.histories.polynomial.sweep import Stuck, sweep
-from concur.histories.specification import Specification
-from concur.histories.timeline import NEVER, Timeline
 
 LAST_MAX = 8
 """How many pending takes are tried as the last one to have had success."""

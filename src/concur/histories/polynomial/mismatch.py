@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
+from concur.histories.linearizability.timeline import NEVER
 from concur.histories.polynomial.base import INITIAL, Decision
 from concur.histories.polynomial.clusters import Block, Cluster
-from concur.histories.timeline import NEVER
 
 
 class Spare(NamedTuple):

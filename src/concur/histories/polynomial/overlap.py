@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Protocol, TypeVar
 
-from concur.histories.timeline import NEVER
+from concur.histories.linearizability.timeline import NEVER
 
 
 class Zone(Protocol):

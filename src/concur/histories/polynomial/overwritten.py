@@ -18,9 +18,9 @@ from typing import Any
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 
 Witness = tuple[int, Any, int]
 """A completed operation: the rank of its call, the value after it, and its position."""

@@ -9,7 +9,7 @@ moment at which one value is left, a path to the root tells which.
 from collections.abc import Iterator, Sequence
 
 from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
-from concur.histories.polynomial.woven import Layer
+from concur.histories.polynomial.merge_order import Layer
 
 DONE = 1 << 60
 """More values than are critical anywhere: marks moments that were dealt with."""

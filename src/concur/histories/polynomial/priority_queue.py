@@ -8,8 +8,8 @@ seen by delete-min or find-min only while nothing smaller is there. So each such
 moment in it at which no smaller value is critical. That is enough: take the values from the largest
 to the smallest. At the moments of a value each smaller one can be wholly before or wholly after, so
 the operations of the smaller ones fall into independent groups between these moments
-(`concur.histories.polynomial.woven`). An insertion must be in the group of its value and else does
-not matter: it happens when it is called, or when the group begins.
+(`concur.histories.polynomial.merge_order`). An insertion must be in the group of its value and else
+does not matter: it happens when it is called, or when the group begins.
 
 Here: go through the values from the smallest to the largest, and keep the moments at which one of
 them so far is critical in a forest that finds the next moment that is free (union by skipping).
@@ -22,6 +22,8 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from concur.histories.history import Operation
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.models.base import frozen, rank
 from concur.histories.polynomial.base import Decision
 from concur.histories.polynomial.gather import lifetimes
@@ -34,9 +36,7 @@ from concur.histories.polynomial.lifetimes import (
     explain_blocked,
 )
 from concur.histories.polynomial.lost import Earliest, cut, suppose_all_taken, take_in_time
-from concur.histories.polynomial.woven import Layer, woven
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
+from concur.histories.polynomial.merge_order import Layer, woven
 
 INSERTS = ("insert", "enqueue")
 REMOVALS = ("delete-min", "dequeue")

@@ -43,6 +43,8 @@ from heapq import heappop, heappush, merge
 
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision, came_before, listed
 from concur.histories.polynomial.gather import lifetimes
 from concur.histories.polynomial.lengths import with_lengths
@@ -54,8 +56,6 @@ from concur.histories.polynomial.lifetimes import (
     explain_blocked,
 )
 from concur.histories.polynomial.lost import cut, suppose_all_taken, take
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 from concur.machines.queue import LENGTH_MAX
 
 ENQUEUES = ("enqueue",)

@@ -23,10 +23,10 @@ from typing import Any
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision, came_before
 from concur.histories.polynomial.overlap import overlap
-from concur.histories.specification import Specification
-from concur.histories.timeline import NEVER, Timeline
 
 
 class Cluster:

@@ -23,15 +23,15 @@ one remove. It takes O(n log n) for n operations. Reads of the whole set are for
 from collections.abc import Sequence
 from itertools import product
 
-from concur.histories.admission import unrecorded
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import unrecorded
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision
 from concur.histories.polynomial.set_reads import growing
 from concur.histories.polynomial.sweep import Stuck, Swept, sweep
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 
 UNRECORDED_MAX = 4
 """Adds and removes of one value of which it is not known what they told: 16 combinations."""

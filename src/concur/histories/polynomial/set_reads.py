@@ -26,13 +26,13 @@ a value was added twice: then this does not apply.
 from collections.abc import Sequence
 from typing import Any
 
-from concur.histories.admission import unrecorded
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
+from concur.histories.linearizability.admission import unrecorded
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision, listed
-from concur.histories.specification import Specification
-from concur.histories.timeline import NEVER, Timeline
 
 PLAIN = frozenset({int, str, bytes})
 """Types of which `identity` changes nothing. Looking at the types is faster than at each value."""

@@ -1,25 +1,25 @@
 """Linearizability of a stack onto which no value is pushed twice, in O(n log n).
 
-Problem: the order in which values lie upon each other is not what they were pushed in, since
-pushes overlap, and a pair of values seldom tells who was below. Earlier algorithms had
-wrong proofs, or were wrong (Abdulla, Grahn, Jonsson, Krishna and Mishra, "Efficient linearizability
-monitoring", PLDI 2025, arXiv 2509.17795, give counterexamples).
+Problem: the order in which values lie upon each other is not what they were pushed in, since pushes
+overlap, and a pair of values seldom tells who was below. Earlier algorithms had wrong proofs, or
+were wrong (Abdulla, Grahn, Jonsson, Krishna and Mishra, "Efficient linearizability monitoring",
+PLDI 2025, arXiv 2509.17795, give counterexamples).
 
 Idea (Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on stacks): in any legal order some
 value is never above another. When it is pushed, peeked at or popped, nothing else is there: each of
 its operations has a moment at which no other value is critical. Conversely, let `v` be any value of
 which this is true. If the others are linearizable, so is the whole: at the moments of `v` every
 other value can be wholly before or wholly after, so the others fall into independent groups between
-these moments (`concur.histories.polynomial.woven`), and within a group everything lies above `v` or
-`v` is not there. So we may *take away* such values in any order: taking one away makes fewer values
-critical and never spoils another. The history is linearizable iff none remains.
+these moments (`concur.histories.polynomial.merge_order`), and within a group everything lies above
+`v` or `v` is not there. So we may *take away* such values in any order: taking one away makes fewer
+values critical and never spoils another. The history is linearizable iff none remains.
 
 Here: a segment tree over the moments holds how many remaining values are critical, and finds the
 moments at which none is, or only one. An operation is *free* once one of its moments is; a value
-all of whose operations are free is taken away. Where one value alone is critical only its own
-peeks become free, and the rest when that value is gone. The operations wait at the O(log n) nodes
-that make up their interval, so that a moment finds all it frees on its path to the root. What
-found nothing needs a moment at which no value at all is critical, and separates before all others.
+all of whose operations are free is taken away. Where one value alone is critical only its own peeks
+become free, and the rest when that value is gone. The operations wait at the O(log n) nodes that
+make up their interval, so that a moment finds all it frees on its path to the root. What found
+nothing needs a moment at which no value at all is critical, and separates before all others.
 
 Without an outcome: a value that nobody is known to have popped must be gone before anything comes
 out from below it: a deadline for the pops whose outcome is unknown, of which
@@ -34,6 +34,8 @@ from functools import partial
 
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import SHOWN_MAX, Decision
 from concur.histories.polynomial.gather import lifetimes
 from concur.histories.polynomial.lifetimes import (
@@ -44,10 +46,8 @@ from concur.histories.polynomial.lifetimes import (
     explain_blocked,
 )
 from concur.histories.polynomial.lost import Earliest, cut, suppose_all_taken, take_in_time
+from concur.histories.polynomial.merge_order import Layer, woven
 from concur.histories.polynomial.peeling import Peeling, intervals
-from concur.histories.polynomial.woven import Layer, woven
-from concur.histories.specification import Specification
-from concur.histories.timeline import Timeline
 
 PUSHES = ("push",)
 POPS = ("pop",)

@@ -37,7 +37,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple
 
-from concur.histories.timeline import NEVER, Timeline
+from concur.histories.linearizability.timeline import NEVER, Timeline
 
 
 class Stuck(NamedTuple):

@@ -22,11 +22,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from concur.errors import BadInput
-from concur.histories.admission import dropped
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
-from concur.histories.specification import Specification
+from concur.histories.linearizability.admission import dropped
+from concur.histories.linearizability.specification import Specification
 from concur.histories.weaker.budget import NotApplicable
 
 READS = ("read", "get")

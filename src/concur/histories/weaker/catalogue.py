@@ -13,10 +13,10 @@ from typing import NamedTuple
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.admission import admitted
 from concur.histories.check import check
 from concur.histories.history import History
-from concur.histories.specification import Specification
+from concur.histories.linearizability.admission import admitted
+from concur.histories.linearizability.specification import Specification
 from concur.histories.weaker import sessions
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided

@@ -14,10 +14,10 @@ Pending operations may be done at any time or never; each is the last of its pro
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from concur.histories.admission import agrees, separate
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.specification import Specification
+from concur.histories.linearizability.admission import agrees, separate
+from concur.histories.linearizability.specification import Specification
 from concur.histories.weaker.accesses import INITIAL, Accesses
 from concur.histories.weaker.budget import Budget, OutOfBudget
 from concur.histories.weaker.order import Order

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 from concur.histories.check import check
 from concur.histories.history import History
 from concur.histories.identity import identity
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import loose, strict
 from concur.histories.opaque import FileHistory
-from concur.histories.specification import Specification
-from concur.histories.timeline import loose, strict
 from concur.histories.weaker.accesses import INITIAL, READS, Accesses
 from concur.histories.weaker.budget import Budget, Undecided
 from concur.histories.weaker.two_atomic import two_atomic

@@ -15,10 +15,10 @@ whole history is one search. A process that never communicates may lag behind by
 from collections.abc import Sequence
 
 from concur.errors import BadInput
-from concur.histories.admission import dropped
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
-from concur.histories.specification import Specification
+from concur.histories.linearizability.admission import dropped
+from concur.histories.linearizability.specification import Specification
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.frontier import Machines, Registers, advance

@@ -11,11 +11,11 @@ from typing import Literal
 import msgspec
 
 from concur.histories.history import History
-from concur.histories.specification import Specification
+from concur.histories.linearizability.specification import Specification
 from concur.histories.verdict import Verdict
 from concur.histories.weaker.budget import Budget, NotApplicable
 from concur.histories.weaker.catalogue import CONSISTENCIES, Model, Task, implies, parse
-from concur.histories.weaker.judge import NOT_APPLICABLE, STEPS_MAX, judge
+from concur.histories.weaker.checker import NOT_APPLICABLE, STEPS_MAX, judge
 
 Status = Literal["holds", "broken", "unknown", "not applicable"]
 

@@ -19,15 +19,15 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.histories.admission import Admitted, dropped
 from concur.histories.check import check
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
 from concur.histories.identity import holds_bool
-from concur.histories.search import OutOfBudget as SearchOutOfBudget
-from concur.histories.search import Search
-from concur.histories.specification import Specification
-from concur.histories.timeline import NEVER, Timeline, loose, strict
+from concur.histories.linearizability.admission import Admitted, dropped
+from concur.histories.linearizability.search import OutOfBudget as SearchOutOfBudget
+from concur.histories.linearizability.search import Search
+from concur.histories.linearizability.specification import Specification
+from concur.histories.linearizability.timeline import NEVER, Timeline, loose, strict
 from concur.histories.verdict import Verdict
 from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 

@@ -20,7 +20,7 @@ in the order began.
 
 from collections.abc import Sequence
 
-from concur.histories.timeline import Timeline
+from concur.histories.linearizability.timeline import Timeline
 from concur.histories.weaker.accesses import INITIAL, Accesses
 from concur.histories.weaker.budget import Budget
 

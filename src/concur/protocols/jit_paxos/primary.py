@@ -16,10 +16,10 @@ from concur.effects import Timer
 from concur.messages import Command, digest, encode
 from concur.node import on, seconds
 from concur.parts.client import Overloaded, Request
-from concur.parts.sessions import Sessions
 from concur.protocols.jit_paxos.backup import FIRST, Backup
 from concur.protocols.jit_paxos.messages import ClientReply, Guess, Sync
 from concur.protocols.viewstamped_replication.messages import Entry
+from concur.sessions import Sessions
 from concur.values import Map
 
 

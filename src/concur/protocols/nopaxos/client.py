@@ -58,7 +58,7 @@ def committed(
 ) -> RequestReply | None:
     """The leader's reply, if a quorum, the leader among it, has the command where `m` has it.
 
-    concur.parts.memories says why not every reply is worth something.
+    concur.parts.incarnations says why not every reply is worth something.
     """
     said = replies.get(members[m.view.leader % len(members)])
     if said is None or (said.view, said.slot) != (m.view, m.slot):

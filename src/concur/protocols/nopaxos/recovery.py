@@ -2,7 +2,7 @@
 
 The paper keeps its logs in memory. A replica that restarts has forgotten what it acknowledged and
 which views it has left; what it said may still be on its way, and must not be held against it: so
-memories are numbered (concur.parts.memories). A replica recovers when a quorum of others has
+memories are numbered (concur.parts.incarnations). A replica recovers when a quorum of others has
 answered, with the log of the leader of their latest view.
 
 The argument is that of `concur.protocols.viewstamped_replication.recovery`, with one difference:

@@ -17,7 +17,7 @@ from concur.effects import Snapshot
 from concur.logs import Base, Log, Mark
 from concur.node import invariant
 from concur.parts.client import Overloaded
-from concur.parts.memories import Memories
+from concur.parts.incarnations import Memories
 from concur.parts.ordered import Receiver, Stamped
 from concur.parts.transfer import Snapshots
 from concur.protocols.nopaxos.messages import RequestReply, StartView, View

@@ -93,7 +93,7 @@ DISC17: crash vectors. D. Ongaro's dissertation (2014), 6.4: reads by rounds.
     view-number, last normal view     view, last_normal_view
     op-number, log                    the last index of log; an entry is a batch
     commit-number                     committed (what is committed is executed at once)
-    client-table                      sessions (concur.parts.sessions)
+    client-table                      sessions (concur.sessions)
     nonce x                           born: the incarnation in which a memory began
     Reconfiguration                   ChangeMembers (concur.parts.membership)
     NewEpoch, to clients              NotLeader (concur.parts.client)

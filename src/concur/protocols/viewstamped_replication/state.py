@@ -8,7 +8,7 @@ from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import decode, encode
 from concur.node import invariant
 from concur.parts.execution import Slices
-from concur.parts.memories import Memories
+from concur.parts.incarnations import Memories
 from concur.protocols.viewstamped_replication.messages import (
     UNBORN,
     Configuration,

@@ -20,7 +20,7 @@ import msgspec
 from concur.errors import BadInput, ConcurError, between, whole
 from concur.histories import History, Verdict, check
 from concur.serve.load.drive import Asker, Load, Unreachable
-from concur.serve.load.figures import Answers
+from concur.serve.load.measurements import Answers
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.target import Target, name_of, who
 from concur.serve.load.wire import Answer, Refusal, Wire
@@ -66,7 +66,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Bench(msgspec.Struct, kw_only=True):
-    """What was found. `figures` by the names of `concur.score.metrics`."""
+    """What was found. `figures` by the names of `concur.simulate.named_metrics`."""
 
     protocol: str
     figures: dict[str, Any]

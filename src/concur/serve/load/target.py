@@ -10,7 +10,7 @@ from concur.errors import BadInput
 from concur.serve.load.drive import CONNECT_S_MAX, Address, Asker, Load, Unreachable
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.wire import Answer, Wire
-from concur.serve.tls import verifying_context
+from concur.serve.net.tls import verifying_context
 
 PORT = 6379
 

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 
 from concur.machines.redis import COUNT_MAX, KEY_LENGTH_MAX, WRITTEN_MAX, Exec, Get, Set
+from concur.serve.net.sockets import harden, keep_alive
 from concur.serve.redis.commands import Verb, Wrong, takes_long, unknown, wrong_arity
 from concur.serve.redis.local import TABLE, Local
 from concur.serve.redis.replies import BULK, DONE, Reply, of_transaction
-from concur.serve.resp import QUEUED, STRANGER, Parser, ProtocolError, error
-from concur.serve.sockets import harden, keep_alive
-from concur.serve.ticks import TIMED
+from concur.serve.redis.resp import QUEUED, STRANGER, Parser, ProtocolError, error
+from concur.serve.redis.ticks import TIMED
 
 if TYPE_CHECKING:
     from concur.serve.redis.gateway import Gateway

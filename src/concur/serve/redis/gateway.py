@@ -15,14 +15,14 @@ from typing import Any
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
-from concur.serve.layers import framed
-from concur.serve.pace import Lane, Later, Soon
+from concur.serve.batch_pacer import Lane, Later, Soon
+from concur.serve.ops.profiler import framed
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.replies import Reply, refusal
-from concur.serve.refusals import why
-from concur.serve.resp import error
-from concur.serve.ticks import tick
+from concur.serve.redis.resp import error
+from concur.serve.redis.ticks import tick
+from concur.serve.rejections import why
 
 MACHINE = Batch(Redis())
 """What the cluster behind a gateway replicates."""

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from concur.parts.sessions import IN_FLIGHT_MAX
-from concur.serve.resp import RequestLimits
+from concur.serve.redis.resp import RequestLimits
+from concur.sessions import IN_FLIGHT_MAX
 
 
 class Limits(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ import msgspec
 
 import concur
 from concur.serve.redis.commands import SYNTAX, VERBS, Verb, Wrong, number, wrong_arity
-from concur.serve.resp import NIL, OK, array, bulk, error, integer, mapping, simple, text
+from concur.serve.redis.resp import NIL, OK, array, bulk, error, integer, mapping, simple, text
 
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any
 
 from concur.machines import MachineError, Redis
-from concur.serve.resp import NIL, OK, array, bulk, error, integer
+from concur.serve.redis.resp import NIL, OK, array, bulk, error, integer
 
 Reply = Callable[[bytes], bytes]
 Shape = tuple[Reply, Reply]

@@ -17,7 +17,9 @@ BACKLOG = 4096
 
 
 class _Sampled(RespConnection, asyncio.Protocol):
-    """Translated code has no frames, by which `concur.serve.layers` goes: this lends it one."""
+    """Translated code has no frames, by which `concur.serve.ops.profiler` goes: this lends it
+    one.
+    """
 
     __slots__ = ()
 

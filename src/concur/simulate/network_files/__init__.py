@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from concur.inputs import BYTES_MAX, parse_toml, read_bytes
+from concur._internal.inputs import BYTES_MAX, parse_toml, read_bytes
 from concur.simulate.network_files.ping import read_ping_folder
 from concur.simulate.network_files.table import read_table
 from concur.simulate.network_files.toml import read_fields

@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from concur.inputs import decode_text, read_bytes
+from concur._internal.inputs import decode_text, read_bytes
 from concur.simulate.network_files.checks import REGIONS_MAX, reject
 from concur.simulate.network_files.round_trips import RoundTrips, find_region
 from concur.tables.cells import fold, listed, one_line, shown

@@ -26,18 +26,18 @@ from typing import Any, Literal
 import msgspec
 from joblib import wrap_non_picklable_objects
 
+from concur._internal.parallel import unwinding
+from concur._internal.plural import counted
 from concur.errors import BadInput, whole
-from concur.parallel import unwinding
 from concur.verify.budget import SHOW_EVERY_S, Budget, Meter, Progress, StoppedBy
 from concur.verify.engine.system import System
 from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace
 from concur.verify.explore import explore
-from concur.verify.large.ferry import ferry
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import choose
 from concur.verify.large.partition import NOBODY, Done, Failed, Found, Halted, Hello
+from concur.verify.large.state_exchange import ferry
 from concur.verify.model import Model
-from concur.wording import counted
 
 PROCESSES_MAX = 256
 ASK_EVERY_S = 0.05

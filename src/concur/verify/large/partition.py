@@ -27,9 +27,9 @@ from joblib import wrap_non_picklable_objects
 
 from concur.errors import ConcurError
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.large.ferry import ferry
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import Fields, owner_of
+from concur.verify.large.state_exchange import ferry
 from concur.verify.model import Model
 
 BATCH = 4096

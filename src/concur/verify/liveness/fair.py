@@ -25,12 +25,12 @@ from typing import Any, Literal
 
 import msgspec
 
+from concur._internal.plural import counted
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Moment, Trace
 from concur.verify.liveness.graph import Graph, Transition
 from concur.verify.liveness.lasso import Ending, Lasso, find_lasso
 from concur.verify.model import Model
-from concur.wording import counted
 
 Predicate = Callable[[Any], bool]
 """What may be true of a state."""

@@ -49,16 +49,16 @@ from concur.node import SECOND
 from concur.verify.budget import Budget, Progress, StoppedBy
 from concur.verify.exploration import Strategy
 from concur.verify.explore import explore
-from concur.verify.liveness.aftermath import Aftermath, Calm, Schedule
-from concur.verify.liveness.later import Numbering, Silent
+from concur.verify.liveness.stable_run import Aftermath, Calm, Schedule
+from concur.verify.liveness.stable_steps import Numbering, Silent
 from concur.verify.model import Model
 from concur.verify.nodes.clocks import NEEDS
 from concur.verify.nodes.histories import Judge
 from concur.verify.nodes.host import Host, HostState
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.nodes.stage import time_matters
+from concur.verify.nodes.step import time_matters
 from concur.verify.scenario import Scenario
-from concur.verify.walks.chapters import Chapters
+from concur.verify.walks.phases import Chapters
 from concur.verify.walks.walk import walk
 
 RINGS_MAX = 2000

@@ -16,7 +16,7 @@ from concur.machines import KeyValue, Machine
 from concur.machines.kv import Get, Put
 from concur.verify.engine.behaviour import Step
 from concur.verify.nodes.host import Cast, Host, HostState
-from concur.verify.nodes.stage import Stage
+from concur.verify.nodes.step import Stage
 
 COMMANDS_MAX = 100
 """Commands of all clients: far more than can be explored."""

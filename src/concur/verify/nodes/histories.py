@@ -28,14 +28,14 @@ import msgspec
 from concur.effects import Complete, Decide, Definite, Invoke, Observe, Ok
 from concur.histories import History, check
 from concur.machines import Machine
-from concur.parts.sessions import opening
 from concur.properties import Broken, LeaderUniqueness, Property
+from concur.sessions import opening
 from concur.values import Set
 from concur.verify.engine.behaviour import Observer
 from concur.verify.engine.interning import TooMany
 from concur.verify.nodes.host import LOST
 from concur.verify.nodes.leaders import LEADER_COMPLETENESS, Committed, Inherited, Succession
-from concur.verify.nodes.stage import Fact, Wrong
+from concur.verify.nodes.step import Fact, Wrong
 
 CHECK_S_MAX = 60.0
 """For one history, of a few operations; it takes microseconds."""

@@ -41,7 +41,7 @@ from concur.parts.membership import OPERATOR
 from concur.values import Map
 from concur.verify.engine.behaviour import Behaviour, Step
 from concur.verify.nodes.clocks import Clocks
-from concur.verify.nodes.stage import Fact, Packet, Stage, time_matters
+from concur.verify.nodes.step import Fact, Packet, Stage, time_matters
 
 Facts = tuple[Fact, ...]
 

@@ -9,7 +9,7 @@ from concur.verify.engine.system import Action, System
 from concur.verify.exploration import Moment
 from concur.verify.nodes.clocks import TIME, OnTime
 from concur.verify.nodes.histories import OK, Judge
-from concur.verify.nodes.prologue import play
+from concur.verify.nodes.prefix import play
 
 
 class NodeSystem(System):

@@ -20,7 +20,7 @@ from concur.node import Config
 from concur.parts.membership import OPERATOR, Order, order_body
 from concur.verify.engine.behaviour import Step
 from concur.verify.nodes.host import Cast, Host, HostState
-from concur.verify.nodes.stage import Stage
+from concur.verify.nodes.step import Stage
 
 
 class OperatorHost(Host):

@@ -26,6 +26,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Any, Literal, get_args
 
+from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.engine.interning import TooMany
@@ -33,7 +34,6 @@ from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
 from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace
 from concur.verify.reductions.dead import DeadMessages, Masks, OutOfTime
-from concur.wording import counted
 
 Reduction = Literal["dead messages", "dominated states", "sleep sets", "symmetry", "saturation"]
 REDUCTIONS: tuple[Reduction, ...] = get_args(Reduction)

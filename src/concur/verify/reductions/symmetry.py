@@ -30,7 +30,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from concur.verify.engine.packing import LOCAL_MASK
 from concur.verify.engine.system import System
-from concur.verify.reductions.images import Images
+from concur.verify.reductions.permuted import Images
 
 CHUNK = 80
 """Envelopes that are renamed together."""

@@ -15,17 +15,17 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.parallel import in_processes
+from concur._internal.plural import counted
 from concur.errors import whole
-from concur.parallel import in_processes
 from concur.verify.budget import Budget, Progress, StoppedBy
 from concur.verify.exploration import Exploration
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.parallel import PROCESSES_MAX, Make, follow
 from concur.verify.model import Model
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.walks.chapters import Chapters
+from concur.verify.walks.phases import Chapters
 from concur.verify.walks.walk import walk
-from concur.wording import counted
 
 WALKS_EACH = 200_000
 """Walks of one search: enough for stories of several chapters."""

@@ -28,14 +28,14 @@ doubled here: what is late for ever is as good as lost.
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 
-from concur.chance import Stream
+from concur._internal.plural import counted
+from concur._internal.rng import Stream
 from concur.errors import whole
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
 from concur.verify.exploration import Exploration
 from concur.verify.walks.walk import trace
-from concur.wording import counted
 
 DEPTH = 4
 EVENTS_MAX = 250

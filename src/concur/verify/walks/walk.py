@@ -2,7 +2,7 @@
 
 A walk takes one of the transitions at each step, until nothing follows or it is long enough; then
 the next walk begins, with the next seed. A *guide* knows better where to begin and where to go:
-that of systems of nodes tells stories (`concur.verify.walks.chapters`).
+that of systems of nodes tells stories (`concur.verify.walks.phases`).
 
 The whole is a function of the model and the first seed.
 """
@@ -10,11 +10,11 @@ The whole is a function of the model and the first seed.
 from collections.abc import Callable, Iterator
 from typing import Any, Literal, Protocol, TypeVar
 
-from concur.chance import Stream
+from concur._internal.plural import counted
+from concur._internal.rng import Stream
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Exploration, Moment, Trace
 from concur.verify.model import Model
-from concur.wording import counted
 
 S = TypeVar("S")
 T = TypeVar("T", covariant=True)

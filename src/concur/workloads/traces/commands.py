@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.inputs import parse_json
 from concur.errors import BadInput
-from concur.inputs import parse_json
 from concur.machines import Machine, all_machines, machine
 from concur.tables.cells import fold, shown
 from concur.tables.text import Text

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from concur._internal.inputs import parse_json
 from concur.errors import BadInput
-from concur.inputs import parse_json
 from concur.machines.kv import KEY_LENGTH_MAX
 from concur.tables.cells import Numbers, heading, shown
 from concur.tables.table import Table

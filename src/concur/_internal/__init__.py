@@ -1,0 +1,1 @@
+"""Utilities that several packages share. Nothing here is public API."""

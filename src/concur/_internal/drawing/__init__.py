@@ -1,0 +1,1 @@
+"""Colours and label placement shared by all SVG and HTML output."""

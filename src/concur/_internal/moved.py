@@ -1,0 +1,135 @@
+"""Keep the released paths of moved modules importable.
+
+Importing an old path yields the module at the new path, not a copy of it.
+"""
+
+import importlib
+import sys
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+
+MOVED = {
+    "card": "_internal.card",
+    "chance": "_internal.rng",
+    "cli.admin": "cli.cluster.admin",
+    "cli.bench": "cli.cluster.bench",
+    "cli.doors": "cli.cluster.endpoints",
+    "cli.questions": "cli.check.modes",
+    "cli.scenarios": "cli.verify.options",
+    "cli.searching": "cli.verify.progress",
+    "cli.serve": "cli.cluster.serve",
+    "cli.status": "cli.cluster.status",
+    "cli.story": "cli.verify.replay",
+    "cli.up": "cli.cluster.up",
+    "cli.verified": "cli.verify.report",
+    "collector": "_internal.gc_pause",
+    "declarations": "_internal.declarations",
+    "drafts": "_internal.transient",
+    "files": "_internal.output",
+    "histories.admission": "histories.linearizability.admission",
+    "histories.ends": "histories.linearizability.end_states",
+    "histories.explanation.untold": "histories.explanation.masked",
+    "histories.explanation.words": "histories.explanation.phrases",
+    "histories.lookahead": "histories.linearizability.lookahead",
+    "histories.polynomial.woven": "histories.polynomial.merge_order",
+    "histories.product": "histories.linearizability.product",
+    "histories.relevant": "histories.linearizability.relevant",
+    "histories.search": "histories.linearizability.search",
+    "histories.specification": "histories.linearizability.specification",
+    "histories.timeline": "histories.linearizability.timeline",
+    "histories.weaker.judge": "histories.weaker.checker",
+    "parallel": "_internal.parallel",
+    "parts.memories": "parts.incarnations",
+    "parts.sessions": "sessions",
+    "plot.charts": "score.report.charts",
+    "plot.layout": "_internal.drawing.layout",
+    "plot.palette": "_internal.drawing.palette",
+    "plot.report": "score.report.page",
+    "plot.witness": "plot.recorder",
+    "score.metrics": "simulate.named_metrics",
+    "score.story": "score.faults",
+    "score.words": "score.findings",
+    "serve.addresses": "serve.net.addresses",
+    "serve.admin": "serve.ops.admin",
+    "serve.dialler": "serve.net.dialler",
+    "serve.disk": "serve.storage.disk",
+    "serve.durations": "serve.ops.histogram",
+    "serve.fields": "serve.storage.fields",
+    "serve.files": "serve.system.fd_limits",
+    "serve.frames": "serve.net.frames",
+    "serve.handshake": "serve.net.handshake",
+    "serve.http": "serve.ops.http",
+    "serve.identity": "serve.storage.identity",
+    "serve.images": "serve.storage.snapshot_reader",
+    "serve.journal": "serve.storage.journal",
+    "serve.layers": "serve.ops.profiler",
+    "serve.links": "serve.net.links",
+    "serve.load.figures": "serve.load.measurements",
+    "serve.lookout": "serve.ops.watchdog",
+    "serve.metrics": "serve.ops.metrics",
+    "serve.pace": "serve.batch_pacer",
+    "serve.process": "serve.system.process",
+    "serve.readiness": "serve.ops.readiness",
+    "serve.refusals": "serve.rejections",
+    "serve.resp": "serve.redis.resp",
+    "serve.sectors": "serve.storage.sectors",
+    "serve.snapshots": "serve.storage.snapshots",
+    "serve.sockets": "serve.net.sockets",
+    "serve.store": "serve.storage.store",
+    "serve.sweeping": "serve.system.gc_tuning",
+    "serve.thrift": "serve.thrifty",
+    "serve.ticks": "serve.redis.ticks",
+    "serve.tls": "serve.net.tls",
+    "serve.transport": "serve.net.transport",
+    "serve.uptime": "serve.system.uptime",
+    "simulate.agenda": "simulate.event_queue",
+    "slots": "_internal.slots",
+    "testing.cluster": "manual.cluster",
+    "testing.crashes": "testing.checks.crashes",
+    "testing.descriptions": "testing.checks.static",
+    "testing.hash_seeds": "testing.checks.hash_seeds",
+    "testing.laboratory": "testing.checks.steps",
+    "testing.orders": "testing.checks.model_check",
+    "testing.reach": "manual.reach",
+    "testing.render": "manual.render",
+    "testing.runs": "testing.checks.simulation",
+    "testing.subject": "testing.checks.subject",
+    "testing.transcripts": "manual.transcripts",
+    "testing.versions": "testing.checks.wire",
+    "testing.walks": "testing.checks.walks",
+    "verify.large.ferry": "verify.large.state_exchange",
+    "verify.liveness.aftermath": "verify.liveness.stable_run",
+    "verify.liveness.later": "verify.liveness.stable_steps",
+    "verify.nodes.prologue": "verify.nodes.prefix",
+    "verify.nodes.stage": "verify.nodes.step",
+    "verify.reductions.images": "verify.reductions.permuted",
+    "verify.stories": "verify.counterexamples",
+    "verify.stories.as_source": "verify.counterexamples.as_source",
+    "verify.stories.counterexample": "verify.counterexamples.counterexample",
+    "verify.stories.files": "verify.counterexamples.files",
+    "verify.stories.minimise": "verify.counterexamples.minimise",
+    "verify.stories.picture": "verify.counterexamples.picture",
+    "verify.stories.retrace": "verify.counterexamples.replay",
+    "verify.stories.stepping": "verify.counterexamples.manual_replay",
+    "verify.stories.telling": "verify.counterexamples.transcript",
+    "verify.walks.chapters": "verify.walks.phases",
+    "verify.walks.endings": "verify.walks.corpus",
+    "wording": "_internal.plural",
+}
+"""The new path for each old path, both relative to `concur`."""
+
+
+class Importer:
+    """An import hook that resolves the old paths in `MOVED`."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        package, _, old = name.partition(".")
+        return ModuleSpec(name, self) if package == "concur" and old in MOVED else None  # type: ignore[arg-type]
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        # `import` returns whatever is in sys.modules after this call.
+        new = MOVED[module.__name__.removeprefix("concur.")]
+        sys.modules[module.__name__] = importlib.import_module(f"concur.{new}")

@@ -1,0 +1,1 @@
+"""The commands that start, inspect, load and administer a real cluster."""

@@ -1,0 +1,176 @@
+"""`concur admin`: have nodes of a real cluster do something."""
+
+from typing import Annotated, Any
+from urllib.parse import quote
+
+import typer
+
+from concur.cli.cluster.endpoints import (
+    ACTION_S_MAX,
+    NODES,
+    Addresses,
+    Authority,
+    Directory,
+    Door,
+    TokenFile,
+    Unreachable,
+    doors_of,
+)
+from concur.cli.options import Json
+from concur.errors import BadInput
+
+EXAMPLES = """Examples:
+
+concur admin leader r2 --dir ./data
+
+concur admin members r1,r2,r4 --dir ./data
+
+concur admin snapshot 127.0.0.1:8001 --token-file r1/storage/admin-token"""
+
+SNAPSHOT_EXAMPLES = """Examples:
+
+concur admin snapshot --dir ./data             # every node
+
+concur admin snapshot --dir ./data --node r2
+
+concur admin snapshot 127.0.0.1:8001 --token-file r1/storage/admin-token
+
+Exit status: 0 if it is done, 1 if it was refused or a node is down, 2 for bad input, 3 if nobody
+knows."""
+
+LEADER_EXAMPLES = """Examples:
+
+concur admin leader r2 --dir ./data
+
+concur admin leader r2 127.0.0.1:8001 --token-file r1/storage/admin-token
+
+Exit status: 0 if it leads, 1 if that was refused or no node answers, 2 for bad input, 3 if nobody
+knows."""
+
+MEMBERS_EXAMPLES = """Examples:
+
+concur admin members r1,r2,r3,r4 --dir ./data      # r4, a spare, is to vote too
+
+concur admin members r2,r3,r4 127.0.0.1:8001 --token-file r1/storage/admin-token
+
+Exit status: 0 if it is so, 1 if that was refused or no node answers, 2 for bad input, 3 if nobody
+knows: ask again, which does no harm."""
+
+BAD_INPUT = (400, 401, 404, 421, 501)
+UNDECIDED = 504
+
+Node = Annotated[
+    str,
+    typer.Option(
+        "--node", help="Only this one of those in --dir.", rich_help_panel=NODES, show_default=False
+    ),
+]
+
+
+def show_help(context: typer.Context) -> None:
+    """Print the help if no subcommand was given."""
+    if context.invoked_subcommand is None:
+        print(context.get_help())
+
+
+def snapshot(
+    addresses: Addresses = None,
+    directory: Directory = None,
+    node: Node = "",
+    token_file: TokenFile = None,
+    authority: Authority = None,
+    json: Json = False,
+) -> int:
+    """Have nodes save a snapshot now, after which their logs are cut."""
+    doors = doors_of(addresses, directory, token_file, authority)
+    chosen = [door for door in doors if not node or door.node == node]
+    if not chosen:
+        names = ", ".join(door.node for door in doors if door.node) or "no name, with an ADDRESS"
+        raise BadInput(f"--node {node}: expected {names}")
+    rows = [act(door, "/snapshot") for door in chosen]
+    return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
+
+
+def leader(
+    to: Annotated[str, typer.Argument(metavar="NODE", help="Who shall lead, such as r2.")],
+    addresses: Addresses = None,
+    directory: Directory = None,
+    token_file: TokenFile = None,
+    authority: Authority = None,
+    json: Json = False,
+) -> int:
+    """Hand over leadership. Any node may be asked; it finds the leader."""
+    doors = doors_of(addresses, directory, token_file, authority)
+    row = act_somewhere(doors, f"/leader?to={quote(to, safe='')}")
+    return _report([row], json, lambda row: f"{row['leader']} leads")
+
+
+def members(
+    to: Annotated[
+        str, typer.Argument(metavar="NODE,...", help="Who shall vote, such as r1,r2,r4.")
+    ],
+    addresses: Addresses = None,
+    learners: Annotated[
+        str,
+        typer.Option(
+            metavar="NODE,...", help="Who shall follow without a vote.", show_default=False
+        ),
+    ] = "",
+    directory: Directory = None,
+    token_file: TokenFile = None,
+    authority: Authority = None,
+    json: Json = False,
+) -> int:
+    """Change who votes. Any node may be asked; newcomers catch up first."""
+    doors = doors_of(addresses, directory, token_file, authority)
+    target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
+    row = act_somewhere(doors, target)
+    return _report([row], json, lambda row: f"{', '.join(row['members'])} vote")
+
+
+def act_somewhere(doors: list[Door], target: str) -> dict[str, Any]:
+    """At the first node that answers."""
+    row: dict[str, Any] = {}
+    for door in doors:
+        row = act(door, target)
+        if row["outcome"] != "down":
+            break
+    return row
+
+
+def act(door: Door, target: str) -> dict[str, Any]:
+    """What became of it: `outcome` is ok, definite (it did not happen), indefinite or down."""
+    from concur.histories.formats import plain
+
+    row: dict[str, Any] = {"node": door.node, "address": door.address}
+    if not door.token:
+        raise BadInput(f"{door.address}: needs its token, expected --token-file FILE or --dir DIR")
+    try:
+        code, said = door.ask("POST", target, ACTION_S_MAX)
+    except Unreachable as error:
+        return row | {"outcome": "down", "error": str(error)}
+    if code in BAD_INPUT:
+        raise BadInput(plain(f"{door.address}: {said.get('error', code)}"))
+    if code != 200 and "outcome" not in said:
+        said = {"outcome": "indefinite" if code == UNDECIDED else "definite"} | said
+    return row | said
+
+
+def _report(rows: list[dict[str, Any]], json: bool, done: Any) -> int:
+    from concur.cli.terminal import err, out, print_json
+    from concur.histories.formats import plain
+
+    if json:
+        print_json({"done": all(row["outcome"] == "ok" for row in rows), "nodes": rows})
+    else:
+        for row in rows:
+            name = row["node"] or row["address"]
+            if row["outcome"] == "ok":
+                out().print(plain(f"{name}: {done(row)}"), soft_wrap=True)
+            else:
+                why = row.get("error", "no reason given")
+                err().print(plain(f"concur: {name}: {row['outcome']}: {why}"), soft_wrap=True)
+    outcomes = {row["outcome"] for row in rows}
+    if outcomes & {"definite", "down"}:
+        return 1
+    return 3 if "indefinite" in outcomes else 0

@@ -1,0 +1,1 @@
+"""The general linearizability search, which works for any sequential specification."""

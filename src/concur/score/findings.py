@@ -1,0 +1,335 @@
+"""State what a comparison shows, in sentences that claim no more than the runs support."""
+
+import math
+import statistics
+from collections import Counter
+
+from concur.score.formatting import counted, figure, listed, names
+from concur.score.results import SEEDS_TO_RANK, Comparison, Row
+from concur.sessions import IN_FLIGHT_MAX
+from concur.simulate.named_metrics import METRICS
+
+RANKED = (
+    ("throughput", "Highest throughput", "Throughput", "commands/s"),
+    ("latency_ms_p50", "Lowest median latency", "Median latency", "ms"),
+    ("read_latency_ms_p50", "Fastest reads (median)", "Median read latency", "ms"),
+    ("write_latency_ms_p50", "Fastest writes (median)", "Median write latency", "ms"),
+    ("latency_ms_p99", "Lowest p99 latency", "p99 latency", "ms"),
+    ("unavailable_s", "Least downtime", "Downtime", "s"),
+    ("cpu_us_per_command", "Least CPU per command (modelled)", "Modelled CPU per command", "µs"),
+)
+P99_COMMANDS_MIN = 100
+"""With fewer commands in a run, its p99 is just its slowest command."""
+READS_DIFFER = 1.2
+"""Reads and writes are ranked separately if one takes this many times as long in some protocol."""
+SURPRISE = 1.05
+"""A protocol with a fast path needs an explanation if its writes are this much slower."""
+FAILED_SHARE_MAX = 0.01
+QUEUED_SHARE_MIN = 0.01
+WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
+
+
+def findings(found: Comparison) -> list[str]:
+    """Return the findings: violations first, then the ranking, explanations and the verdict."""
+    measured = [row for row in found.rows if row.valid is not False]
+    contenders = [row for row in measured if not row.baseline]
+    return [
+        *_violations(found),
+        *_nothing_answered(measured),
+        *_lost_quorums(measured),
+        *_saturation(found, measured),
+        *_knees(measured),
+        *_ranking(found, contenders or measured),
+        *_leaders(measured),
+        *_fast_paths(contenders),
+        *_limits(measured),
+        *_against_baseline(found, contenders),
+        *_verdict(found),
+    ]
+
+
+def favours_the_near(found: Comparison) -> bool:
+    """Return whether clients near the leader send more requests than distant ones."""
+    given = found.setting
+    return not given.workload.open_loop and len(given.network.regions) > 1
+
+
+def ranks(found: Comparison, name: str) -> bool:
+    """Return whether a metric can tell protocols apart under this load."""
+    if name == "throughput":  # in an open loop it is the offered load, unless that is too much
+        return not found.setting.workload.open_loop or any(r.saturated_at for r in found.rows)
+    if name in ("latency_ms_p99", "latency_ms_p999"):
+        return all(_value(r, "commands") >= P99_COMMANDS_MIN for r in found.rows if r.figures)
+    if name.startswith(("read_", "write_")):  # otherwise the overall median says the same
+        kinds = "read_latency_ms_p50", "write_latency_ms_p50"
+        pairs = [sorted(_value(r, kind) for kind in kinds) for r in found.rows if not r.baseline]
+        return any(READS_DIFFER * low < high < math.inf for low, high in pairs)
+    return True
+
+
+def has_rank(row: Row, name: str) -> bool:
+    """Return whether a row's metric can be ranked.
+
+    Failed requests end early, so a percentile flatters a row in which too many of them fail.
+    """
+    if row.figures.get(name) is None:
+        return False
+    failed = _value(row, "unanswered")
+    return "latency" not in name or failed <= FAILED_SHARE_MAX * (failed + _value(row, "commands"))
+
+
+# --- correctness ----------------------------------------------------------------------------------
+
+
+def _violations(found: Comparison) -> list[str]:
+    lines = []
+    for row in found.rows:
+        if row.valid is False:
+            inconsistent = row.consistency.startswith("not ")
+            what = f"is {row.consistency.upper()}" if inconsistent else "VIOLATED A PROPERTY"
+            lines.append(f"{row.protocol} {what} ({row.reason}). Its metrics are left out.")
+    undecided = [row for row in found.rows if row.valid == "unknown"]
+    if undecided:
+        lines.append(
+            f"Not decided in time: whether the history of {names(undecided)} is linearizable. "
+            "Raise --check-s-max."
+        )
+    return lines
+
+
+def _verdict(found: Comparison) -> list[str]:
+    right = [row for row in found.rows if row.valid is True]
+    if not right:
+        return []
+    operations = sum(run.operations for row in right for run in row.runs)
+    runs = counted(sum(len(row.runs) for row in right), "run")
+    which = "Every history" if len(right) == len(found.rows) else f"The history of {names(right)}"
+    return [f"{which} is linearizable ({counted(operations, 'operation')} in {runs})."]
+
+
+# --- load -----------------------------------------------------------------------------------------
+
+
+def _nothing_answered(rows: list[Row]) -> list[str]:
+    idle = [row for row in rows if not row.figures["commands"]]
+    if not idle:
+        return []
+    return [f"No command was answered in the measured time, so no latency is known: {names(idle)}."]
+
+
+def _lost_quorums(rows: list[Row]) -> list[str]:
+    return [
+        f"{row.protocol} does not survive the loss of {region}, which holds "
+        f"{row.replica_regions.count(region)} of its {counted(len(row.replica_regions), 'replica')}"
+        ": it is down until the region returns, however long that takes."
+        for row in rows
+        for region in row.fatal_regions
+        if not row.baseline
+    ]
+
+
+def _saturation(found: Comparison, rows: list[Row]) -> list[str]:
+    given, lines = found.setting, []
+    for row in rows:
+        if row.saturated_at is not None:
+            line = (
+                f"{row.protocol} is saturated at {figure(row.saturated_at)}/s of the "
+                f"{figure(given.offered())}/s offered, so its latency grows with the run."
+            )
+            if all(run.limited_by_clients for run in row.runs):
+                line += f" The limit is {WINDOW}, not the servers: add --clients."
+            lines.append(line)
+    return lines
+
+
+def _limits(rows: list[Row]) -> list[str]:
+    lines = []
+    rejecting = [row for row in rows if row.figures["rejected"]]
+    if rejecting:
+        counts = listed([f"{row.protocol} {row.figures['rejected']:,.0f}" for row in rejecting])
+        lines.append(f"Requests rejected by a full queue or at their deadline, per run: {counts}.")
+    name = "latency_ms_p50"
+    if failing := [r for r in rows if r.figures[name] and not r.baseline and not has_rank(r, name)]:
+        lines.append(
+            f"Not ranked by latency, as over {FAILED_SHARE_MAX:.0%} of the requests failed: "
+            f"{names(failing)}."
+        )
+    queued = {
+        row.protocol: statistics.median(run.queued_share for run in row.runs)
+        for row in rows
+        if row.saturated_at is None and not row.figures["unavailable_s"]
+    }
+    if (most := max(queued.values(), default=0.0)) >= QUEUED_SHARE_MIN:
+        lines.append(
+            f"{'Up to ' * (len(queued) > 1)}{most:.0%} of the requests queued at their client "
+            f"({WINDOW}); latency includes that wait."
+        )
+    return lines
+
+
+def _knees(rows: list[Row]) -> list[str]:
+    knees, unreached, lines = [], [], []
+    swept = [(row, row.sweep) for row in rows if row.sweep]
+    for row, sweep in sorted(swept, key=lambda one: -(k.offered if (k := one[1].knee) else 0)):
+        knee, beyond = sweep.knee, sweep.beyond_knee
+        if beyond is None:
+            unreached.append(row)
+        elif knee is None:
+            lines.append(f"{row.protocol} is saturated even at {figure(beyond.offered)}/s.")
+        else:
+            limit = " (limited by its clients)" if beyond.limited_by_clients else ""
+            knees.append(
+                f"{row.protocol} {figure(knee.offered)} to {figure(beyond.offered)}{limit}"
+            )
+    if knees:
+        lines.insert(
+            0,
+            "Knee, where a protocol saturates or its mean latency doubles, in commands/s "
+            f"(modelled CPU, one seed): {'; '.join(knees)}.",
+        )
+    if unreached:
+        highest = min(row.sweep.points[-1].offered for row in unreached if row.sweep)
+        lines.append(
+            f"No knee up to {figure(highest)}/s, the end of the sweep: {names(unreached)}."
+        )
+    return lines
+
+
+# --- ranking --------------------------------------------------------------------------------------
+
+
+def _ranking(found: Comparison, rows: list[Row]) -> list[str]:
+    rows = [row for row in rows if row.figures.get("latency_ms_p50") is not None]
+    if len(rows) > 1 and min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
+        rows = [row for row in rows if has_rank(row, "latency_ms_p50")] or rows
+    if not rows:
+        return []
+    if len(rows) == 1:
+        return [_summary(found, rows[0])]
+    if min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
+        low, *_, high = sorted(rows, key=lambda row: _value(row, "latency_ms_p50"))
+        return [
+            f"Median latency ranges from {_shown(low, 'latency_ms_p50')} ms ({low.protocol}) to "
+            f"{_shown(high, 'latency_ms_p50')} ms ({high.protocol}), but nothing is ranked: "
+            f"{counted(len(low.runs), 'seed')} cannot show the noise. "
+            f"Add --seeds 0:{SEEDS_TO_RANK}."
+        ]
+    return [line for metric in RANKED if (line := _best(found, rows, *metric))]
+
+
+def _summary(found: Comparison, row: Row) -> str:
+    text = f"{row.protocol}: median latency {_with_range(row, 'latency_ms_p50', 'ms')}"
+    if ranks(found, "latency_ms_p99"):
+        text += f", p99 {_with_range(row, 'latency_ms_p99', 'ms')}"
+    return f"{text}, downtime {_with_range(row, 'unavailable_s', 's')}."
+
+
+def _best(found: Comparison, rows: list[Row], name: str, best_is: str, what: str, unit: str) -> str:
+    rows = [row for row in rows if has_rank(row, name)]
+    if len(rows) < 2 or not ranks(found, name):
+        return ""
+    higher = METRICS[name].better == "higher"
+    best, *rest = sorted(rows, key=lambda row: _value(row, name), reverse=higher)
+    if _value(best, name) == _value(rest[-1], name):
+        return ""
+    behind = [row for row in rest if found.separated(best, row, name)]
+    if not behind and name.startswith(("read_", "write_")):
+        return ""
+    if not behind:
+        low, high = sorted((_value(best, name), _value(rest[-1], name)))
+        span = " to ".join(dict.fromkeys((figure(low), figure(high))))
+        return f"{what}: {span} {unit}, too close to rank."
+    text = f"{best_is}: {best.protocol}, {_with_range(best, name, unit)}"
+    if tied := [row for row in rest if row not in behind]:
+        text += f", tied with {names(tied)}"
+    return f"{text}; {_margin(best, behind[0], name, unit)} {behind[0].protocol}."
+
+
+def _margin(best: Row, other: Row, name: str, unit: str) -> str:
+    one, two = _value(best, name), _value(other, name)
+    side = "above" if one > two else "below"
+    if not one or not two:
+        return f"{figure(abs(one - two))} {unit} {side}"
+    if two >= 1.95 * one:
+        return f"{two / one:.1f} times lower than"
+    return f"{one / two:.1f} times" if one >= 1.95 * two else f"{abs(one - two) / two:.0%} {side}"
+
+
+def _with_range(row: Row, name: str, unit: str) -> str:
+    low, high = map(figure, row.spread.get(name, (0.0, 0.0)))
+    return f"{_shown(row, name)} {unit}" + (f" (seeds: {low} to {high})" if low != high else "")
+
+
+# --- explanations ---------------------------------------------------------------------------------
+
+
+def _fast_paths(rows: list[Row]) -> list[str]:
+    """Explain a protocol whose writes are slower although it has a fast path."""
+    name = "write_latency_ms_p50"
+    plain = [_value(row, name) for row in rows if row.fast_path_share is None]
+    lines = []
+    for row in rows:
+        if row.fast_path_share is None or row.figures[name] is None:
+            continue
+        share = f"{row.fast_path_share:.0%} of its writes took the fast path"
+        if not plain or _value(row, name) <= SURPRISE * min(plain):
+            lines.append(f"{row.protocol}: {share}.")
+            continue
+        runs = [run.slow_paths for run in row.runs if run.slow_paths]
+        slow = {path: statistics.median(run[path] for run in runs) for path in next(iter(runs), ())}
+        parts = [share, *(f"{part:.0%} {path}" for path, part in slow.items() if part >= 0.05)]
+        lines.append(
+            f"{row.protocol} is slower at writes ({_shown(row, name)} against "
+            f"{figure(min(plain))} ms): {'; '.join(parts)}."
+        )
+    return lines
+
+
+def _against_baseline(found: Comparison, contenders: list[Row]) -> list[str]:
+    name = "latency_ms_p50"
+    base = next((row for row in found.rows if row.baseline and row.figures.get(name)), None)
+    rows = [row for row in contenders if row.figures[name] is not None]
+    if base is None or not rows:
+        return []
+    if favours_the_near(found):
+        return [
+            f"{base.protocol} is not comparable here: in a closed loop, the clients next to its "
+            "server send most of the requests. Offer a fixed load, as in ycsb-a:rate_total=200."
+        ]
+    best = min(rows, key=lambda row: _value(row, name))
+    text = (
+        f"Replication costs latency: a median of {_shown(best, name)} ms ({best.protocol}) against "
+        f"{_shown(base, name)} ms for one server"
+    )
+    if _value(best, name) <= _value(base, name):
+        text = text.replace("Replication costs latency: a median", "Against the baseline: a median")
+    if best.figures["unavailable_s"] or base.figures["unavailable_s"]:
+        down = _shown(best, "unavailable_s"), _shown(base, "unavailable_s")
+        text += f". Downtime is {down[0]} s against {down[1]} s"
+    return [f"{text}."]
+
+
+def _leaders(rows: list[Row]) -> list[str]:
+    """Say where a leader ended if that is not where it started."""
+    moves = []
+    for row in rows:
+        ends = [run.leader_region_at_end for run in row.runs if run.leader_region]
+        moved = Counter(end for end in ends if end != row.leader_region)
+        if moved:
+            places = " or ".join(str(region) for region, _ in moved.most_common())
+            seeds = f" ({moved.total()} of {len(ends)} seeds)" if len(ends) > 1 else ""
+            moves.append(f"{row.protocol} in {places}{seeds}")
+    if not moves:
+        return []
+    return [f"Some leaders did not return, and latency reflects where they ended: {listed(moves)}."]
+
+
+def _shown(row: Row, name: str) -> str:
+    return figure(row.figures[name])
+
+
+def _value(row: Row, name: str) -> float:
+    value = row.figures.get(name)
+    if value is None:
+        return 0.0 if METRICS[name].better == "higher" else math.inf
+    return value

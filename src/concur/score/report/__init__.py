@@ -1,0 +1,1 @@
+"""Present a comparison as charts, an HTML page or a notebook table."""

@@ -1,0 +1,393 @@
+"""The charts of a comparison."""
+
+from bisect import bisect_left
+from collections.abc import Callable
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any
+
+from concur._internal.drawing.palette import FAULT, INK, MUTED, PAPER, Look, looks
+from concur.errors import BadInput
+from concur.plot.canvas import (
+    FONT,
+    HALF_IN,
+    WIDE_IN,
+    WITH_PYPLOT,
+    Chart,
+    canvas,
+    few_ticks,
+    plain_numbers,
+    require_matplotlib,
+    short,
+)
+from concur.score.formatting import figure, numbered
+from concur.score.results import Comparison, Row
+from concur.score.run import BINS, latency_ms
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+
+def appearance(found: Comparison) -> dict[str, Look]:
+    """How each protocol looks, by its label."""
+    chosen = looks([row.baseline for row in found.rows])
+    return {row.protocol: look for row, look in zip(found.rows, chosen, strict=True)}
+
+
+def drawable(found: Comparison) -> list[Row]:
+    """The rows that have figures."""
+    return [row for row in found.rows if row.figures]
+
+
+# --- the charts -----------------------------------------------------------------------------------
+
+
+def timeline(found: Comparison) -> Chart:
+    """Completed commands over time, one panel for each protocol, faults shaded."""
+    rows = drawable(found)
+    seconds = max(row.runs[0].seconds or found.setting.seconds for row in rows)
+    told = found.stories[found.seeds[0]]
+    each = 0.85 if len(rows) <= 6 else 0.6 if len(rows) <= 12 else 0.42
+    with canvas(WIDE_IN, 0.75 + each * len(rows)) as (drawn, size):
+        panels = drawn.subplots(len(rows), 1, sharex=True, squeeze=False)[:, 0]
+        for axes, row in zip(panels, rows, strict=True):
+            _panel(axes, row, appearance(found)[row.protocol], seconds, zero=each > 0.5)
+            for fault in told:
+                axes.axvspan(
+                    fault.from_s, fault.to_s, color=FAULT, alpha=0.22, linewidth=0, zorder=0.5
+                )
+            if found.setting.warmup_s:
+                axes.axvspan(0, found.setting.warmup_s, color=MUTED, alpha=0.12, linewidth=0,
+                             zorder=0.5)  # fmt: skip
+        _tags(panels[0], [(fault.from_s, fault.to_s) for fault in told], seconds)
+        panels[-1].set_xlabel("seconds of the run")
+        panels[-1].set_xlim(0, seconds)
+        drawn.subplots_adjust(
+            left=_room(rows) + 0.065,
+            right=0.985,
+            top=1 - 0.28 / size,
+            bottom=0.42 / size,
+            hspace=0.22,
+        )
+        what = "; ".join(
+            f"{row.protocol}: {sum(row.runs[0].timeline):,} commands, "
+            f"down for {figure(row.runs[0].metrics['unavailable_s'])} s"
+            for row in rows
+        )
+        return Chart(drawn, "timeline", "Throughput over time", what)
+
+
+PER_BAR_MIN = 20
+"""Bars of the timeline are merged while they hold fewer commands than this."""
+
+
+def _panel(axes: "Axes", row: Row, look: Look, seconds: float, *, zero: bool) -> None:
+    counts = row.runs[0].timeline
+    merged = next(n for n in (1, 2, 3, 5) if n == 5 or n * sum(counts) >= PER_BAR_MIN * BINS)
+    width = (row.runs[0].seconds or seconds) / BINS * merged
+    rates = [sum(counts[i : i + merged]) / width for i in range(0, BINS, merged)]
+    edges = [i * width for i in range(len(rates) + 1)]
+    axes.stairs(rates, edges, fill=True, color=look.colour, alpha=0.35, linewidth=0)
+    axes.stairs(rates, edges, color=look.colour, linewidth=1.0)
+    peak = max(rates, default=0.0) or 1.0
+    axes.set_ylim(0, peak * 1.08)
+    axes.set_yticks([0, peak], ["0" if zero else "", f"{figure(peak)}/s"])
+    axes.tick_params(axis="both", length=2)
+    axes.annotate(short(row.protocol, NAME_MAX), (0, 0.5), (-42, 0), xycoords="axes fraction",
+                  textcoords="offset points", ha="right", va="center", color=INK)  # fmt: skip
+
+
+def _over(axes: "Axes") -> Any:
+    """Coordinates whose x is seconds and whose y is a share of the panel's height."""
+    return axes.get_xaxis_transform()
+
+
+def letters(count: int) -> list[str]:
+    """A, B ... Z, AA, AB ...: the tags of faults."""
+    alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+    return [
+        (alphabet[i // 26 - 1] if i >= 26 else "") + alphabet[i % 26]
+        for i in range(min(count, 702))
+    ]
+
+
+def _tags(axes: "Axes", spans: "list[tuple[float, float]]", seconds: float) -> None:
+    """Draw a letter over each fault, moved right where it would overlap the one before."""
+    last = -seconds
+    for tag, (start, end) in zip(letters(len(spans)), spans, strict=False):
+        middle = (start + end) / 2
+        at = max(middle, last + seconds * 0.014 * len(tag))
+        if at > seconds:
+            return
+        last = at
+        axes.text(at, 1.06, tag, transform=_over(axes), ha="center", color=INK, fontsize=FONT - 1,
+                  fontweight="bold")  # fmt: skip
+
+
+def latencies(found: Comparison) -> Chart:
+    """The distribution of latency: all commands on the left, the slowest tenth on the right."""
+    rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
+    look = appearance(found)
+    height = max(3.3, 0.6 + 0.17 * len(rows))
+    with canvas(WIDE_IN, height) as (drawn, size):
+        whole, tail = drawn.subplots(1, 2)
+        curves = {row.protocol: _cumulated(row) for row in rows}
+        for row in rows:
+            chosen = look[row.protocol]
+            x, shares = curves[row.protocol]
+            style: dict[str, Any] = {
+                "color": chosen.colour, "linestyle": chosen.line, "linewidth": 1.6,
+            }  # fmt: skip
+            whole.step(x, [100 * share for share in shares], where="post", **style)
+            tail.step(x, [max(1 - share, 1e-9) for share in shares], where="post", **style)
+        whole.set_ylim(0, 101)
+        whole.set_ylabel("% of the commands answered within")
+        tail.set_yscale("log")
+        tail.set_ylim(0.12, 0.00009)
+        tail.set_yticks([0.1, 0.01, 0.001, 0.0001], ["90 %", "99 %", "99.9 %", "99.99 %"])
+        tail.minorticks_off()
+        for axes in (whole, tail):
+            axes.set_xscale("log")
+            axes.set_xlabel("latency, ms (logarithmic)")
+            axes.grid(True, axis="both")
+        _limits(whole, tail, [x for x, _ in curves.values()])
+        whole.set_title("all commands", loc="left", color=MUTED)
+        tail.set_title("the slowest tenth, magnified", loc="left", color=MUTED)
+        drawn.subplots_adjust(
+            left=0.06,
+            right=1 - _room(rows) - 0.05,
+            top=1 - 0.3 / size,
+            bottom=0.45 / size,
+            wspace=0.2,
+        )
+        _key(drawn, rows, look, size)
+        what = "; ".join(
+            f"{row.protocol}: median {figure(row.figures['latency_ms_p50'])} ms, "
+            f"99 % within {figure(row.figures['latency_ms_p99'])} ms"
+            for row in rows
+        )
+        return Chart(drawn, "latency", "Latency distribution", what)
+
+
+def _cumulated(row: Row) -> tuple[list[float], list[float]]:
+    counts: dict[int, int] = {}
+    for run in row.runs:
+        for step, count in run.latencies.items():
+            counts[step] = counts.get(step, 0) + count
+    steps = sorted(counts)
+    total = sum(counts.values())
+    shares = [done / total for done in accumulate(counts[step] for step in steps)]
+    return [latency_ms(steps[0] - 1), *map(latency_ms, steps)], [0.0, *shares]
+
+
+def _limits(whole: "Axes", tail: "Axes", curves: "list[list[float]]") -> None:
+    """Both panels show the same latencies."""
+    least = min((x[0] for x in curves), default=1.0)
+    most = max((x[-1] for x in curves), default=10.0)
+    for axes in (whole, tail):
+        axes.set_xlim(least / 1.1, most * 1.15)
+        plain_numbers(axes.xaxis)
+
+
+def _key(drawn: "Figure", rows: "list[Row]", look: dict[str, Look], size: float) -> None:
+    """Draw a legend in the margin on the right."""
+    from matplotlib.lines import Line2D
+
+    for place, row in enumerate(rows):
+        chosen = look[row.protocol]
+        y = 1 - (0.42 + 0.17 * place) / size
+        x = 1 - _room(rows) - 0.035
+        style: dict[str, Any] = {"color": chosen.colour, "linestyle": chosen.line}
+        drawn.add_artist(Line2D([x, x + 0.026], [y, y], linewidth=1.8, **style))
+        drawn.text(x + 0.032, y, short(row.protocol, NAME_MAX), va="center", color=INK)
+
+
+QUANTILES = (0.1, 0.5, 0.9, 0.99, 0.999)
+
+
+def ladder(found: Comparison) -> Chart:
+    """Quantiles of latency, a line for each protocol: what stays readable where curves do not."""
+    rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
+    rows.sort(key=lambda row: _number(row, "latency_ms_p50"))
+    look = appearance(found)
+    with canvas(WIDE_IN, 0.6 + 0.26 * len(rows)) as (drawn, size):
+        axes = drawn.subplots()
+        for place, row in enumerate(rows):
+            chosen = look[row.protocol].colour
+            low, middle, high, slow, slowest = _quantiles(row)
+            axes.plot([low, slowest], [place, place], color=chosen, linewidth=1.2)
+            axes.plot([low, high], [place, place], color=chosen, linewidth=6, alpha=0.45,
+                      solid_capstyle="butt")  # fmt: skip
+            axes.plot([slow, slowest], [place, place], "|", color=chosen, markersize=9,
+                      markeredgewidth=1.6)  # fmt: skip
+            axes.plot([middle], [place], look[row.protocol].marker, color=chosen, markersize=6.5,
+                      markeredgecolor=PAPER)  # fmt: skip
+        axes.set_xscale("log")
+        plain_numbers(axes.xaxis)
+        axes.set_yticks(range(len(rows)), [short(row.protocol, NAME_MAX) for row in rows])
+        axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+        axes.set_ylim(len(rows) - 0.4, -0.6)
+        axes.spines["left"].set_visible(False)
+        axes.set_xlabel("latency, ms (logarithmic; less is better: left)")
+        axes.grid(True, axis="both")
+        drawn.subplots_adjust(left=_room(rows) + 0.02, right=0.985, top=0.985, bottom=0.45 / size)
+        what = "; ".join(
+            f"{row.protocol}: median {figure(row.figures['latency_ms_p50'])} ms, "
+            f"99 % within {figure(row.figures['latency_ms_p99'])} ms"
+            for row in rows
+        )
+        return Chart(drawn, "latency", "Latency distribution", what)
+
+
+def _quantiles(row: Row) -> list[float]:
+    """The latencies in ms within which those shares of the commands were answered."""
+    latency, shares = _cumulated(row)
+    return [latency[min(bisect_left(shares, share), len(latency) - 1)] for share in QUANTILES]
+
+
+CURVES_MAX = 8
+"""With more protocols, curves of their latencies could not be told apart."""
+
+REGION_ROW_IN = 0.17
+
+
+def regions(found: Comparison) -> Chart:
+    """Draw the median latency of each protocol in each client region."""
+    rows = [row for row in drawable(found) if row.latency_ms_by_region]
+    each, look = [row.latency_ms_by_region for row in rows], appearance(found)
+    names = sorted({region for latencies in each for region in latencies})
+    height = max(1.0 + len(names) * (0.2 + 0.07 * len(rows)), 0.8 + REGION_ROW_IN * len(rows))
+    with canvas(WIDE_IN, height) as (drawn, size):
+        axes = drawn.subplots()
+        step = 0.8 / len(rows)
+        for place, (row, latencies) in enumerate(zip(rows, each, strict=True)):
+            axes.barh(
+                [names.index(region) - 0.4 + (place + 0.5) * step for region in latencies],
+                [latency["p50"] for latency in latencies.values()],
+                height=0.85 * step,
+                color=look[row.protocol].colour,
+                alpha=0.55 if look[row.protocol].dash else 0.9,
+            )
+        axes.set_yticks(range(len(names)), [short(name, NAME_MAX) for name in names])
+        axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+        axes.invert_yaxis()
+        axes.set_xlabel("median latency, ms")
+        axes.grid(True, axis="x")
+        drawn.subplots_adjust(
+            left=_share(names) + 0.02, right=1 - _room(rows) - 0.05, top=0.98, bottom=0.45 / size
+        )
+        _key(drawn, rows, look, size)
+        what = "; ".join(f"{row.protocol}: {len(row.latency_ms_by_region)} regions" for row in rows)
+        return Chart(drawn, "regions", "Median latency by client region", what)
+
+
+def sweep(found: Comparison) -> Chart:
+    """Draw latency against throughput along each protocol's sweep, with a ring at its knee."""
+    swept = [(row, row.sweep) for row in found.rows if row.sweep]
+    rows, look = [row for row, _ in swept], appearance(found)
+    with canvas(WIDE_IN, max(4.0, 0.6 + 0.17 * len(rows))) as (drawn, size):
+        axes = drawn.subplots()
+        described = []
+        for row, steps in swept:
+            chosen = look[row.protocol]
+            axes.plot(
+                [point.throughput for point in steps.points],
+                [point.latency_ms_mean for point in steps.points],
+                color=chosen.colour, linestyle=chosen.line, marker=chosen.marker, markersize=3.5,
+                linewidth=1.4,
+            )  # fmt: skip
+            knee = steps.knee if steps.beyond_knee else None
+            if knee is not None:
+                axes.plot([knee.throughput], [knee.latency_ms_mean], "o", markersize=11,
+                          markerfacecolor="none", markeredgecolor=chosen.colour)  # fmt: skip
+            where = f"knee at {figure(knee.offered)} commands/s" if knee else "no knee found"
+            described.append(f"{row.protocol}: {where}")
+        axes.set_xscale("log")
+        axes.set_yscale("log")
+        plain_numbers(axes.xaxis)
+        plain_numbers(axes.yaxis)
+        axes.set_xlabel("answered commands/s")
+        axes.set_ylabel("mean latency, ms")
+        axes.grid(True)
+        drawn.subplots_adjust(left=0.07, right=1 - _room(rows) - 0.05, top=0.97, bottom=0.45 / size)
+        _key(drawn, rows, look, size)
+        return Chart(drawn, "sweep", "Throughput against latency", "; ".join(described))
+
+
+def figure_of(found: Comparison, name: str) -> "Figure":
+    """Return the chart `latency`, `regions`, `timeline` or `sweep` as a pyplot figure.
+
+    Raises BadInput if matplotlib is missing or the comparison has no data for it.
+    """
+    require_matplotlib()
+    found, _ = numbered(found)
+    if name == "sweep" and not any(row.sweep for row in found.rows):
+        raise BadInput("plot_sweep: there is no sweep, expected compare(..., sweep=True)")
+    if not any(row.figures.get("latency_ms_p50") for row in found.rows):
+        raise BadInput(f"plot_{name}: no protocol has metrics, expected a valid run with answers")
+    draw: dict[str, Callable[[Comparison], Chart]] = {
+        "latency": ladder if len(drawable(found)) > CURVES_MAX else latencies,
+        "regions": regions,
+        "timeline": timeline,
+        "sweep": sweep,
+    }
+    token = WITH_PYPLOT.set(True)
+    try:
+        return draw[name](found).figure
+    finally:
+        WITH_PYPLOT.reset(token)
+
+
+def _room(rows: "list[Row]") -> float:
+    return _share([row.protocol for row in rows])
+
+
+def _share(names: list[str]) -> float:
+    """Return the share of a wide chart that the longest name takes."""
+    longest = max(len(short(name, NAME_MAX)) for name in names)
+    return longest * FONT * 0.58 / 72 / WIDE_IN + 0.004
+
+
+NAME_MAX = 36
+"""Longer names are cut in charts; the tables have them whole. The longest of Concur's own fits,
+with a number behind it."""
+
+
+def bars(found: Comparison, name: str, title: str, unit: str) -> Chart:
+    """One bar for each protocol, with its figure and, over several seeds, its spread.
+
+    Two handfuls and more are sorted, least first.
+    """
+    rows = [row for row in drawable(found) if row.figures[name] is not None]
+    if len(rows) > CURVES_MAX:
+        rows.sort(key=lambda row: _number(row, name))
+    look = appearance(found)
+    with canvas(HALF_IN, 0.5 + 0.26 * max(len(rows), 2)) as (drawn, size):
+        axes = drawn.subplots()
+        most = max((row.spread.get(name, (0, _number(row, name)))[1] for row in rows), default=0)
+        for place, row in enumerate(rows):
+            value = _number(row, name)
+            axes.barh(place, value, color=look[row.protocol].colour, height=0.62, alpha=0.85)
+            end = value
+            if name in row.spread:
+                low, high = row.spread[name]
+                axes.plot([low, high], [place, place], color=INK, linewidth=1.0)
+                axes.plot([low, high], [place, place], "|", color=INK, markersize=5)
+                end = high
+            axes.text(end + (most or 1) * 0.02, place, figure(row.figures[name]), va="center")
+        axes.set_yticks(range(len(rows)), [short(row.protocol, NAME_MAX) for row in rows])
+        axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
+        axes.set_ylim(max(len(rows), 2) - 0.5, -0.5)
+        axes.set_xlim(0, (most or 1) * 1.16)
+        axes.spines["left"].set_visible(False)
+        axes.xaxis.set_major_locator(few_ticks())
+        axes.set_xlabel(unit)
+        axes.grid(True, axis="x")
+        left = max(0.3, 2 * _room(rows) + 0.02)
+        drawn.subplots_adjust(left=left, right=0.985, top=0.985, bottom=0.44 / size)
+        what = "; ".join(f"{row.protocol}: {figure(row.figures[name])} {unit}" for row in rows)
+        return Chart(drawn, name.replace("_", "-"), title, what)
+
+
+def _number(row: Row, name: str) -> float:
+    return row.figures[name] or 0.0

@@ -1,0 +1,1 @@
+"""The peer transport: framed messages over TCP, optionally with TLS."""

@@ -1,0 +1,154 @@
+"""All TLS contexts are built here, so that every part of Concur accepts the same certificates.
+
+Peers use mutual TLS: each shows a certificate that the cluster's authority signed. Addresses
+change, so a certificate names no host. It names every id that its owner claims in the handshake
+(`concur.serve.net.handshake`), as a DNS name or URI in the subject alternative name, or as the
+common name. The Redis and admin endpoints show the node's certificate and ask for a password or
+token.
+
+`ssl.create_default_context` is not used with a cluster's authority: it compares host names, and
+from Python 3.13 on it rejects an authority made by plain `openssl req -x509`.
+"""
+
+import ssl
+from pathlib import Path
+from typing import Any
+
+from concur.errors import BadInput
+from concur.serve.net.addresses import is_loopback, split_address
+from concur.serve.system.paths import expand
+
+
+def server_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
+    """For the side that listens. Raises BadInput, naming the file that is wrong."""
+    return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
+
+
+def door_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
+    """Return `listener_context`, after checking that `authority` is usable. Raises BadInput."""
+    context = listener_context(certificate, key)
+    _load_authority(context, authority)
+    return context
+
+
+def listener_context(certificate: str | Path, key: str | Path) -> ssl.SSLContext:
+    """Return the context of an endpoint whose clients show no certificate. Raises BadInput."""
+    context = _new_context(ssl.PROTOCOL_TLS_SERVER)
+    _load_certificate(context, certificate, key)
+    return context
+
+
+def verifying_context(
+    authority: str | Path | None, option: str = "TLS authority"
+) -> ssl.SSLContext:
+    """Return the context of a client that verifies the server and shows no certificate.
+
+    With an `authority`, every certificate that it signed is accepted at any address. With None,
+    the system's authorities are trusted and the host name must match. `option` names the file in
+    errors. Raises BadInput.
+    """
+    if authority is None:
+        return ssl.create_default_context()
+    context = _new_context(ssl.PROTOCOL_TLS_CLIENT)
+    _load_authority(context, authority, option)
+    return context
+
+
+def client_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
+    """For the side that dials. Raises BadInput, naming the file that is wrong."""
+    return _context(ssl.PROTOCOL_TLS_CLIENT, certificate, key, authority)
+
+
+def certificate_names(certificate: "dict[str, Any] | None") -> frozenset[str]:
+    """Whom a verified certificate names, as `ssl.SSLSocket.getpeercert` gives it."""
+    if not certificate:
+        return frozenset()
+    alternative = {
+        name for kind, name in certificate.get("subjectAltName", ()) if kind in ("DNS", "URI")
+    }
+    common = {
+        value
+        for part in certificate.get("subject", ())
+        for kind, value in part
+        if kind == "commonName"
+    }
+    return frozenset(alternative | common)
+
+
+def is_mutual(context: "ssl.SSLContext | None") -> bool:
+    """Whether a listener with this context lets in only those who show a certificate."""
+    return context is not None and context.verify_mode == ssl.CERT_REQUIRED
+
+
+def refuse_exposed(
+    address: str,
+    guarded: bool,
+    *,
+    server: str = "peers",
+    needs: str = "mutual TLS",
+    insecure: bool = False,
+) -> None:
+    """Raise BadInput if other machines can reach `address` and nothing guards it.
+
+    `needs` names what would guard the `server`; `insecure`: its owner wants it all the same.
+    """
+    host, _ = split_address(address, server)
+    if not (guarded or insecure or is_loopback(host)):
+        raise BadInput(
+            f"{server} at {address}: other machines can reach it, and it lacks {needs}; "
+            "expected that, or a loopback address such as 127.0.0.1, or insecure = true in "
+            "[security], or --insecure, where something else guards it"
+        )
+
+
+def _context(
+    protocol: int, certificate: str | Path, key: str | Path, authority: str | Path
+) -> ssl.SSLContext:
+    context = _new_context(protocol)
+    context.verify_mode = ssl.CERT_REQUIRED
+    _load_certificate(context, certificate, key)
+    _load_authority(context, authority)
+    return context
+
+
+def _new_context(protocol: int) -> ssl.SSLContext:
+    context = ssl.SSLContext(protocol)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.check_hostname = False  # certificates name ids, not hosts
+    return context
+
+
+def _readable(path: str | Path, what: str) -> Path:
+    expanded = expand(path)
+    try:
+        expanded.open("rb").close()
+    except OSError as error:
+        raise BadInput(
+            f"{what} {path}: cannot be read: {error.strerror}, expected a PEM file"
+        ) from None
+    return expanded
+
+
+def _load_certificate(context: ssl.SSLContext, certificate: str | Path, key: str | Path) -> None:
+    files = _readable(certificate, "TLS certificate"), _readable(key, "TLS key")
+    try:
+        # Without the callback, OpenSSL would prompt for a password on the terminal.
+        context.load_cert_chain(*files, password=lambda: "")
+    except (ssl.SSLError, ValueError) as error:
+        reason = getattr(error, "reason", None) or error
+        raise BadInput(
+            f"TLS certificate {certificate} with key {key}: {reason}, expected PEM files of a "
+            "certificate and its unencrypted key"
+        ) from None
+
+
+def _load_authority(
+    context: ssl.SSLContext, authority: str | Path, what: str = "TLS authority"
+) -> None:
+    try:
+        context.load_verify_locations(_readable(authority, what))
+    except ssl.SSLError as error:
+        reason = error.reason or error
+        raise BadInput(
+            f"{what} {authority}: {reason}, expected a PEM file of certificates"
+        ) from None

@@ -1,0 +1,1 @@
+"""Operating a node: the admin HTTP endpoint, readiness, metrics, profiling and warnings."""

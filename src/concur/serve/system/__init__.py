@@ -1,0 +1,1 @@
+"""The node's operating-system process: event loop, signals, clock and resource limits."""
