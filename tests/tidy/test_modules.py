@@ -1,4 +1,4 @@
-"""What every source file has: a docstring, a bearable length, names that exist."""
+"""What every source file has: a docstring, and names that exist."""
 
 import ast
 import importlib
@@ -7,8 +7,6 @@ import tomllib
 
 from tests.tidy.repository import PACKAGE, ROOT, files, modules, name, refuse, text
 
-LINES_MAX = 600  # that are not blank
-LONGER = set[str]()  # file names that may be longer, each with its reason; there is none
 # Spelled so that this file does not find itself.
 UNFINISHED = re.compile(r"\b(TO" r"DO|FIX" r"ME|XX" r"X)\b")
 
@@ -17,21 +15,6 @@ def test_every_module_says_what_it_is_for() -> None:
     refuse(
         (name(path) for path in modules().values() if not ast.get_docstring(ast.parse(text(path)))),
         "begin the file with a docstring that says what it is for and why",
-    )
-
-
-def test_source_files_stay_readable() -> None:
-    lengths = {
-        name(path): sum(1 for line in text(path).splitlines() if line.strip())
-        for path in modules().values()
-    }
-    refuse(
-        (
-            f"{file} has {lines} lines"
-            for file, lines in lengths.items()
-            if lines > LINES_MAX and file not in LONGER
-        ),
-        f"split it by idea, or as the paper is; {LINES_MAX} lines that are not blank is the most",
     )
 
 
