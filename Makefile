@@ -10,11 +10,12 @@ LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-lowest verify lint fix bench campaign clean env-plots env-dev
+.PHONY: help demo test test-long test-lowest verify lint fix bench campaign clean env-plots env-dev
 
 help:
 	@echo "make demo         compare the protocols under faults, write concur-report.html"
 	@echo "make test         run the tests"
+	@echo "make test-long    run the tests with more seeds and larger bounds"
 	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
 	@echo "make verify       ruff, mypy and the tests; changes no file of yours"
 	@echo "make lint         the first half of verify: ruff and mypy"
@@ -30,6 +31,9 @@ demo: env-plots
 # Tests that must not run side by side share @pytest.mark.xdist_group("processes").
 test: env-dev
 	$(BIN)/python -m pytest -n auto --dist loadgroup $(PYTEST_ARGS)
+
+test-long: env-dev
+	CONCUR_TEST_LONG=1 $(BIN)/python -m pytest -n auto --dist loadgroup -m 'not campaign' $(PYTEST_ARGS)
 
 # In a virtualenv of its own. The oldest Python by default: old releases have no wheels for new ones.
 test-lowest:
