@@ -13,10 +13,10 @@ import pytest
 from concur._internal.drawing.layout import width
 from concur._internal.drawing.palette import style_of
 from concur._internal.rng import Stream
+from concur.faults.timeline import FaultSpan
 from concur.plot.diagram import draw
 from concur.plot.recorder import NEVER, Arrow, Mark, Span, Told
 from concur.protocols.multi_paxos.messages import Heartbeat, LearnRequest
-from concur.score.faults import Shown
 from tests.cli.helpers import concur
 from tests.tidy.repository import ROOT
 
@@ -121,7 +121,7 @@ def test_lost_copied_and_unfinished_messages_look_different() -> None:
 
 
 def test_many_faults_at_a_time_stand_side_by_side_and_inside_the_picture() -> None:
-    faults = [Shown(0.0001 * i, 0.002, f"fault number {i} of many") for i in range(15)]
+    faults = [FaultSpan(0.0001 * i, 0.002, f"fault number {i} of many") for i in range(15)]
     svg = draw(told([arrow("r1", "r2", 0, 100)], faults=faults), title="faults")
     bars = re.findall(r'class="fault" x="([\d.]+)"', svg)
     assert len(set(bars)) == 15
@@ -139,7 +139,7 @@ def test_everything_from_outside_is_escaped() -> None:
             [arrow("r1", "r2", 0, 100)],
             [mark],
             leading=[Span("r1", 0, NEVER, NASTY)],
-            faults=[Shown(0.0, 0.001, NASTY)],
+            faults=[FaultSpan(0.0, 0.001, NASTY)],
         ),
         title=NASTY,
         note=NASTY,

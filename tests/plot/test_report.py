@@ -10,6 +10,7 @@ from xml.etree import ElementTree
 import msgspec
 import pytest
 
+from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import HUES, VARIABLES, looks
 from concur._internal.output import check_target
 from concur.errors import BadInput
@@ -228,7 +229,7 @@ def test_faults_are_listed_with_their_letters(text: str) -> None:
         "A 6.0–7.5 s crash of r1",  # noqa: RUF001
         "B 8.0–9.7 s crash of r2",  # noqa: RUF001
     ]
-    assert charts.letters(28)[-3:] == ["Z", "AA", "AB"]
+    assert letters(28)[-3:] == ["Z", "AA", "AB"]
 
 
 def test_the_file_appears_whole_or_not_at_all(

@@ -3,11 +3,11 @@
 import math
 
 from concur._internal.rng import Stream
+from concur.faults.timeline import FaultSpan
 from concur.histories import Verdict
 from concur.properties import Violation
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.unreplicated import Unreplicated
-from concur.score.faults import Shown
 from concur.score.results import Comparison, Row, row_of
 from concur.score.run import BINS, LATENCY_STEPS, Run
 from concur.score.setting import setting
@@ -91,7 +91,7 @@ def configurations(count: int) -> list[Row]:
 def comparison(
     rows: list[Row], seeds: tuple[int, ...] = (0,), network: str = "wan-5", faults: int = 2
 ) -> Comparison:
-    told = tuple(Shown(6.0 + 2 * i, 7.5 + 2.2 * i, f"crash of r{i + 1}") for i in range(faults))
+    told = tuple(FaultSpan(6.0 + 2 * i, 7.5 + 2.2 * i, f"crash of r{i + 1}") for i in range(faults))
     return Comparison(
         setting=setting(network=network, seconds=30.0),
         faults="leader-crash,partition",

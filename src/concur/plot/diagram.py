@@ -15,12 +15,11 @@ from html import escape
 from itertools import pairwise
 from pathlib import Path
 
-from concur._internal.drawing.layout import FONT, WIDE, Heights, Labels, Point, width
+from concur._internal.drawing.layout import FONT, WIDE, Heights, Labels, Point, letters, width
 from concur._internal.drawing.palette import style_of
 from concur._internal.output import write_whole
+from concur.faults.timeline import FaultSpan
 from concur.plot.recorder import DECIDED, NEVER, Arrow, Mark, Span, Told
-from concur.score.faults import Shown
-from concur.score.report.charts import letters
 
 LEFT, TOP = 92.0, 104.0
 """Room for the times on the left, and for the title and the names at the top."""
@@ -423,7 +422,7 @@ class _Drawing:
             )
         return found
 
-    def _extent(self, fault: Shown) -> tuple[float, float]:
+    def _extent(self, fault: FaultSpan) -> tuple[float, float]:
         span = Span("", round(fault.from_s * 1e9), round(fault.to_s * 1e9), "")
         low, high = self._height(span)
         return low, max(high, low + 6)
@@ -500,7 +499,7 @@ def _wrapped(text: str, room: float, lines: int = 9) -> list[str]:
     return found if len(found) <= lines else [*found[: lines - 1], f"{found[lines - 1]} …"]
 
 
-def _lanes(faults: list[Shown]) -> list[int]:
+def _lanes(faults: list[FaultSpan]) -> list[int]:
     """Which of the bars on the right each fault has, so that none covers another."""
     ends: list[float] = []
     found = []

@@ -15,10 +15,10 @@ import msgspec
 from concur._internal.inputs import parse_json
 from concur.effects import Complete, Decide, Invoke, Observe, Start, Timer
 from concur.errors import BadInput
+from concur.faults.timeline import FaultSpan, describe_fault
 from concur.machines import machine
 from concur.manual.render import Renderer
 from concur.plot.recorder import NEVER, Arrow, Witness
-from concur.score.faults import Shown, in_words
 from concur.simulate.trace import Header, lines
 
 SLACK_NS = 10_000_000
@@ -175,7 +175,9 @@ class FileWitness(Witness):
             if fault.at_s < heal_s:
                 end_s = min(fault.at_s + fault.for_s, heal_s) if fault.for_s else heal_s
                 end_s = fault.at_s if fault.momentary else end_s
-                self._faults.append(Shown(fault.at_s, end_s, f"scheduled: {in_words(fault)}"))
+                self._faults.append(
+                    FaultSpan(fault.at_s, end_s, f"scheduled: {describe_fault(fault)}")
+                )
 
 
 def _address(node: str, path: str) -> str:

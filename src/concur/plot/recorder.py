@@ -29,9 +29,9 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.faults.catalogue import hosts_of
+from concur.faults.timeline import FaultSpan, describe_fault
 from concur.manual.render import Renderer
 from concur.parts.batching import Batching
-from concur.score.faults import Shown, in_words
 from concur.simulate.trace import Recorder
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ class Told(msgspec.Struct, frozen=True):
     marks: list[Mark]
     leading: list[Span]
     down: list[Span]
-    faults: list[Shown]
+    faults: list[FaultSpan]
     hidden: Counter[str]
     event_ns: int = 0
 
@@ -165,7 +165,7 @@ class Witness(Recorder):
         self._elected: list[tuple[int, str]] = []
         self._downs: list[Span] = []
         self._down: dict[str, Span] = {}
-        self._faults: list[Shown] = []
+        self._faults: list[FaultSpan] = []
         self._on_way: dict[tuple[int, str, str], deque[tuple[Arrow, bool]]] = {}
         self._in_inbox: dict[tuple[int, str, str], deque[Arrow]] = {}
         self._dropped = self._doubled = self._withheld = 0
@@ -401,13 +401,13 @@ class Witness(Recorder):
         withheld = sum(n for key, n in count.items() if key.startswith("withheld: "))
         happened, self._withheld = withheld == self._withheld, withheld
         if happened:
-            what = in_words(fault)
+            what = describe_fault(fault)
             if "leader" in hosts_of(fault) and self._world.leader:
                 what = what.replace("leader", f"leader {self._world.leader}", 1)
             begin_ns = self._world.now
             if type(fault).momentary:
                 end_ns = begin_ns
-            self._faults.append(Shown(begin_ns / 1e9, end_ns / 1e9, what))
+            self._faults.append(FaultSpan(begin_ns / 1e9, end_ns / 1e9, what))
 
     # --- keeping ----------------------------------------------------------------------------------
 

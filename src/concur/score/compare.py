@@ -16,9 +16,10 @@ from concur.base import Protocol
 from concur.errors import BadInput, InputWarning, whole
 from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
+from concur.faults.timeline import FaultSpan as Shown
 from concur.machines import Machine
 from concur.score.candidates import Named, chosen
-from concur.score.faults import Shown, fitted, shown, story, withheld
+from concur.score.faults import fitted, shown, story, withheld
 from concur.score.placement import Placement, place
 from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Comparison, Row, row_of
 from concur.score.run import Run, Task, run

@@ -13,10 +13,10 @@ from itertools import zip_longest
 import msgspec
 
 from concur.base import Protocol, Tags
-from concur.faults.base import Fault
-from concur.faults.catalogue import Partition, RegionDown, without_hosts
+from concur.faults.catalogue import RegionDown, without_hosts
 from concur.faults.kinds import Cast
 from concur.faults.schedule import SPARES, Schedule, cast_of, obstacles, schedule, spares_for
+from concur.faults.timeline import FaultSpan, describe_fault
 from concur.node import Config
 from concur.simulate.networks import Network
 
@@ -199,39 +199,18 @@ def shown(
     told: Schedule,
     region_of: Callable[[str], str] | None = None,
     leaders: Sequence[str | None] = (),
-) -> "list[Shown]":
+) -> list[FaultSpan]:
     """Return the faults of a schedule as a timeline draws them, in order of time.
 
     `region_of` names a replica's region, and `leaders` the leader's when each fault began.
     """
     faults = []
     for fault, leader in zip_longest(sorted(told.faults, key=lambda f: f.at_s), leaders):
-        what = in_words(fault)
+        what = describe_fault(fault)
         if region_of is not None and not isinstance(fault, RegionDown):
             what = re.sub(r"\br\d+\b", lambda host: f"{host[0]} ({region_of(host[0])})", what)
         if leader is not None:
             what = what.replace("the leader", f"the leader ({leader})")
         end_s = min(fault.at_s + fault.for_s, told.heal_at_s) if fault.for_s else told.heal_at_s
-        faults.append(Shown(fault.at_s, end_s, what))
+        faults.append(FaultSpan(fault.at_s, end_s, what))
     return faults
-
-
-def in_words(fault: Fault) -> str:
-    """Return a fault as text that stays short however many clients it divides."""
-    if not isinstance(fault, Partition):
-        return str(fault)
-    sides = []
-    for group in fault.groups:
-        clients = sum(host.startswith("c") for host in group)
-        named = [host for host in group if not host.startswith("c")]
-        named += [f"{clients} client{'s'[: clients != 1]}"] if clients else []
-        sides.append(" ".join(named))
-    return f"partition {' | '.join(sides)}"
-
-
-class Shown(msgspec.Struct, frozen=True):
-    """A fault in words, with its start and end in seconds of the run."""
-
-    from_s: float
-    to_s: float
-    what: str

@@ -16,7 +16,7 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.score.faults import Shown
+from concur.faults.timeline import FaultSpan as Shown
 from concur.score.run import Run
 from concur.score.setting import Setting
 from concur.score.sweep import Sweep

@@ -130,3 +130,12 @@ class Labels:
 def width(text: str, size: float = FONT) -> float:
     """About how wide a text is, in pixels."""
     return len(text) * size * WIDE
+
+
+def letters(count: int) -> list[str]:
+    """A, B ... Z, AA, AB ...: the tags of faults."""
+    alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+    return [
+        (alphabet[i // 26 - 1] if i >= 26 else "") + alphabet[i % 26]
+        for i in range(min(count, 702))
+    ]

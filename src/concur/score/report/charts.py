@@ -5,6 +5,7 @@ from collections.abc import Callable
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
+from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import FAULT, INK, MUTED, PAPER, Look, looks
 from concur.errors import BadInput
 from concur.plot.canvas import (
@@ -100,15 +101,6 @@ def _panel(axes: "Axes", row: Row, look: Look, seconds: float, *, zero: bool) ->
 def _over(axes: "Axes") -> Any:
     """Coordinates whose x is seconds and whose y is a share of the panel's height."""
     return axes.get_xaxis_transform()
-
-
-def letters(count: int) -> list[str]:
-    """A, B ... Z, AA, AB ...: the tags of faults."""
-    alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
-    return [
-        (alphabet[i // 26 - 1] if i >= 26 else "") + alphabet[i % 26]
-        for i in range(min(count, 702))
-    ]
 
 
 def _tags(axes: "Axes", spans: "list[tuple[float, float]]", seconds: float) -> None:

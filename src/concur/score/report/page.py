@@ -9,6 +9,7 @@ from importlib.resources import files
 from pathlib import Path
 
 import concur
+from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import DASHES, Look, style_of
 from concur._internal.output import write_whole
 from concur.plot.canvas import Chart, require_matplotlib, svg
@@ -309,7 +310,7 @@ def _faults(found: Comparison) -> str:
     items = "".join(
         f"<li><b>{tag}</b> <span>{fault.from_s:.1f}–{fault.to_s:.1f} s</span> "  # noqa: RUF001
         f"{escape(fault.what)}</li>"
-        for tag, fault in zip(charts.letters(len(told)), told, strict=False)
+        for tag, fault in zip(letters(len(told)), told, strict=False)
     )
     return f'<ol class="faults" aria-label="Faults">{items}</ol>'
 
