@@ -1,11 +1,11 @@
-"""`MemoryDisk`: a disk in memory that forgets, fails and is damaged as told.
+"""An in-memory `Disk` that simulates power loss, I/O errors and corruption.
 
-It remembers for every file what was synced and, in order, what was written since; and the same for
-names. So at any moment it can say what a power loss may leave (`survivor`): of what was not synced
-any subset of the sectors, and any subset of the names, by the seed. A file can come back longer
-than what was written to it, with zeros.
+For each file, and for directory entries, `MemoryDisk` tracks the synced state and the later changes
+in order. `survivor` uses them to draw a state that a power loss could leave: any subset of the
+unsynced sectors and any subset of the unsynced directory changes. A file may also come back
+extended with zeros.
 
-    disk = MemoryDisk(crash_at=17)       # the 17th operation is the last one: PowerLoss
+    disk = MemoryDisk(crash_at=17)       # the 17th operation raises PowerLoss
     try:
         ...
     except PowerLoss:
@@ -24,11 +24,11 @@ from concur.serve.storage.disk import LOCK, SECTOR_BYTES, Disk, Locked, Missing
 
 
 class PowerLoss(BaseException):
-    """The power fails. Not an Exception, so that no handler of errors gets to act on it."""
+    """A simulated power loss. It is not an Exception, so that error handlers do not catch it."""
 
 
 class Inode:
-    """The content of a file: what is durable, and (at, bytes) that were written since."""
+    """The contents of a file: its durable bytes, and the (offset, data) writes since the sync."""
 
     def __init__(self, durable: bytes = b"") -> None:
         self.durable = durable
@@ -41,7 +41,7 @@ class Inode:
         return bytes(data)
 
     def survivor(self, draws: Stream, all_or_nothing: int) -> "Inode":
-        """What may be left of it: nothing of what is pending, all of it, or any sectors."""
+        """Return the file after a power loss that keeps no pending write (0), all (1), or some."""
         data = bytearray(self.durable)
         for at, written in self.pending:
             if all_or_nothing == 1:
@@ -57,14 +57,15 @@ class Inode:
 
 
 class MemoryDisk(Disk):
-    """Files by name, folders by slashes. `operations` counts what may be interrupted.
+    """A disk in memory. A slash in a file name denotes a subdirectory.
 
-    `crash_at` is the number of the operation in which the power fails, from 1 on; `fail_at` that of
-    one which fails with `error` instead, the only one. `log` names what was done, for messages.
+    `operations` counts the operations that can be interrupted, from 1. The power fails in operation
+    number `crash_at`. Operation number `fail_at`, and no other, raises OSError with the errno
+    `error`. `log` describes each operation, for failure messages.
     """
 
     concurrent = False
-    reserve_bytes = 8 * 1024  # small files stay small
+    reserve_bytes = 8 * 1024  # keeps test files small
 
     def __init__(
         self,
@@ -81,17 +82,17 @@ class MemoryDisk(Disk):
         self.operations = 0
         self.log: list[str] = []
         self._held = False
-        self._durable = dict(files or {})  # names whose entries are durable
+        self._durable = dict(files or {})  # the durable directory entries
         self._names = dict(self._durable)
         self._moves: list[tuple[tuple[str, Inode | None], ...]] = []
         self._open: dict[int, Inode] = {}
-        self._last = 1_000_000  # never the number of a real file
+        self._last = 1_000_000  # above any real file descriptor
 
-    # --- the tester's side ------------------------------------------------------------------------
+    # --- fault injection and inspection -----------------------------------------------------------
 
     def survivor(self, draws: Stream) -> "MemoryDisk":
-        """The disk after a power loss now, one of those that are possible."""
-        lucky = draws.below(4)  # 0: nothing that was not synced, 1: all of it, else any of it
+        """Return a random one of the disks that a power loss at this moment could leave."""
+        lucky = draws.below(4)  # unsynced changes kept: 0 none, 1 all, otherwise a random subset
         names = dict(self._durable)
         for move in self._moves:
             if lucky == 1 or (lucky > 1 and draws.chance(0.5)):
@@ -103,28 +104,27 @@ class MemoryDisk(Disk):
         return MemoryDisk({name: again[inode] for name, inode in names.items()})
 
     def killed(self) -> "MemoryDisk":
-        """The disk after the process was killed: all of it can be read, also what is not durable,
-        and may still be lost."""
+        """Return the disk after a process crash: unsynced data is readable, but not yet durable."""
         disk = MemoryDisk(self._durable)
         disk._names, disk._moves = self._names, self._moves
         return disk
 
     def copy(self) -> "MemoryDisk":
-        """An independent disk with the same content, all of it durable."""
+        """Return an independent disk with the same contents, all of them durable."""
         return MemoryDisk({name: Inode(inode.content()) for name, inode in self._names.items()})
 
     def files(self) -> dict[str, bytes]:
-        """All files by name, those in folders too."""
+        """Return the contents of all files by name, including those in subdirectories."""
         return {name: inode.content() for name, inode in sorted(self._names.items())}
 
     def put(self, name: str, data: bytes | None) -> None:
-        """Let a file hold that, durably; with None it is gone."""
+        """Durably set a file's contents, or remove the file if `data` is None."""
         if data is None:
             del self._names[name], self._durable[name]
         else:
             self._names[name] = self._durable[name] = Inode(data)
 
-    # --- the store's side -------------------------------------------------------------------------
+    # --- the Disk interface -----------------------------------------------------------------------
 
     def prepare(self, create: bool) -> None:
         if self._held:
@@ -160,7 +160,7 @@ class MemoryDisk(Disk):
 
     def write(self, file: int, data: Any, at: int) -> None:
         inode, whole = self._open[file], bytes(data)
-        half = at, whole[: len(whole) // 2 // SECTOR_BYTES * SECTOR_BYTES]  # sectors stay whole
+        half = at, whole[: len(whole) // 2 // SECTOR_BYTES * SECTOR_BYTES]  # sectors are atomic
 
         def write() -> None:
             inode.pending.append((at, whole))
@@ -184,7 +184,7 @@ class MemoryDisk(Disk):
         self._move(f"rename {old} to {new}", ((old, None), (new, self._names[old])))
 
     def make_folder(self, name: str) -> None:
-        """Folders come and go with what is in them."""
+        """Do nothing: a subdirectory exists as long as it contains a file."""
 
     def remove(self, name: str) -> None:
         if name in self._names:
@@ -215,7 +215,7 @@ class MemoryDisk(Disk):
         self._interrupt(what, rename)
 
     def _interrupt(self, what: str, act: Any, fail: Any = None) -> None:
-        """Do it; or fail; or lose power, a sync before it is done and all else after."""
+        """Run an operation, unless a fault is due. Power fails before a sync, after any other."""
         self.operations += 1
         self.log.append(what)
         if self.operations == self.fail_at:

@@ -1,18 +1,21 @@
-"""A conformance suite for storage: does a store keep what a protocol relies on (CORE 4, 5, 19, 20)?
+"""A conformance suite that checks whether a store provides the durability that protocols rely on.
 
     from concur.testing.storage import check_storage
     check_storage(MyStore.open)
 
-A store does all its work on files through the `Disk` that it is opened with in place of a
-directory, as `concur.serve.storage.store.Store` does; so the suite can cut the power between any
-two operations, lose any sectors that were not synced, flip bits, cut files short, and fill the
-disk. Each check runs small lives of a store beside a model of what it must remember:
+The suite opens the store with a `Disk` in place of a directory, and the store must perform all file
+operations through it, as `concur.serve.storage.store.Store` does. The suite can then cut the power
+between any two operations, lose unsynced sectors, flip bits, truncate files and fill the disk. Each
+check runs short random workloads and compares the store with a model (docs/contract.md, rules 4, 5,
+19 and 20):
 
-* **The prefix property.** After a power loss the images are those of some record, not earlier than
-  the last that a sync returned for, and not in the middle of one. That holds for what survives a
-  crash while recovering from a crash, too.
-* **No silent damage.** Whatever happens to the files, either the images are right or it is refused.
-* A sync that failed is final; a directory has one owner and one name; snapshots are there or not.
+* **Prefix property.** After a power loss, the recovered state is the result of a prefix of the
+  records that includes all synced ones. No record is applied in part. This also holds after a crash
+  during recovery.
+* **No silent damage.** Whatever happens to the files, the store either recovers the correct state
+  or fails to open.
+* A failed sync is permanent, a directory has one user at a time and one identity, and snapshots are
+  atomic.
 """
 
 import errno
@@ -43,13 +46,13 @@ from concur.testing.disks import MemoryDisk, PowerLoss
 from concur.values import Map, Set
 
 Open = Callable[..., Store]
-"""What opens a store: called as `Store.open` is, with a Disk in place of the directory."""
+"""A function that opens a store: like `Store.open`, with a Disk in place of the directory."""
 
 SEGMENT_BYTES = 16 * 1024
-"""So small that a life sees a journal begin anew several times."""
+"""Small enough that the journal rotates several times in one run."""
 LIFE_ACTS = 40
 CRASHES = 150
-"""Power losses that are tried, for an effort of 1."""
+"""The number of power losses to try at an effort of 1."""
 DAMAGES = 150
 
 
@@ -60,7 +63,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Keeper(Node[Any]):
-    """Durable fields of every sort."""
+    """A node with a durable field of every kind."""
 
     term: int = durable(0)
     leader: str | None = durable(None)
@@ -79,11 +82,11 @@ Fields = tuple[Any, ...]
 
 
 class Life:
-    """A store that is used, and beside it what it must remember.
+    """Runs random operations on a store, and models what the store must recover.
 
-    `states` are the durable fields after each record; those up to `synced` must not be lost. Of the
-    snapshots, `durable` is the index of the newest that must be there, `asked` of the newest that
-    may be.
+    `states` holds the durable fields after each record; those up to index `synced` must not be
+    lost. `durable` is the index of the newest snapshot that must exist, and `asked` that of the
+    newest that may exist.
     """
 
     def __init__(self, open: Open, draws: Stream, disk: MemoryDisk) -> None:
@@ -97,7 +100,7 @@ class Life:
         self.store: Store | None = None
 
     def begin(self, **how: Any) -> Store:
-        """Open the store, and hold it to what it must remember."""
+        """Open the store and check that its incarnation has increased."""
         store = self.store = self.open(
             self.disk, IDENTITY, KINDS, MACHINE, segment_bytes_max=SEGMENT_BYTES,
             wall_s=lambda: 0, **how,
@@ -108,7 +111,7 @@ class Life:
         return store
 
     def resume(self) -> None:
-        """Open it again, after whatever happened. Raises CheckFailed if it remembers wrongly."""
+        """Reopen the store. Raises CheckFailed if the recovered state contradicts the model."""
         store = self.begin()
         found = fields_of(store)
         for at in range(len(self.states) - 1, self.synced - 1, -1):
@@ -124,7 +127,7 @@ class Life:
             )
         del self.states[at + 1 :]
         self.synced = at
-        blank = same(found, self.states[0])  # as at first, or again
+        blank = same(found, self.states[0])  # never changed, or changed back
         if store.kind != "restart" and not (blank and store.kind == "new"):
             _fail(f"kind {store.kind!r} with {at} records, expected 'restart'", "see CORE 19")
         saved = store.snapshots.get("r1", {}).get("")
@@ -139,7 +142,7 @@ class Life:
         self.durable = index
 
     def act(self) -> None:
-        """One thing that a host might do."""
+        """Perform one random operation: append, sync, save a snapshot or compact."""
         draws, store = self.draws, self.store
         assert store is not None
         choice = draws.below(10)
@@ -167,7 +170,7 @@ class Life:
             self.durable = index
 
         store.save("r1", SaveSnapshot(snapshot_at(index)), done)
-        store.completed()  # a disk in memory gets it done at once
+        store.completed()  # an in-memory disk saves synchronously
 
     def run(self, acts: int) -> None:
         for _ in range(acts):
@@ -181,7 +184,7 @@ class Life:
 
 
 def what_was_synced_is_there_again(open: Open, times: int) -> None:
-    """Closed and opened, a store knows all that was synced, by value and type."""
+    """A reopened store recovers all synced values, with their types."""
     for seed in range(max(1, times // 10)):
         life = Life(open, Stream(seed, "life"), MemoryDisk())
         life.begin(initialise=True)
@@ -194,7 +197,7 @@ def what_was_synced_is_there_again(open: Open, times: int) -> None:
 
 
 def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
-    """Whichever operation is the last, and whatever survives of what was not synced."""
+    """A prefix survives, wherever the power fails and whichever unsynced writes are lost."""
     for seed in range(times):
         draws = Stream(seed, "life")
         whole = _lived(open, seed)
@@ -207,8 +210,8 @@ def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
             pass
         _survive(life, draws)
         if life.store is None:
-            continue  # it had not got so far as to be opened once
-        # Again, in the middle of recovering; and then a life goes on.
+            continue  # the power failed during initialisation
+        # Lose power again during recovery, then continue the workload.
         life.disk.crash_at = life.disk.operations + 1 + draws.below(12)
         try:
             life.resume()
@@ -224,8 +227,11 @@ def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
 
 
 def damage_is_never_silent(open: Open, times: int) -> None:
-    """Bits flipped, sectors zeroed, files cut short or gone, at any place, also soon after a
-    restart and with a power loss: the images are right, or it is refused."""
+    """A store with damaged files either recovers the correct state or fails to open.
+
+    Bits are flipped, sectors zeroed, and files truncated or removed, at any offset, including soon
+    after a restart and combined with a power loss.
+    """
     draws = Stream(0, "damage")
     for number in range(len(HARMS) * times):
         if number % 60 == 0:
@@ -258,7 +264,7 @@ def damage_is_never_silent(open: Open, times: int) -> None:
 
 
 def a_failed_sync_is_final(open: Open, times: int) -> None:
-    """A write or sync that fails is told of, and every later call fails, whatever the disk does."""
+    """A failed write or sync raises, and so does every later call, even if the disk recovers."""
     for seed in range(max(4, times // 3)):
         draws = Stream(seed, "fail")
         life = Life(open, Stream(seed, "acts"), MemoryDisk())
@@ -282,7 +288,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
                 failed = True
                 break
         if not failed:
-            continue  # what failed was not needed, such as the removal of an old file
+            continue  # the failed operation was optional, such as removing an old file
         record = _record(_initial(), life.states[-1])
         for call in (store.sync, lambda: store.append("r1", record), store.sync):  # noqa: B023
             try:
@@ -296,7 +302,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
 
 
 def a_snapshot_that_cannot_be_saved_harms_nothing(open: Open, times: int) -> None:
-    """A full disk: `done` is not called, the snapshot before stays, and so does the journal."""
+    """On a full disk, `done` is not called, and the previous snapshot and the journal survive."""
     for at in range(1, 7):
         life = Life(open, Stream(at, "acts"), MemoryDisk())
         life.begin(initialise=True)
@@ -319,7 +325,7 @@ def a_snapshot_that_cannot_be_saved_harms_nothing(open: Open, times: int) -> Non
 
 
 def one_store_at_a_time(open: Open, times: int) -> None:
-    """A second opening is refused while the first lasts, and does it no harm."""
+    """Opening a store that is already open fails, and does not disturb the first user."""
     life = Life(open, Stream(0, "acts"), MemoryDisk())
     life.begin(initialise=True)
     for _ in range(2):
@@ -331,8 +337,7 @@ def one_store_at_a_time(open: Open, times: int) -> None:
 
 
 def storage_belongs_to_one_node(open: Open, times: int) -> None:
-    """Another cluster, node, protocol or machine is refused, also when it comes as wiped; and
-    nothing is changed by that."""
+    """Opening with another identity fails and changes nothing, even with `wiped=True`."""
     life = Life(open, Stream(0, "acts"), MemoryDisk())
     life.begin(initialise=True)
     life.run(LIFE_ACTS)
@@ -347,7 +352,7 @@ def storage_belongs_to_one_node(open: Open, times: int) -> None:
 
 
 def nothing_is_never_taken_for_new(open: Open, times: int) -> None:
-    """Missing storage is refused, or begins as wiped: never as new (CORE 19)."""
+    """Missing storage fails to open or starts as wiped, never new (docs/contract.md, rule 19)."""
     _refused(Missing, lambda: Life(open, Stream(0), MemoryDisk()).begin())
     life = Life(open, Stream(0), MemoryDisk())
     store = life.begin(wiped=True)
@@ -360,7 +365,7 @@ def nothing_is_never_taken_for_new(open: Open, times: int) -> None:
 
 
 def a_wiped_store_keeps_the_old_files_aside(open: Open, times: int) -> None:
-    """Whenever the power fails meanwhile: afterwards it is the old node, or refused, or wiped."""
+    """After a power loss during a wipe, the store is unchanged, fails to open, or is wiped."""
     for seed in range(max(20, times // 4)):
         draws = Stream(seed, "wiped")
         life = Life(open, Stream(seed, "acts"), MemoryDisk())
@@ -413,10 +418,33 @@ CHECKS: tuple[Check, ...] = (
 def check_storage(
     open: Open = Store.open, *, effort: float = 1.0, only: Iterable[str] = ()
 ) -> tuple[str, ...]:
-    """Run every check; raise CheckFailed, an AssertionError, that lists all that failed.
+    """Run the conformance checks against a store.
 
-    `open` is called as `Store.open` is. `effort` scales how many crashes and damages are tried.
-    `only` names the checks to run. Returns the names of those that passed.
+    Parameters
+    ----------
+    open : callable, default `Store.open`
+        Opens the store. It takes the arguments of `Store.open`, with a `Disk` as the directory.
+    effort : float, default 1.0
+        Scales the number of crashes and corruptions that are tried.
+    only : iterable of str, optional
+        The names of the checks to run, from `CHECKS`. The default is all of them.
+
+    Returns
+    -------
+    tuple of str
+        The names of the checks that passed.
+
+    Raises
+    ------
+    CheckFailed
+        If any check fails. It is an AssertionError whose message lists all failures.
+    BadInput
+        If `only` contains an unknown name.
+
+    Examples
+    --------
+    >>> check_storage(Store.open, only=["one_store_at_a_time"])
+    ('one_store_at_a_time',)
     """
     names = set(only)
     unknown = names - {check.__name__ for check in CHECKS}
@@ -431,7 +459,7 @@ def check_storage(
             check(open, max(1, round(CRASHES * effort)))
         except AssertionError as failed:
             failures.append(f"{check.__name__}\n  {failed}")
-        except Exception as error:  # of the store, where it had no reason for one
+        except Exception as error:  # the store raised unexpectedly
             failures.append(f"{check.__name__}\n  {type(error).__name__}: {error}")
         else:
             passed.append(check.__name__)
@@ -440,17 +468,17 @@ def check_storage(
     return tuple(passed)
 
 
-# --- below ----------------------------------------------------------------------------------------
+# --- helpers --------------------------------------------------------------------------------------
 
 
 def fields_of(store: Store) -> Fields:
-    """The durable fields of the only place, with defaults where nothing was stored."""
+    """Return the recovered fields of the only slot, with defaults for those never stored."""
     image = store.images["r1"]
     return tuple(image.get(("", f), d) for f, d in zip(Keeper.durable_, _initial(), strict=True))
 
 
 def snapshot_at(index: int) -> Snapshot:
-    """The snapshot of that index, always the same; larger than a few sectors."""
+    """Return a deterministic snapshot for `index` that spans several sectors."""
     state = MACHINE.initial()
     for at in range(index % 7 + 1):
         state, _ = MACHINE.apply(state, Put(f"k{at}", f"{index}" * 400))
@@ -458,7 +486,7 @@ def snapshot_at(index: int) -> Snapshot:
 
 
 def evolve(fields: Fields, draws: Stream) -> Fields:
-    """The durable fields after a step that changes some of them."""
+    """Return the durable fields after a step that changes some of them at random."""
     term, leader, up, members, known, votes, log = fields
     for _ in range(1 + draws.below(3)):
         number = draws.below(1 << 20)
@@ -486,7 +514,7 @@ def evolve(fields: Fields, draws: Stream) -> Fields:
 
 
 def same(a: Any, b: Any) -> bool:
-    """Equality of values and of their types, all the way down."""
+    """Return whether two values are equal and have the same types, recursively."""
     if type(a) is not type(b):
         return False
     if isinstance(a, tuple):
@@ -503,7 +531,7 @@ def same(a: Any, b: Any) -> bool:
 
 
 def _record(before: Fields, after: Fields) -> Persist:
-    """What a step that changed the fields so leaves in the journal."""
+    """Return the journal record of a step that changes the fields from `before` to `after`."""
     fields = zip(Keeper.durable_, before, after, strict=True)
     return Persist(tuple(filter(None, [change_of("", *field) for field in fields])))
 
@@ -513,7 +541,7 @@ def _initial() -> Fields:
 
 
 def _lived(open: Open, seed: int) -> int:
-    """How many operations the life of that seed takes."""
+    """Return the number of disk operations in the fault-free run for `seed`."""
     life = Life(open, Stream(seed, "acts"), MemoryDisk())
     life.begin(initialise=True)
     life.run(LIFE_ACTS)
@@ -522,11 +550,13 @@ def _lived(open: Open, seed: int) -> int:
 
 
 def _survive(life: Life, draws: Stream) -> None:
-    """The power is lost, or only the process killed, and it is opened again. A node that was never
-    begun is initialised anew."""
+    """Simulate a power loss or a process crash, then reopen and check the store.
+
+    A store that had never been opened successfully is initialised again.
+    """
     left = life.disk.killed() if draws.chance(0.3) else life.disk.survivor(draws)
     if life.store is not None:
-        _close(life)  # which writes nothing: only this process lets go of it
+        _close(life)  # writes nothing; only releases this process's resources
         life.disk = left
         life.resume()
         _close(life)
@@ -534,7 +564,7 @@ def _survive(life: Life, draws: Stream) -> None:
     life.disk = left
     try:
         life.begin(initialise=True)
-    except BadInput:  # its making was complete, but nobody was told
+    except BadInput:  # initialisation had completed just before the crash
         life.begin()
     assert life.store is not None
     if not same(fields_of(life.store), _initial()):
@@ -577,8 +607,10 @@ HARMS = (_flip, _zero, _cut, _lose_file)
 
 
 def _some_place(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes, int]:
-    """A file, its content, and a byte of it, often the first of a sector. Equal sectors at the end
-    are only room, and count as one."""
+    """Pick a file and an offset, often at a sector boundary; return (name, contents, offset).
+
+    Identical sectors at the end of a file are preallocated space, and count as one.
+    """
     name, data = draws.choice([(name, data) for name, data in disk.files().items() if data])
     used = len(data)
     while used > SECTOR_BYTES and data.endswith(data[-SECTOR_BYTES:], 0, used - SECTOR_BYTES):
@@ -588,7 +620,7 @@ def _some_place(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes, int]:
 
 
 def _stays_refused(open: Open, disk: MemoryDisk, what: str) -> None:
-    """To refuse changes nothing, so it is refused again."""
+    """Check that a failed open changed nothing, so that a second attempt also fails."""
     try:
         open(disk, IDENTITY, KINDS, MACHINE).close()
     except (Damaged, Mismatch):

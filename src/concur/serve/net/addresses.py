@@ -1,4 +1,4 @@
-"""Addresses as people write them, `host:port`, and who can reach them."""
+"""Parse and format `host:port` addresses, and recognise loopback hosts."""
 
 import ipaddress
 import os
@@ -8,7 +8,7 @@ from concur.errors import BadInput
 
 
 def split_address(address: str, where: str = "address") -> tuple[str, int]:
-    """Host and port of `host:port` or `[host]:port`. Raises BadInput, naming `where` it stands."""
+    """Parse `host:port` or `[host]:port`. Raises BadInput, with `where` naming the setting."""
     host, colon, port = address.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not colon or not host or not (port.isascii() and port.isdigit()) or int(port) > 65535:
@@ -17,12 +17,12 @@ def split_address(address: str, where: str = "address") -> tuple[str, int]:
 
 
 def join_address(host: str, port: int) -> str:
-    """The address of which `split_address` gives `host` and `port`."""
+    """Format an address; the inverse of `split_address`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def cannot_listen(where: str, address: str, error: OSError) -> BadInput:
-    """What to say when nobody can listen at an address."""
+    """Return the error to raise when the listener `where` cannot bind to `address`."""
     named = isinstance(error, socket.gaierror) or not error.errno
     why = (error.strerror or str(error)) if named else os.strerror(error.errno or 0)
     return BadInput(
@@ -31,7 +31,7 @@ def cannot_listen(where: str, address: str, error: OSError) -> BadInput:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine can reach `host`. A name other than localhost may lead anywhere."""
+    """Return whether `host` is a loopback address or "localhost". Other names are not resolved."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

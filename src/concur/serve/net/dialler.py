@@ -1,4 +1,4 @@
-"""Who keeps a link to a peer: dials, sees the link through to its end, waits, and dials again."""
+"""Keep an outgoing link to one peer, redialling with jittered exponential back-off."""
 
 import asyncio
 import random
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Dialler:
-    """Keeps one dialled link to `id`, trying again for ever."""
+    """Maintains one outgoing link to the peer `id`, and retries indefinitely."""
 
     def __init__(self, owner: "Transport", id: str, address: str) -> None:
         self.owner = owner
@@ -22,17 +22,17 @@ class Dialler:
         self.host, self.port = split_address(address, f"address of {id}")
         self.link: Link | None = None
         self.tried = asyncio.Event()
-        """Set once there was a link, or an attempt has failed."""
+        """Set once a link has come up or an attempt has failed."""
         self._sooner = asyncio.Event()
         self._chance = random.Random(owner.identity.process + id.encode())
         self._task = owner.loop.create_task(self._run())
 
     def wake(self) -> None:
-        """They are there: another attempt is worth its while now."""
+        """Skip the current back-off, because the peer is known to be up."""
         self._sooner.set()
 
     def stop(self) -> None:
-        """No more attempts. A link that is up stays, and is its owner's to close."""
+        """Stop dialling. An established link stays open, and the transport must close it."""
         self._task.cancel()
         if self.link is not None and not self.link.up:
             self.link.abort()
@@ -56,7 +56,7 @@ class Dialler:
             wait_s = min(2 * wait_s, most)
 
     async def _attempt(self) -> str:
-        """Dial, and see the link through to its end; why it ended."""
+        """Dial the peer, wait until the link ends, and return the reason."""
         owner = self.owner
         link = Link(owner, self.id)
         try:
@@ -70,11 +70,11 @@ class Dialler:
             return f"TLS: {getattr(error, 'verify_message', '') or error.reason or error}"
         except OSError as error:
             return error.strerror or str(error)
-        except ValueError as error:  # a host that cannot be a name
+        except ValueError as error:  # a malformed host name
             return str(error)
         self.link = link
         try:
-            await asyncio.shield(link.ended)  # it outlives this task
+            await asyncio.shield(link.ended)  # the link may outlive this task
         finally:
             self.link = None
         return link.why

@@ -1,16 +1,16 @@
-"""Frames: how messages are cut out of a stream of bytes, and what links say to each other.
+"""The wire format of peer connections: length-prefixed frames and control messages.
 
-    +----------------+----------------+---------------------+
-    | length, 4 byte | route, 2 bytes | length - 2 bytes    |      numbers are big-endian
-    +----------------+----------------+---------------------+
+    +-----------------+----------------+------------------------+
+    | length, 4 bytes | route, 2 bytes | body, length - 2 bytes |      numbers are big-endian
+    +-----------------+----------------+------------------------+
 
-A *route* says whose message it is: (group, source, target, path). It is announced once for each
-connection, so that a frame costs six bytes more than its message. Route 0 is for the links
-themselves: `Control` messages, in MessagePack.
+A route is a message's (group, source, target, path). The sender announces each route once per
+connection and then refers to it by number, so a frame adds only six bytes to its message. Route 0
+carries the link's own `Control` messages, in MessagePack.
 
-A receiver believes nothing before it has checked it. A length beyond the limit, or a route that
-was never announced, is refused as soon as its bytes are there; so before a greeting was accepted,
-when there is no route yet, nobody can make us keep more than `CONTROL_BYTES_MAX`.
+The receiver rejects an excessive length or an unannounced route as soon as those header bytes
+arrive. No route exists before the handshake completes, so until then a peer cannot make the
+receiver buffer more than `CONTROL_BYTES_MAX`.
 """
 
 import struct
@@ -23,27 +23,27 @@ from concur.errors import BadInput
 from concur.messages import decode, encode
 
 VERSION = 1
-"""Of everything in this file. Links speak only with their own version."""
+"""The version of the wire format. Both ends of a link must use the same one."""
 CONTROL_BYTES_MAX = 16 << 10
 ROUTES_MAX = 4096
-"""Routes of one connection and direction. A sender that needs more begins anew with route 1."""
+"""Routes per connection and direction. A sender that needs more starts again from route 1."""
 
 Route = tuple[str, str, str, str]
-"""Group, source, target, path: what `receive` of a transport is told before the message."""
+"""(group, source, target, path): the arguments that precede the message in `receive`."""
 
 
-# --- what links say to each other -----------------------------------------------------------------
+# --- control messages -----------------------------------------------------------------------------
 
 
 class Control(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Base of what travels on route 0, as `["Ping", ...]`."""
+    """The base class of messages on route 0, which are encoded like `["Ping", ...]`."""
 
 
 class Hello(Control, frozen=True, tag="concur"):
-    """The first frame of each side; the tag is the magic word, and other versions begin alike.
+    """The first frame from each side. Its tag is a magic string, and every version starts this way.
 
-    `hosted` are the ids that live here, `process` names this run of the process and no other, `to`
-    is whom the side that dials expects to reach, "" in the answer.
+    `hosted` lists the node ids in the sender's process, and `process` uniquely identifies this run
+    of the process. `to` is the id that the dialling side expects to reach, and "" in the reply.
     """
 
     version: int
@@ -54,13 +54,13 @@ class Hello(Control, frozen=True, tag="concur"):
 
 
 class Refused(Control, frozen=True):
-    """The last frame to somebody who did something that is not accepted."""
+    """The last frame to a peer that was rejected, with the reason."""
 
     why: str
 
 
 class Announce(Control, frozen=True):
-    """From now on `number` stands for this route."""
+    """Assigns `number` to a route for all later frames."""
 
     number: int
     group: str
@@ -70,26 +70,26 @@ class Announce(Control, frozen=True):
 
 
 class Ping(Control, frozen=True):
-    """Are you there? `at` comes back in the Pong."""
+    """A liveness probe. The Pong echoes `at`."""
 
     at: int
 
 
 class Pong(Control, frozen=True):
-    """I am. `at` is that of the Ping, or 0 if nobody asked."""
+    """The reply to a Ping, with its `at`; or an unsolicited keep-alive, with `at` 0."""
 
     at: int
 
 
 class Bye(Control, frozen=True):
-    """Nothing comes after this, and everything before it was meant to arrive: please close."""
+    """The last frame of a graceful shutdown. The receiver handles all earlier ones, then closes."""
 
 
 Said = Hello | Refused | Announce | Ping | Pong | Bye
 
 
 def heard(body: "bytes | memoryview") -> Said:
-    """The control message in a frame of route 0. Raises BadInput if it is none."""
+    """Decode the body of a frame on route 0. Raises BadInput if it is not a control message."""
     said: Said = decode(body, Said)  # type: ignore[arg-type]  # msgspec reads any buffer
     return said
 
@@ -103,12 +103,12 @@ _pack = _HEADER.pack
 
 
 def header(route: int, body_bytes: int) -> bytes:
-    """What stands before a body of that many bytes."""
+    """Return the frame header for a body of `body_bytes` bytes."""
     return _pack(body_bytes + _ROUTE_BYTES, route)
 
 
 def control(said: Said) -> bytes:
-    """A whole frame of route 0."""
+    """Return the complete frame for a control message."""
     body = encode(said)
     return header(0, len(body)) + body
 
@@ -117,34 +117,36 @@ def control(said: Said) -> bytes:
 
 
 class Reader:
-    """Cuts frames out of the chunks of one connection.
+    """Splits the byte stream of one connection into frames.
 
-    `routes` is what the other side has announced; its owner fills it while it reads.
+    `routes` maps numbers to the routes that the peer has announced. The caller updates it while
+    iterating over `feed`.
     """
 
     def __init__(self, frame_bytes_max: int) -> None:
         self.frame_bytes_max = frame_bytes_max
         self.routes: dict[int, Any] = {0: ()}
         self._partial = bytearray()
-        self._missing = 0  # bytes until the partial frame is whole, once its header is
+        self._missing = 0  # bytes that the partial frame still needs, once its header is complete
         self._unpack = _HEADER.unpack_from
 
     @property
     def partial_bytes(self) -> int:
-        """How much of a frame that is not whole yet waits here."""
+        """The number of bytes buffered for an incomplete frame."""
         return len(self._partial)
 
     def feed(self, chunk: bytes) -> Iterator[tuple[Any, "bytes | memoryview"]]:
-        """The route and body of each frame that `chunk` completes, () being the route of controls.
+        """Yield (route, body) for each frame that `chunk` completes. Control frames have route ().
 
-        To be read to its end, or never again. Raises BadInput at bytes that make no frame.
+        The caller must exhaust the iterator or stop using this reader. Raises BadInput on an
+        invalid header.
         """
         at, end = 0, len(chunk)
         if self._partial:
             at = self._resume(chunk)
             if self._missing or len(self._partial) < HEADER_BYTES:
                 return
-            # The frame grew here from the start, so it is handed on without another copy.
+            # The buffer holds exactly this frame, so pass it on without copying.
             whole, self._partial = self._partial, bytearray()
             route = self.routes[self._unpack(whole)[1]]
             yield route, memoryview(whole)[HEADER_BYTES:]
@@ -166,7 +168,7 @@ class Reader:
                 self._check(int.from_bytes(chunk[at : at + 4], "big"))
 
     def _resume(self, chunk: bytes) -> int:
-        """Add to the partial frame what belongs to it; where in `chunk` that ends."""
+        """Extend the partial frame from `chunk`, and return the number of bytes consumed."""
         partial, at = self._partial, 0
         view = memoryview(chunk)
         if len(partial) < HEADER_BYTES:
@@ -185,7 +187,7 @@ class Reader:
         return at + take
 
     def _check(self, length: int, number: int | None = None) -> None:
-        """Raise BadInput unless a frame may begin like this. The number may still be missing."""
+        """Raise BadInput if the header is invalid. `number` is None until it has arrived."""
         most = CONTROL_BYTES_MAX if number == 0 else self.frame_bytes_max
         if not _ROUTE_BYTES <= length <= most + _ROUTE_BYTES:
             raise BadInput(

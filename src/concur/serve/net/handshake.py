@@ -1,8 +1,9 @@
-"""The handshake: who may talk to whom. Pure functions of what both sides say of themselves.
+"""Validate the handshake that opens a peer connection. This module performs no I/O.
 
-The side that dials says `Hello` and whom it expects; the other side answers with a `Hello` of its
-own, or `Refused` and closes. Each side judges the other with `objection`. The reasons are worded
-so that they read right in the log of either side.
+The dialling side sends a `Hello` that names the node it expects. The accepting side replies with
+its own `Hello`, or sends `Refused` and closes. Each side validates the other's `Hello` with
+`objection`. Rejection reasons appear in the logs of both sides, and are worded to make sense in
+either.
 """
 
 import msgspec
@@ -10,11 +11,11 @@ import msgspec
 from concur.serve.net.frames import VERSION, Hello
 
 HOSTED_MAX = 256
-"""Ids that one process may host."""
+"""The maximum number of node ids that one process may host."""
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """What a process says of itself: its cluster, the ids that live in it, which run this is."""
+    """How a process identifies itself: its cluster, the ids it hosts, and a token for this run."""
 
     cluster: str
     hosted: tuple[str, ...]
@@ -27,11 +28,11 @@ class Identity(msgspec.Struct, frozen=True):
 def objection(
     here: Identity, there: Hello, *, dialled: str = "", names: frozenset[str] | None = None
 ) -> str:
-    """Why `here` must not talk to `there`, in words; "" if it may.
+    """Return the reason why `here` must reject the peer that sent `there`, or "" to accept it.
 
-    `dialled` is the id that we expect at the address we dialled, "" if they dialled us. `names` are
-    those in their certificate, None if nobody asks for one; `app` covers `app:1`, `app:2`, ... as
-    clients call themselves who have one certificate and many processes.
+    `dialled` is the id that this side dialled, or "" for an incoming connection. `names` are the
+    names in the peer's certificate, or None if they are not verified. The name `app` covers the ids
+    `app:1`, `app:2` and so on, which lets many client processes share one certificate.
     """
     ours, theirs = listed(here.hosted), listed(there.hosted)
     if there.version != VERSION:
@@ -60,6 +61,6 @@ def objection(
 
 
 def listed(ids: "tuple[str, ...] | list[str]") -> str:
-    """Some ids, for a log line: not all, if there are many, and nothing unprintable."""
+    """Format untrusted ids for a log line, limiting their number and length and escaping them."""
     shown = [id[:60] if id.isprintable() else repr(id[:60]) for id in ids[:8]]
     return ", ".join(shown) + (f" and {len(ids) - 8} more" if len(ids) > 8 else "") or "nobody"

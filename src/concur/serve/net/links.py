@@ -1,16 +1,16 @@
-"""Links: one TCP connection each, from the greeting to the last byte.
+"""One TCP connection between two processes: handshake, send queue, pings and shutdown.
 
-What is said on a link arrives in order and whole, or not at all, until the link breaks: a prefix.
-Everything is bounded. What cannot leave waits in a queue; what does not fit is dropped and counted,
-since a network may do that (CORE 21). Nothing here waits for the other side: a link that is stuck
-costs its queue, and nobody else's time.
+A link delivers a prefix of the frames queued on it, complete and in order. All buffers are bounded.
+Frames that cannot be written yet wait in a queue; when the queue is full, new frames are dropped
+and counted, as any network may do (docs/contract.md, rule 21). No call waits for the peer, so a
+stalled link costs the memory of its queue and delays no other link.
 
-**Who is still there?** The kernel gives up a connection whose bytes are not acknowledged, but it
-acknowledges bytes for a process that is stopped. So the side that dialled asks every `ping_s`, and
-either side gives a link up after `silent_pings_max` rounds in which nothing came. Rounds are
-counted, not seconds: a process that was itself stopped for a minute has missed one round, and
-drops nobody. What has no room for a Pong may still be busy with what we send, so it says that it
-hears something even where our Ping waits behind much else.
+**Failure detection.** The kernel drops a connection whose data is not acknowledged, but it keeps
+acknowledging data for a stopped process. So the dialling side sends a Ping every `ping_s`, and
+either side drops the link after `silent_pings_max` rounds without receiving anything. Links count
+rounds rather than seconds: a process that was itself stopped for a minute has missed only one
+round, and keeps its links. A Ping may be queued behind a lot of data, so the accepting side sends
+an unsolicited Pong after a round in which it received data but no Ping.
 """
 
 import asyncio
@@ -49,30 +49,48 @@ if TYPE_CHECKING:
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a transport bears; at a limit it drops, and counts what it dropped."""
+    """The resource limits and timeouts of a transport.
+
+    At a limit, the transport drops frames or connections and counts them in `Transport.counters`.
+
+    Parameters
+    ----------
+    frame_bytes_max : int, default 64 MiB
+        The size of the largest message.
+    queue_bytes_max : int, default 64 MiB
+        The bytes that may wait to be written on one link.
+    partial_bytes_max : int, default 256 MiB
+        The bytes of partly received frames on all links together. Beyond this, the link that
+        holds the most is dropped.
+    connections_max : int, default 20000
+        The number of simultaneous incoming connections.
+    handshake_s : float, default 5.0
+        Seconds allowed for connecting, for the handshake, and for the peer to close after a `Bye`.
+    back_off_s : tuple of float, default (0.05, 1.0)
+        The initial and the maximum delay before redialling, in seconds.
+    ping_s : float, default 1.0
+        Seconds between pings.
+    silent_pings_max : int, default 5
+        The number of ping intervals without any data after which a link is dropped.
+    """
 
     frame_bytes_max: int = 64 << 20
     queue_bytes_max: int = 64 << 20
-    """Of one link: what waits to be written."""
     partial_bytes_max: int = 256 << 20
-    """Of all links together: frames of which a part has come. Who holds most is dropped."""
     connections_max: int = 20_000
-    """Accepted, at the same time."""
     handshake_s: float = 5.0
-    """For the greeting, and for the other side to close when we have said goodbye."""
     back_off_s: tuple[float, float] = (0.05, 1.0)
-    """Before another attempt to dial: at first, and at most."""
     ping_s: float = 1.0
     silent_pings_max: int = 5
 
 
 WRITE_BUFFER_BYTES = 256 << 10
-"""What the event loop may hold before a link keeps the rest in its own queue."""
+"""How much the event loop may buffer before a link holds further data in its own queue."""
 GOODBYE = "the other side said goodbye"
 
 
 class Link(asyncio.Protocol):
-    """One connection. `dialled` is the id that we dialled, "" if they dialled us."""
+    """One connection. `dialled` is the id that this side dialled, or "" if it is incoming."""
 
     def __init__(self, owner: "Transport", dialled: str = "") -> None:
         limits = owner.limits
@@ -88,7 +106,7 @@ class Link(asyncio.Protocol):
         self.partial_bytes = 0
         self.rtt_s: float | None = None
         self.why = ""
-        """Why the link ended, once it has."""
+        """The reason why the link ended; "" until then."""
         self.ended: asyncio.Future[None] = owner.loop.create_future()
         self._transport: asyncio.Transport = cast(Any, None)
         self._deadline: asyncio.TimerHandle = cast(Any, None)
@@ -112,7 +130,7 @@ class Link(asyncio.Protocol):
     # --- sending --------------------------------------------------------------------------------
 
     def send(self, route: Route, message: bytes) -> bool:
-        """Queue a frame; it leaves with the next `flush`. False: dropped, the queue is full."""
+        """Queue a frame for the next `flush`. Return False, dropping it, if the queue is full."""
         size = len(message)
         if self.queued + size > self._room:
             self.owner.counters["dropped: queue full"] += 1
@@ -138,7 +156,7 @@ class Link(asyncio.Protocol):
         return number
 
     def flush(self) -> None:
-        """Write, at once, what `send` has queued."""
+        """Pass all frames queued by `send` to the socket in one write."""
         if not self._frames:
             return
         chunk = b"".join(self._frames)
@@ -171,7 +189,7 @@ class Link(asyncio.Protocol):
             self._write(chunk)
 
     def _answer(self, pong: Pong) -> None:
-        """Of answers that cannot leave, only the last is kept."""
+        """Send a Pong. While writing is paused, keep only the latest one."""
         if self._paused:
             self._owed = pong
         else:
@@ -207,7 +225,10 @@ class Link(asyncio.Protocol):
                 self._hold(self._reader.partial_bytes)
 
     def _hear_goodbye(self, chunk: bytes) -> None:
-        """Both sides leave: neither reads what the other says, so neither needs to wait for it."""
+        """Look for the peer's Bye after sending ours.
+
+        If both sides shut down at once, neither handles further frames, so neither needs to wait.
+        """
         try:
             for route, body in self._reader.feed(chunk):
                 if not route and type(heard(body)) is Bye:
@@ -216,7 +237,7 @@ class Link(asyncio.Protocol):
             self._transport.abort()
 
     def _hold(self, partial_bytes: int) -> None:
-        """Account for the frame of which so much has come."""
+        """Update the transport's count of partly received bytes, and enforce its limit."""
         if self._closing:
             partial_bytes = 0
         self.owner.partial_bytes += partial_bytes - self.partial_bytes
@@ -265,7 +286,7 @@ class Link(asyncio.Protocol):
         owner.link_up(self)
 
     def _learn(self, said: Announce) -> None:
-        """A route, if it may be: from those who live there to those who live here."""
+        """Register a route, if it leads from an id that the peer hosts to one hosted here."""
         if said.source.partition("/")[0] not in self.ids:
             raise BadInput(f"it speaks for {listed([said.source])}, expected {listed(self.ids)}")
         hosted = self.owner.identity.hosted
@@ -275,7 +296,7 @@ class Link(asyncio.Protocol):
             raise BadInput(f"it announces route {said.number}, expected 1 to {ROUTES_MAX}")
         self._reader.routes[said.number] = said.group, said.source, said.target, said.path
 
-    # --- life -----------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -300,7 +321,7 @@ class Link(asyncio.Protocol):
         self.ended.set_result(None)
 
     def check(self) -> None:
-        """A round of pings. Has anything come since the last one?"""
+        """Run one ping round: drop the link if the peer has been silent for too long, else ping."""
         limits = self.owner.limits
         self._silent += 1
         if self._silent > limits.silent_pings_max:
@@ -314,14 +335,16 @@ class Link(asyncio.Protocol):
         self._pinged = False
 
     def refuse(self, why: str) -> None:
-        """Tell them why, and no more."""
+        """Send the reason for rejecting the peer, and close the link."""
         self.owner.counters["refused"] += 1
         self.owner.trouble(self, why)
         self._transport.write(control(Refused(why[: CONTROL_BYTES_MAX // 8])))
         self._close(why)
 
     def leave(self) -> None:
-        """Say goodbye behind all that was sent. The other side closes when it has read that."""
+        """Send Bye after all queued frames. The peer closes the connection when it reads the
+        Bye.
+        """
         if self._closing:
             return
         self.flush()
@@ -339,14 +362,14 @@ class Link(asyncio.Protocol):
         self._transport.abort()
 
     def _close(self, why: str) -> None:
-        """Close when what was written has left."""
+        """Close the connection once the data already written has been sent."""
         self.why = why
         self._down()
         self._give_up_later()
         self._transport.close()
 
     def drop(self, why: str) -> None:
-        """Break it off: nothing of it must arrive any more."""
+        """Abort the connection, discarding unsent data."""
         self.why = why
         self._down()
         self._transport.abort()
@@ -362,7 +385,7 @@ class Link(asyncio.Protocol):
         )
 
     def _down(self) -> None:
-        """Nothing is sent or heard any more."""
+        """Stop sending and receiving, discard the queue, and report the link as down."""
         self._closing = True
         if self.queued:
             self.owner.counters["bytes lost with a link"] += self.queued
@@ -376,7 +399,7 @@ class Link(asyncio.Protocol):
 
 
 def _options(limits: Limits) -> list[Option]:
-    """Send at once, and notice when the other machine is gone; pings notice it, too."""
+    """Return socket options that disable Nagle's algorithm and, like pings, detect a dead host."""
     silent_s = limits.ping_s * limits.silent_pings_max
     most_ms = round(min(max(1, silent_s), SECONDS_MAX) * 1000)
     return [

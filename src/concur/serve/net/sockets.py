@@ -1,17 +1,19 @@
-"""Options of TCP connections, by name, as not every system has all of them."""
+"""Set TCP socket options by name, skipping those that the platform lacks."""
 
 import socket
 import sys
 from collections.abc import Iterable
 
 SECONDS_MAX = 3600
-"""Within what kernels accept."""
+"""An upper bound for timeouts that kernels accept."""
 
 Option = tuple[int, str, int]
 
 
 def keep_alive(silent_s: float) -> list[Option]:
-    """Options that end a connection to a machine that has been gone for about twice `silent_s`."""
+    """Return keep-alive options that drop a connection to a dead host after about 2 *
+    `silent_s`.
+    """
     seconds = min(max(1, round(silent_s)), SECONDS_MAX)
     idle = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
     return [
@@ -23,7 +25,7 @@ def keep_alive(silent_s: float) -> list[Option]:
 
 
 def harden(sock: "socket.socket | None", options: Iterable[Option]) -> None:
-    """Set those that this system knows; `sock` is what an event loop says it is."""
+    """Set the options that this platform supports on a socket obtained from an event loop."""
     if sock is None:
         return
     for level, name, value in options:
@@ -31,5 +33,5 @@ def harden(sock: "socket.socket | None", options: Iterable[Option]) -> None:
         if option is not None:
             try:
                 sock.setsockopt(level, option, value)
-            except OSError:  # a platform that knows the name and not the thing
+            except OSError:  # the constant exists, but the option is not supported
                 continue

@@ -1,13 +1,13 @@
-"""All TLS contexts are built here, so that every part of Concur accepts the same certificates.
+"""Build all TLS contexts in one place, so that every part of Concur accepts the same certificates.
 
-Peers use mutual TLS: each shows a certificate that the cluster's authority signed. Addresses
-change, so a certificate names no host. It names every id that its owner claims in the handshake
-(`concur.serve.net.handshake`), as a DNS name or URI in the subject alternative name, or as the
-common name. The Redis and admin endpoints show the node's certificate and ask for a password or
-token.
+Peers use mutual TLS: each presents a certificate signed by the cluster's certificate authority.
+Addresses change, so a certificate does not name a host. It names every id that its owner claims in
+the handshake (`concur.serve.net.handshake`), as a DNS name or URI in the subject alternative name,
+or as the common name. The Redis and admin endpoints present the node's certificate and authenticate
+clients by password or token.
 
-`ssl.create_default_context` is not used with a cluster's authority: it compares host names, and
-from Python 3.13 on it rejects an authority made by plain `openssl req -x509`.
+`ssl.create_default_context` is not used with a cluster's authority: it checks host names, and from
+Python 3.13 on it rejects an authority created by plain `openssl req -x509`.
 """
 
 import ssl
@@ -20,7 +20,7 @@ from concur.serve.system.paths import expand
 
 
 def server_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
-    """For the side that listens. Raises BadInput, naming the file that is wrong."""
+    """Return a mutual-TLS context for accepting peers. Raises BadInput, naming the bad file."""
     return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
 
 
@@ -32,7 +32,7 @@ def door_context(certificate: str | Path, key: str | Path, authority: str | Path
 
 
 def listener_context(certificate: str | Path, key: str | Path) -> ssl.SSLContext:
-    """Return the context of an endpoint whose clients show no certificate. Raises BadInput."""
+    """Return a context for an endpoint whose clients present no certificate. Raises BadInput."""
     context = _new_context(ssl.PROTOCOL_TLS_SERVER)
     _load_certificate(context, certificate, key)
     return context
@@ -41,10 +41,10 @@ def listener_context(certificate: str | Path, key: str | Path) -> ssl.SSLContext
 def verifying_context(
     authority: str | Path | None, option: str = "TLS authority"
 ) -> ssl.SSLContext:
-    """Return the context of a client that verifies the server and shows no certificate.
+    """Return a context for a client that verifies the server and presents no certificate.
 
-    With an `authority`, every certificate that it signed is accepted at any address. With None,
-    the system's authorities are trusted and the host name must match. `option` names the file in
+    With an `authority`, every certificate that it signed is accepted at any address. With None, the
+    system's authorities are trusted and the host name must match. `option` names the file in
     errors. Raises BadInput.
     """
     if authority is None:
@@ -55,12 +55,12 @@ def verifying_context(
 
 
 def client_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
-    """For the side that dials. Raises BadInput, naming the file that is wrong."""
+    """Return a mutual-TLS context for dialling peers. Raises BadInput, naming the bad file."""
     return _context(ssl.PROTOCOL_TLS_CLIENT, certificate, key, authority)
 
 
 def certificate_names(certificate: "dict[str, Any] | None") -> frozenset[str]:
-    """Whom a verified certificate names, as `ssl.SSLSocket.getpeercert` gives it."""
+    """Return the names in a verified certificate, as returned by `ssl.SSLSocket.getpeercert`."""
     if not certificate:
         return frozenset()
     alternative = {
@@ -76,7 +76,7 @@ def certificate_names(certificate: "dict[str, Any] | None") -> frozenset[str]:
 
 
 def is_mutual(context: "ssl.SSLContext | None") -> bool:
-    """Whether a listener with this context lets in only those who show a certificate."""
+    """Return whether a listener with this context requires client certificates."""
     return context is not None and context.verify_mode == ssl.CERT_REQUIRED
 
 
@@ -88,9 +88,10 @@ def refuse_exposed(
     needs: str = "mutual TLS",
     insecure: bool = False,
 ) -> None:
-    """Raise BadInput if other machines can reach `address` and nothing guards it.
+    """Raise BadInput if `address` is reachable from other machines and is not `guarded`.
 
-    `needs` names what would guard the `server`; `insecure`: its owner wants it all the same.
+    In the message, `server` names the listener and `needs` the missing protection. `insecure` skips
+    the check.
     """
     host, _ = split_address(address, server)
     if not (guarded or insecure or is_loopback(host)):

@@ -1,18 +1,19 @@
-"""The transport: frames between processes over TCP, for any number of groups behind one port.
+"""Send messages between processes over TCP, for any number of consensus groups on one port.
 
-A process listens on one address and dials the peers that it knows. What it says to a peer that it
-dials leaves on that link only, so each direction is one stream. What it says to somebody who only
-dialled us, a client, leaves on the link that they dialled: the newest, if their process is new. A
-peer's process may host more ids than the one that we dial; they are reached over the same link, so
-a turn costs one write for each process.
+A process listens on one address and dials the peers that it knows. Messages to a dialled peer use
+only the outgoing link, so each direction is a single ordered stream. Messages to a process that is
+not dialled, such as a client, use the link that it opened; if that process restarts, its new link
+replaces the old one. A peer's process may host more ids than the one that was dialled. They share
+the link, so a turn costs one write per process.
 
     transport = Transport(cluster="c", hosted=("r1", "c1"), receive=receive)
     await transport.listen("127.0.0.1:0")
     transport.connect("r2", "127.0.0.1:7102")
     transport.send("", "r1", "r2", "", message)      # queued, or dropped and counted
-    transport.flush()                               # one write for each link that has something
+    transport.flush()                                # one write per link with queued frames
 
-`concur.serve.net.frames` has the bytes, `handshake` who may talk to whom, `links` one connection.
+In `concur.serve.net`, `frames` defines the wire format, `handshake` validates peers, and `links`
+implements one connection.
 """
 
 import asyncio
@@ -38,20 +39,40 @@ __all__ = ["Limits", "LinkStatus", "Peer", "Transport"]
 
 LISTEN_BACKLOG = 1024
 SAID_MAX = 1024
-"""About how many sources of trouble we remember what was last logged."""
+"""How many subjects' last log messages are remembered in order to suppress repeats."""
 
 Receive = Callable[[str, str, str, str, "bytes | memoryview"], None]
 
 
 class Peer(msgspec.Struct, frozen=True):
-    """Somebody to dial, at the address that they advertise, `host:port`."""
+    """A peer to dial.
+
+    Parameters
+    ----------
+    id : str
+        The peer's node id.
+    address : str
+        The address that it advertises, as `host:port`.
+    """
 
     id: str
     address: str
 
 
 class LinkStatus(NamedTuple):
-    """How one can reach `id`: "up", "dialling" (not connected), or "accepted" (they dialled us)."""
+    """The state of the link to one node.
+
+    Parameters
+    ----------
+    id : str
+        The node's id.
+    state : str
+        "up" (an outgoing link), "dialling" (not connected) or "accepted" (an incoming link).
+    queued_bytes : int
+        The bytes waiting to be written.
+    rtt_s : float or None
+        The round-trip time of the last answered ping in seconds, if there is one.
+    """
 
     id: str
     state: str
@@ -60,7 +81,38 @@ class LinkStatus(NamedTuple):
 
 
 class Transport:
-    """Frames to and from other processes. Belongs to the event loop that runs when it is made."""
+    """Sends frames to other processes and receives theirs.
+
+    Create it inside a running event loop, and use it only from that loop.
+
+    Parameters
+    ----------
+    cluster : str
+        The name of the cluster. Peers with another name are rejected.
+    hosted : tuple of str
+        The ids of the nodes in this process.
+    receive : callable
+        Called as `receive(group, source, target, path, message)` for each frame. It must decode
+        the message before returning. If it raises BadInput, the transport logs the reason and
+        drops the link.
+    link : callable, optional
+        Called as `link(id, up)` when `id` becomes reachable or unreachable.
+    limits : Limits, optional
+        Resource limits and timeouts.
+    server_tls, client_tls : ssl.SSLContext, optional
+        The contexts for incoming and outgoing connections. The default is plain TCP.
+    verify_names : bool, default True
+        With TLS, require a peer's certificate to name every id that the peer claims.
+    insecure : bool, default False
+        Allow listening on a non-loopback address without mutual TLS.
+    log : logging.Logger, optional
+        The logger for connection events.
+
+    Attributes
+    ----------
+    counters : collections.Counter
+        Counts of bytes, frames, links and drops, by name.
+    """
 
     def __init__(
         self,
@@ -76,13 +128,6 @@ class Transport:
         insecure: bool = False,
         log: logging.Logger = logging.getLogger("concur.serve.transport"),  # noqa: B008  # shared
     ) -> None:
-        """`receive(group, source, target, path, message)` is called for each frame; if it raises
-        BadInput the link is dropped, and the reason logged. It must decode the message before it
-        returns. `link(id, up)` hears when `id` can be reached, and when no longer.
-
-        `verify_names`: with TLS, certificates must name the ids that their owners claim.
-        `insecure`: listen beyond loopback even without mutual TLS.
-        """
         self.identity = Identity(cluster, hosted, secrets.token_bytes(16))
         self.receive = receive
         self.limits = limits
@@ -98,7 +143,7 @@ class Transport:
         self._notify = link
         self._servers: list[asyncio.Server] = []
         self._diallers: dict[str, Dialler] = {}
-        self._connections: dict[Link, None] = {}  # in order, as a dict is
+        self._connections: dict[Link, None] = {}  # an ordered set
         self._accepted = 0
         self._reaching: dict[str, list[Link]] = {}
         self._out: dict[str, Link] = {}
@@ -107,14 +152,18 @@ class Transport:
         self._nobody_left = asyncio.Event()
         self._sweeping = self.loop.call_later(limits.ping_s, self._sweep)
 
-    # --- offered --------------------------------------------------------------------------------
+    # --- public interface -------------------------------------------------------------------------
 
     async def listen(self, address: str) -> str:
-        """Accept links at `address`; the real one, if its port was 0. Raises BadInput."""
+        """Accept connections at `address`, and return the bound address (useful with port 0).
+
+        Raises BadInput if the address is malformed, cannot be bound, or is exposed without mutual
+        TLS.
+        """
         refuse_exposed(address, is_mutual(self.server_tls), insecure=self.insecure)
         host, port = split_address(address, "peers")
         try:
-            # One address even for a name that has several, or port 0 would mean several ports.
+            # Bind only the first address of a name, or port 0 would yield several ports.
             found = await self.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             server = await self.loop.create_server(
                 lambda: Link(self),
@@ -129,7 +178,10 @@ class Transport:
         return join_address(*server.sockets[0].getsockname()[:2])
 
     def connect(self, id: str, address: str) -> None:
-        """Keep a link for sending to `id`, for ever. Raises BadInput."""
+        """Keep a link to the node `id` at `address`, redialling until `disconnect` or `close`.
+
+        Raises BadInput if the address is malformed or `id` is hosted by this process.
+        """
         if id in self.identity.hosted:
             raise BadInput(f"{id} lives here, expected the id of another process")
         known = self._diallers.get(id)
@@ -142,22 +194,28 @@ class Transport:
         self._choose_beside(id)
 
     async def tried(self, within_s: float) -> None:
-        """Return once every link that we dial is up or was tried in vain, or after `within_s`. What
-        is said earlier to somebody who is there may be dropped for want of a link."""
+        """Wait up to `within_s` seconds until every dialled link has come up or failed once.
+
+        Messages sent before then may be dropped for lack of a link, even if the peer is running.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 for dialler in tuple(self._diallers.values()):
                     await dialler.tried.wait()
 
     def disconnect(self, id: str) -> None:
-        """No longer dial `id`. What was sent so far still leaves."""
+        """Stop dialling `id`. Frames that are already queued are still sent."""
         dialler = self._diallers.pop(id, None)
         if dialler is not None:
             self._hang_up(dialler)
             self._choose_beside(id)
 
     def send(self, group: str, source: str, to: str, path: str, message: bytes) -> bool:
-        """Queue a frame for `to`. False, and counted, if there is no way or no room."""
+        """Queue `message` from the node `source` for the node `to`, until the next `flush`.
+
+        `group` names the consensus group and `path` the child node; both may be "". Return False,
+        and count the drop, if there is no link, the message is too large or the queue is full.
+        """
         link = self._out.get(to)
         if link is None:
             self.counters["dropped: no link"] += 1
@@ -168,7 +226,7 @@ class Transport:
         return link.send((group, source, to, path), message)
 
     def flush(self) -> None:
-        """Write what was queued: one write for each link that has something."""
+        """Write all queued frames, with one write per link."""
         dirty, self.dirty = self.dirty, []
         for link in dirty:
             link.flush()
@@ -179,7 +237,7 @@ class Transport:
 
     @property
     def links(self) -> list[LinkStatus]:
-        """Those we dial, and then those who can be reached all the same."""
+        """The status of each dialled peer, followed by that of all other reachable ids."""
         rows = []
         for id in self._diallers:
             link = self._out.get(id)
@@ -195,7 +253,7 @@ class Transport:
         return rows
 
     async def close(self) -> None:
-        """Say goodbye on all links and wait until what was sent has arrived, or gave up."""
+        """Close all links gracefully, waiting until the peers have read everything or timed out."""
         self._closed = True
         self._sweeping.cancel()
         for server in self._servers:
@@ -210,16 +268,16 @@ class Transport:
                 link.abort()
         self._nobody_left.clear()
         if self._connections:
-            # Each link gives up by itself after `handshake_s`, so this ends.
+            # This terminates, because each link aborts itself after `handshake_s`.
             await self._nobody_left.wait()
         for server in self._servers:
             await server.wait_closed()
         self._diallers.clear()
 
-    # --- what links and diallers report ---------------------------------------------------------
+    # --- callbacks for links and diallers ---------------------------------------------------------
 
     def admit(self, link: Link) -> bool:
-        """A connection was made. Whether there is room for it."""
+        """Register a new connection, and return whether it may stay open."""
         self._connections[link] = None
         if link.dialled:
             return not self._closed
@@ -231,21 +289,23 @@ class Transport:
         return False
 
     def forget(self, link: Link) -> None:
-        """A connection is no more."""
+        """Unregister a closed connection."""
         del self._connections[link]
         self._accepted -= not link.dialled
         if not self._connections:
             self._nobody_left.set()
 
     def drop_the_largest(self) -> None:
-        """Too much has come of frames that are not whole. The fewest links pay for it."""
+        """Drop the link that holds the most bytes of partial frames, so that the fewest are
+        lost.
+        """
         self.counters["dropped: partial frames"] += 1
         link = max(self._connections, key=lambda link: link.partial_bytes)
         most = self.limits.partial_bytes_max
         link.refuse(f"it holds most of more than {most} bytes of frames that are not whole")
 
     def link_up(self, link: Link) -> None:
-        """The newest link wins: an older one may lead to a process that is gone."""
+        """Start using a link. It replaces older ones that may lead to a process that is gone."""
         self.counters["links made"] += 1
         for id in link.ids:
             for older in tuple(self._reaching.get(id, ())):
@@ -277,14 +337,14 @@ class Transport:
             if not reaching:
                 del self._reaching[id]
             self._choose(id)
-        if not link.dialled:  # of one that we dialled its dialler speaks
+        if not link.dialled:  # the dialler logs the end of an outgoing link
             self.log.debug("%s: their link ended: %s", link.name, link.why)
 
     def lost(self, dialler: Dialler, why: str) -> None:
-        """There is no link to somebody we dial, again or still."""
+        """Log that a dial attempt failed or that an outgoing link ended."""
         dialler.tried.set()
         self.counters["redials"] += 1
-        if why == GOODBYE:  # somebody stopped it, and knows
+        if why == GOODBYE:  # a deliberate shutdown needs no warning
             self._say_once(
                 dialler.id, logging.INFO, "%s at %s: %s", dialler.id, dialler.address, why
             )
@@ -294,14 +354,14 @@ class Transport:
         self._say_once(dialler.id, logging.WARNING, text, dialler.id, dialler.address, why, most)
 
     def trouble(self, link: Link, why: str) -> None:
-        """One side refused the other. Of a link that we dialled its dialler speaks."""
+        """Log a rejection by either side of an incoming link. The dialler logs outgoing ones."""
         if not link.dialled:
             who = listed(link.ids) if link.ids else "somebody"
             about = f"{who} from {link.host}"
             self._say_once(about, logging.WARNING, "%s: link dropped: %s", about, why)
 
     def tls_arguments(self, context: ssl.SSLContext | None) -> dict[str, Any]:
-        """For `create_server` and `create_connection`."""
+        """Return the TLS keyword arguments for `create_server` and `create_connection`."""
         if context is None:
             return {}
         seconds = self.limits.handshake_s
@@ -311,17 +371,18 @@ class Transport:
             "ssl_shutdown_timeout": seconds,
         }
 
-    # --- own business ---------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _choose(self, id: str) -> None:
-        """On which link frames to `id` leave from now on."""
+        """Select the link for frames to `id`, and report any change to the `link` callback."""
         reaching = self._reaching.get(id, [])
         if id in self._diallers:
             usable = [link for link in reaching if link.dialled == id]
         else:
             usable = [link for link in reaching if link.dialled]
-            # Where we dial the process, what left on a link that it dialled could be overtaken by
-            # what leaves on ours. And among equals the eldest serves, so nothing is overtaken.
+            # To preserve ordering, never use an incoming link from a process that we also dial:
+            # frames on our own link could overtake those on it. For the same reason, use the oldest
+            # candidate.
             usable = usable or [link for link in reaching if not self._dials(link)]
         link = usable[0] if usable else None
         before = self._out.get(id)
@@ -337,13 +398,13 @@ class Transport:
             self._notify(id, True)
 
     def _choose_beside(self, id: str) -> None:
-        """We begin or cease to dial `id`: choose for all who live there."""
+        """Reselect the links of all ids in the process of `id`, after dialling starts or stops."""
         ids = [id, *(other for link in self._reaching.get(id, ()) for other in link.ids)]
         for other in dict.fromkeys(ids):
             self._choose(other)
 
     def _dials(self, link: Link) -> bool:
-        """Whether we dial anybody in the process at the other end."""
+        """Return whether this transport dials any id hosted at the other end of `link`."""
         return any(id in self._diallers for id in link.ids)
 
     def _hang_up(self, dialler: Dialler) -> None:
@@ -359,7 +420,7 @@ class Transport:
                 link.check()
 
     def _say_once(self, about: str, level: int, text: str, *values: object) -> None:
-        """Log it, unless the same was the last thing that we logged about this one."""
+        """Log a message, unless it repeats the last one about the same subject."""
         said = text % values
         if self._said.get(about) == said:
             return

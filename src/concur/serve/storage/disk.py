@@ -1,16 +1,17 @@
-"""`Disk`: every file operation of a store, in one place, so that tests can cut the power between
-any two of them (`concur.testing.storage`), and the errors that storage raises.
+"""File operations and error types of the storage layer.
 
-What a store relies on, and nothing else:
+A store performs its file operations through a `Disk`, so tests can simulate a power loss between
+any two of them (`concur.testing.storage`). The store assumes only the following:
 
-* A sector of SECTOR_BYTES, once begun to be written, is there whole or not at all after a crash.
-* What was written is there after `sync` of the file, and names are there after `sync_names`.
-* What was not synced may be there in part: any subset of the sectors, any subset of the names.
-* Space that was never written reads as zeros, or is behind the end of the file.
+* A sector of SECTOR_BYTES is written atomically: a crash never leaves part of one.
+* File contents are durable after `sync`, and directory entries after `sync_names`.
+* A crash may keep any subset of the unsynced sectors and any subset of the unsynced directory
+  changes.
+* Space that was never written reads as zeros, or lies beyond the end of the file.
 
-A sync that failed is never tried again: kernels mark the pages clean and report the error once, so
-a second sync may succeed although nothing reached the disk. The process must stop. On macOS `sync`
-is F_FULLFSYNC, because fsync there leaves data in the drive's cache; that was never tested.
+A failed sync is never retried. Kernels mark the pages clean and report the error only once, so a
+second sync may succeed although nothing reached the disk. The process must stop instead. On macOS,
+`sync` uses F_FULLFSYNC because fsync leaves data in the drive's cache; that path is untested.
 """
 
 import contextlib
@@ -28,43 +29,49 @@ from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
 
 SECTOR_BYTES = 512
-"""What even old disks write whole or not at all."""
+"""The unit that even old disks write atomically."""
 
 RESERVE_BYTES = 1 << 20
-"""Space that a segment takes in advance, by writing to it: a sync that changes nothing but
-content took 0.09 ms here where one that has a new length to note took 0.13, and one that has
-allocated but unwritten space 0.12 (10 KiB each, ext4); with a slow disk 4 ms instead of 8."""
+"""How much space a journal segment preallocates at a time, by writing to it. On ext4, a sync that
+changes only file contents is faster than one that must also record a new file length or the first
+write to an allocated but unwritten extent.
+"""
 
 WRITE_BYTES_MAX = 64 << 10
-"""Of one system call. Linux may cache what one call wrote as one large folio, and goes through all
-blocks of that whenever a sector of it is written or synced again, as those of a segment are."""
+"""The largest write per system call. Linux may cache one call's data as a single large folio, and
+then visits all of its blocks whenever one sector is rewritten or synced, as happens in a segment.
+"""
 
 LOCK = layout.LOCK
 LOCK_WAIT_S = 5.0
-"""For the lock of a dead process: its child, which saves a snapshot, has it a moment longer."""
+"""How long to wait for the lock of a dead process, whose snapshot child may briefly outlive it."""
 
 SPARE_FILES = 2
-"""Held open for a new file and its folder: connections may have taken all else that this process
-may open, and a journal that cannot go on ends its node."""
+"""File descriptors kept in reserve for a new file and its directory. Connections may use up all the
+others, and a node must stop if its journal cannot create the next segment.
+"""
 
-_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)  # macOS has it, and only that
+_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
 
 _log = logging.getLogger("concur.serve.disk")
 
 
 class Damaged(ConcurError):
-    """What is stored cannot be what was acknowledged: the node must not start from it.
+    """The stored data differs from what was acknowledged, so the node must not start from it.
 
-    The message says what, where, and what to do: open it as wiped, and recover from the peers.
+    The message names the damage and the remedy: open the storage as wiped and recover from peers.
     """
 
 
 class Missing(Damaged):
-    """There is no storage where some was expected. Never taken for a new node (CORE 19)."""
+    """The expected storage does not exist.
+
+    This is never treated as a new node (docs/contract.md, rule 19).
+    """
 
 
 class Locked(BadInput):
-    """Another process, or another store of this one, has the directory."""
+    """Another process, or another store in this process, has locked the directory."""
 
 
 class Mismatch(BadInput):
@@ -72,15 +79,18 @@ class Mismatch(BadInput):
 
 
 class SyncFailed(ConcurError):
-    """Something could not be made durable. Final: the process must stop."""
+    """A write could not be made durable. The failure is permanent: the process must stop."""
 
 
 class Disk:
-    """The directory of one store. Names are relative to it; a file is the number from `create`."""
+    """The directory of one store.
+
+    File names are relative to the directory. A `file` is a descriptor returned by `create`.
+    """
 
     reserve_bytes = RESERVE_BYTES
     concurrent = True
-    """Whether a process or thread beside this one may use it at the same time."""
+    """Whether a child process or another thread may use the disk at the same time."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = Path(os.path.abspath(directory))
@@ -92,9 +102,10 @@ class Disk:
         return str(self.directory)
 
     def prepare(self, create: bool) -> None:
-        """Check that the directory is writable and is not someone else's, and lock it.
+        """Check that the directory is writable and is either empty or node storage, and lock it.
 
-        Raises Missing if it does not exist and `create` is false, Locked, and BadInput.
+        Raises Missing if it does not exist and `create` is false, Locked if it is in use, and
+        BadInput for any other problem.
         """
         folder = self.directory
         try:
@@ -115,13 +126,13 @@ class Disk:
             os.close(lock)
             raise Locked(f"{folder}: in use by process {holder}, expected one store at a time")
         self._lock = lock
-        with contextlib.suppress(OSError):  # which is only for messages
+        with contextlib.suppress(OSError):  # the process id is used only in error messages
             os.ftruncate(lock, 0)
             os.pwrite(lock, str(os.getpid()).encode(), 0)
         self._hold_spare()
 
     def release(self) -> None:
-        """Let others have the directory."""
+        """Wait for pending removals and unlock the directory."""
         for thread in self._removing:
             thread.join()
         if self._lock >= 0:
@@ -131,12 +142,12 @@ class Disk:
             os.close(self._spare.pop())
 
     def _hold_spare(self) -> None:
-        with contextlib.suppress(OSError):  # when another file is closed there is room again
+        with contextlib.suppress(OSError):  # tried again when the next file is closed
             while len(self._spare) < SPARE_FILES:
                 self._spare.append(os.open(os.devnull, os.O_RDONLY))
 
     def _opened(self, path: Path, flags: int) -> int:
-        """As `os.open`; in the place of a spare one if there is no room."""
+        """Call `os.open`, giving up a spare descriptor if the process has reached its limit."""
         try:
             return os.open(path, flags, 0o600)
         except OSError as error:
@@ -146,21 +157,21 @@ class Disk:
         return os.open(path, flags, 0o600)
 
     def names(self) -> list[str]:
-        """Return the sorted names in the directory, without the lock and the system's own."""
+        """Return the sorted names in the directory, except the lock and system files."""
         return sorted(set(os.listdir(self.directory)) - {LOCK, *layout.SYSTEM})
 
     def size(self, name: str) -> int:
         return os.stat(self.directory / name).st_size
 
     def folder_size(self, name: str) -> int:
-        """Bytes of the files in a folder."""
+        """Return the total size of the files in a subdirectory, in bytes."""
         return sum(entry.stat().st_size for entry in os.scandir(self.directory / name))
 
     def read(self, name: str) -> bytes:
         return (self.directory / name).read_bytes()
 
     def create(self, name: str) -> int:
-        """A new, empty file, open for writing."""
+        """Create a new, empty file and return a descriptor for writing to it."""
         return self._opened(self.directory / name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
 
     def write(self, file: int, data: Any, at: int) -> None:
@@ -171,7 +182,7 @@ class Disk:
             at += written
 
     def sync(self, file: int) -> None:
-        """Make what was written durable."""
+        """Make all earlier writes to `file` durable."""
         if _FULL_SYNC is not None:
             fcntl.fcntl(file, _FULL_SYNC)
         else:
@@ -192,8 +203,10 @@ class Disk:
         (self.directory / name).unlink(missing_ok=True)
 
     def discard(self, names: Iterable[str]) -> None:
-        """Remove files soon, before `release` returns. Giving back 64 MiB of space took 17 ms here,
-        for which nothing should wait, so a thread does it."""
+        """Remove files in a background thread, at the latest before `release` returns.
+
+        Freeing a large file takes long enough to stall the event loop.
+        """
         doomed = tuple(names)
         if doomed:
             self._removing = [t for t in self._removing if t.is_alive()]
@@ -204,11 +217,11 @@ class Disk:
         for name in names:
             try:
                 self.remove(name)
-            except OSError as error:  # the next opening tries again
+            except OSError as error:  # tried again when the store is next opened
                 _log.warning("%s: %s cannot be removed: %s", self, name, error)
 
     def sync_names(self, folder: str = "") -> None:
-        """Make what was created, renamed and removed durable."""
+        """Sync a directory, making earlier creations, renames and removals in it durable."""
         file = self._opened(self.directory / folder, os.O_RDONLY)
         try:
             os.fsync(file)
@@ -217,7 +230,7 @@ class Disk:
 
 
 def replace(disk: Disk, name: str, data: bytes) -> None:
-    """Put `data` in the place of the file `name`: after a crash there is the old or the new one."""
+    """Atomically replace the file `name` with `data`: a crash leaves the old or the new version."""
     scratch = f"{name}.part"
     disk.remove(scratch)
     file = disk.create(scratch)
@@ -239,7 +252,7 @@ def make_directories(folder: Path) -> None:
 
 
 def _lock(lock: int) -> str:
-    """Lock the file. Returns who else has it, nothing if nobody."""
+    """Lock the file. Return "" on success, else the holder's process id (or "unknown")."""
     deadline = time.monotonic() + LOCK_WAIT_S
     while True:
         try:

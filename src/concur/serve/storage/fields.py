@@ -1,9 +1,10 @@
-"""Records in bytes, and back as the types that the fields of the nodes are annotated with.
+"""Encode journal records, and decode them using the type annotations of durable fields.
 
-A record is one `Persist` with the place that it is of, in MessagePack. What a change looks like
-follows from the annotation of its field: a `Map[K, V]` changes by `MapDelta[K, V]`, a `Log[E]` by
-`LogDelta[E]`, and everything else goes whole. So a record needs no types of its own, and one that
-does not fit what the node's class says is refused before the node sees it.
+A record is one `Persist` effect and the id of its node slot (a top-level node of this process), in
+MessagePack. A field's annotation determines the type of its changes: `MapDelta[K, V]` for a `Map[K,
+V]`, `LogDelta[E]` for a `Log[E]`, and the whole new value for anything else. Records therefore
+carry no type information, and a record that does not match the node's class is rejected before the
+node sees it.
 """
 
 import inspect
@@ -23,19 +24,22 @@ from concur.serve.storage.disk import Mismatch
 from concur.values import Map, MapDelta, decode_collection
 
 Image = dict[tuple[str, str], Any]
-"""The durable fields of one place, by (path, field)."""
+"""The durable state of one node slot: values by (child path, field name)."""
 
 CHUNK_BYTES = 32 << 10
-"""About how much of a map or log goes into one record of an image; a larger entry goes alone."""
+"""The target size of a checkpoint record that holds part of a map or log. A larger entry gets a
+record of its own.
+"""
 
 _Record = tuple[str, tuple[tuple[str, str, msgspec.Raw], ...]]
 _decode_record = msgspec.msgpack.Decoder(_Record).decode
 
 
 class Fields:
-    """The durable fields of all places: `kinds` by place id, or by `place/path` of a child.
+    """Decoders for the durable fields of all nodes in a store.
 
-    Raises BadInput if a field's annotation does not say how it is read back.
+    `kinds` maps each slot id, and `slot/path` for each child node, to the node's class. Raises
+    BadInput if a field's annotation is not precise enough to decode its value.
     """
 
     def __init__(self, kinds: "Mapping[str, type[Node[Any]]]") -> None:
@@ -50,7 +54,7 @@ class Fields:
                 self._decoders[place, path, field] = _decoder(_annotation(kind, field), where)
 
     def refuse_unknown(self, place: str, path: str) -> None:
-        """Raise BadInput if the node at `path` is one that could not be read back."""
+        """Raise BadInput if the class of the child at `path`, needed for decoding, is unknown."""
         if path and f"{place}/{path}" not in self._below:
             raise BadInput(
                 f"{place}/{path}: the store does not know the class of this node, expected an "
@@ -58,7 +62,7 @@ class Fields:
             )
 
     def decode(self, data: Any) -> tuple[str, Persist]:
-        """The place and the changes of a record. Raises Mismatch if they do not fit the classes."""
+        """Return a record's slot id and changes. Raises Mismatch if they do not fit the classes."""
         place, changes = _decode_record(data)
         if place not in self.places:
             places = ", ".join(self.places)
@@ -89,9 +93,9 @@ def encode_record(place: str, persist: Persist) -> bytes:
 
 
 def encode_image(place: str, image: Image) -> Iterator[bytes]:
-    """Records that make `image` out of nothing, none of them much larger than CHUNK_BYTES.
+    """Yield records of about CHUNK_BYTES at most that rebuild `image` from an empty state.
 
-    The image must not be changed before the iterator is exhausted; its values never are.
+    The caller must not modify the dict until the iterator is exhausted. Its values are immutable.
     """
     for (path, field), value in image.items():
         if type(value) is Log:
@@ -114,7 +118,7 @@ def encode_image(place: str, image: Image) -> Iterator[bytes]:
 
 
 def _log_deltas(log: Log[Any]) -> Iterator[Any]:
-    """A log told in parts; who asks for the next one says of how many entries."""
+    """Yield deltas that rebuild `log`. The caller sends the number of entries for the next one."""
     first = log.since(log.base.index, 1)
     many = yield LogDelta(log.base, log.base.index, first)
     at = log.base.index + len(first)
@@ -135,8 +139,10 @@ def _map_deltas(map_: Map[Any, Any]) -> Iterator[Any]:
 
 
 def _annotation(kind: type, field: str) -> Any:
-    """What a field is annotated with, also if that is written in quotes. Only of this one field:
-    others may name what exists for type checkers alone."""
+    """Return the annotation of one field, resolving it if it is a string.
+
+    Other fields are not resolved, because they may name types imported only for type checking.
+    """
     owner = next(base for base in kind.__mro__ if field in inspect.get_annotations(base))
     alone = {field: inspect.get_annotations(owner)[field]}
     holder = type(kind.__name__, (), {"__annotations__": alone, "__module__": owner.__module__})
@@ -158,7 +164,7 @@ def _decoder(annotation: Any, where: str) -> "msgspec.msgpack.Decoder[Any]":
 
 
 def refuse_vague(annotation: Any, where: str, within: tuple[Any, ...] = ()) -> None:
-    """Raise BadInput if a durable value of that type would come back as another, or not at all."""
+    """Raise BadInput if a value of this type would decode as a different type, or not at all."""
     if annotation is Any:
         raise BadInput(f"{where}: Any says not what to read back, expected a type")
     origin = get_origin(annotation)

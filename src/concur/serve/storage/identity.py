@@ -1,20 +1,21 @@
-"""`identity.json`: whose storage a directory is, how far its making got, and the incarnation.
+"""Read and write `identity.json`: the owner of a storage directory, its state and its incarnation.
 
-The file is replaced as a whole, and says in `state` what is under way, so that an interrupted
-beginning is never taken for a node with an empty past:
+The file is replaced atomically. Its `state` records any set-up in progress, so an interrupted
+set-up is never mistaken for a node with an empty history:
 
-| state | means | what opens it |
+| state | meaning | how to open it |
 | --- | --- | --- |
-| `initialising` | a new node is being made; it has said nothing | `initialise=True`, again |
-| `wiping` | old files are being set aside | `wiped=True`, again |
-| `ready` | a journal exists | anything |
+| `initialising` | a new node is being created and has sent nothing | `initialise=True` again |
+| `wiping` | the old files are being set aside | `wiped=True` again |
+| `ready` | a journal exists | normally, or `wiped=True` |
 
-`began` is how the node began when its journal was made, `new` or `wiped`: until something has been
-persisted it begins so again. A node without durable fields persists nothing, so for it `handed`
-counts: whether a store was ever handed out. `incarnation` grows with every opening, and is durable
-before a store is handed out: the one stored plus one, or the wall clock's seconds if that is
-more, so that a node which lost its disk does not use one again either, unless its clock ran back
-meanwhile.
+`began` is the node's start kind when its journal was created, `new` or `wiped`. The node starts
+with that kind again until it has persisted something. A node without durable fields never persists
+anything, so `handed` decides instead: it records whether the store was ever handed to a node.
+
+`incarnation` increases each time the store is opened, and is durable before the store is returned.
+It is the stored value plus one or the Unix time in seconds, whichever is greater. A node that lost
+its disk therefore does not reuse an incarnation either, unless its clock has been set back.
 """
 
 from typing import TypeVar
@@ -30,7 +31,9 @@ from concur.serve.storage.disk import Damaged, Disk, Mismatch, replace
 T = TypeVar("T")
 
 FORMAT = 2
-"""Of the whole directory. In 1, which is still read, the room in segments was zeros."""
+"""The format version of the whole directory. Format 1, which can still be read, filled the
+preallocated space of segments with zeros.
+"""
 FILE = layout.IDENTITY
 INITIALISING, WIPING, READY = "initialising", "wiping", "ready"
 
@@ -41,8 +44,22 @@ ADVICE = (
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """Whose storage it is. `protocol` and `machine` are names. `members` is how many nodes voted at
-    first: a log that says nothing else is counted by that, so it must never change."""
+    """The owner of a storage directory. A store opens only if every field matches.
+
+    Parameters
+    ----------
+    cluster : str
+        The name of the cluster.
+    node : str
+        The id of the node.
+    protocol : str
+        The name of the protocol.
+    machine : str
+        The name of the state machine.
+    members : int, default 0
+        The initial number of voting members. It must never change, because it determines the
+        quorums of a log that contains no membership change.
+    """
 
     cluster: str
     node: str
@@ -52,7 +69,7 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class Record(msgspec.Struct, frozen=True):
-    """What `identity.json` says."""
+    """The contents of `identity.json`."""
 
     format: int
     cluster: str
@@ -67,7 +84,7 @@ class Record(msgspec.Struct, frozen=True):
     checksum: str = ""
 
     def sealed(self) -> "Record":
-        """With the checksum of all the rest."""
+        """Return a copy whose `checksum` covers all other fields."""
         blank = msgspec.structs.replace(self, checksum="")
         return msgspec.structs.replace(self, checksum=f"{crc32(msgspec.json.encode(blank)):08x}")
 
@@ -79,7 +96,7 @@ class _Format(msgspec.Struct):
 def write(
     disk: Disk, identity: Identity, *, state: str, began: str, handed: bool, incarnation: int
 ) -> None:
-    """Make it durable that this is so now."""
+    """Durably replace `identity.json`."""
     whose = msgspec.structs.asdict(identity)
     record = Record(
         format=FORMAT, state=state, began=began, handed=handed, incarnation=incarnation, **whose
@@ -109,9 +126,9 @@ def read_versioned(disk: Disk, name: str, kind: type[T], format_max: int) -> T |
 
 
 def read(disk: Disk, identity: Identity) -> Record | None:
-    """What the directory says, None if it says nothing.
+    """Return the contents of `identity.json`, or None if the file does not exist.
 
-    Raises Mismatch if it belongs to somebody else, Damaged if it cannot be read.
+    Raises Mismatch if it does not match `identity`, and Damaged if it is corrupt.
     """
     record = read_versioned(disk, FILE, Record, FORMAT)
     if record is None:

@@ -1,31 +1,33 @@
-"""The journal: segment files of groups, and the images that their records add up to.
+"""The write-ahead journal: append records to segment files, and replay them after a restart.
 
-Every sync appends one group (`concur.serve.storage.sectors`) to the newest segment `journal-N.log`.
-A group holds items, each a kind and bytes:
+Each sync appends one checksummed group (`concur.serve.storage.sectors`) to the newest segment,
+`journal-N.log`. A segment also holds a checkpoint: the durable state of all nodes at the start of
+the segment. A group is a sequence of items, each with a kind and a body:
 
-| kind | holds |
+| kind | contents |
 | --- | --- |
-| head | format, segment, the segment before, and how many groups came before; begins a segment |
-| record | one Persist of one place |
-| saved | a snapshot of that index is durable: from here on it must be found |
-| image | a record of the base: part of the image of a place as the segment began |
-| kept | of the base, too: which snapshots were durable |
-| whole | the base is complete: what older segments hold is superfluous |
-| full | the segment ends here, and the next one exists |
+| head | starts a segment: format, segment number, previous segment, number of earlier groups |
+| record | one `Persist` of one node slot |
+| saved | the index of a snapshot that is now durable, and that recovery must find |
+| checkpoint state | a record that holds part of one slot's state in the checkpoint |
+| checkpoint saved | the index of a snapshot that was durable at the checkpoint |
+| checkpoint end | the checkpoint is complete, so older segments are obsolete |
+| full | this segment ends here, and the next one exists |
 
-**Bounded.** When a segment has its size, the next file is made, and only when its name is durable
-does the last group say so: a segment that is lost as a whole is missed. The next sync begins it,
-and its base is written along with the records of the following syncs, a little at a time, so that
-no turn waits for it. Images are immutable values held by reference, so the base is that of the
-segment's beginning whatever happens meanwhile. When it is whole the older segments are removed;
-until then they are what a restart reads. A journal is at most two segments and two images large.
+**Rotation.** When a segment reaches its size limit, the journal creates the next file, makes its
+name durable, and only then writes `full`. Recovery can therefore detect the loss of a whole
+segment. The next sync starts the new segment. Its checkpoint is written in small pieces along with
+the records of the following syncs, so no turn waits for it. Durable values are immutable and held
+by reference, so later changes do not affect the checkpoint. Older segments are removed once the
+checkpoint is complete; until then, recovery reads them. The journal's size is bounded by two
+segments plus two copies of the durable state.
 
-**Restart.** The newest segment with a whole base is where reading begins, and groups are counted
-from segment to segment, so that none can be missing in the middle. Then a new segment with a whole
-base is made at once: what was found in the page cache may never have reached the disk, and a node
-must not act on it before it has (a crash of the process alone keeps what was written and not
-synced). So no segment is ever continued, and nothing that was synced is ever rewritten. The older
-segments do not tell of this one, so they are durably gone before it holds anything new.
+**Recovery.** Replay starts at the newest segment with a complete checkpoint. Groups are counted
+across segments, so a gap is detected. The journal then immediately writes a new segment with a
+complete checkpoint: if only the process crashed, unsynced writes are still readable from the page
+cache, and the node must not act on them before they are durable. As a result, a segment is never
+appended to after a restart, and synced data is never overwritten. The older segments do not refer
+to the new one, so they are durably removed before it receives any new record.
 """
 
 import contextlib
@@ -45,10 +47,11 @@ from concur.serve.storage.identity import ADVICE, FORMAT, Identity
 from concur.serve.storage.sectors import BLANK, Broken, from_format_1, seal, seed_of, unseal
 
 BASE_SHARE = 512
-"""While a base is written, one part in so many of a segment's size goes along with each sync, which
-is 128 KiB of 64 MiB; or twice the size of its records, if that is more, to be done in time."""
+"""While a checkpoint is being written, each sync carries 1/BASE_SHARE of the segment size of it
+(128 KiB for 64 MiB), or twice the size of the sync's records if that is more, to finish in time.
+"""
 SLACK_BYTES = 64 << 10
-"""`compact` leaves a segment alone while there is no more than this to be gained."""
+"""`compact` does nothing unless it would free more than this."""
 
 _NAME = re.compile(r"journal-(\d{12})\.log")
 _HEAD, _RECORD, _SAVED, _IMAGE, _KEPT, _WHOLE, _FULL = range(7)
@@ -60,7 +63,10 @@ _decode_saved = msgspec.msgpack.Decoder(_Saved).decode
 
 
 class Head(msgspec.Struct, frozen=True, array_like=True):
-    """`follows` is the segment before, 0 if none; `groups` came in all segments before."""
+    """The first item of a segment.
+
+    `follows` is the previous segment's number, or 0. `groups` counts those of all earlier segments.
+    """
 
     format: int
     segment: int
@@ -72,7 +78,7 @@ _decode_head = msgspec.msgpack.Decoder(Head).decode
 
 
 class Segment:
-    """What was read of one segment: its head, its items, and how it ends."""
+    """A segment as read from disk: its head, its other items, and any damage found."""
 
     def __init__(self, name: str, number: int) -> None:
         self.name = name
@@ -87,8 +93,11 @@ class Segment:
 
 
 class Journal:
-    """The journal in `disk`. `images` are the durable fields by place, as of the last record
-    appended, and `saved` the newest snapshot known to be durable by (place, path)."""
+    """The journal of one store.
+
+    `images` holds each slot's durable state as of the last appended record. `saved` holds the index
+    of the newest snapshot known to be durable, by (slot, path).
+    """
 
     def __init__(self, disk: Disk, identity: Identity, fields: Fields, bytes_max: int) -> None:
         self.disk = disk
@@ -97,10 +106,10 @@ class Journal:
         self.images: dict[str, Image] = {place: {} for place in fields.places}
         self.saved: dict[tuple[str, str], int] = {}
         self.dirty = False
-        self.old: dict[str, int] = {}  # segments that wait for a whole base, and their sizes
+        self.old: dict[str, int] = {}  # sizes of segments to remove after the checkpoint
         self.failed = ""
         self._key = crc32(f"{identity.cluster}\0{identity.node}".encode())
-        self._items: list[bytes] = []  # of the group that gathers: a header, bytes, a header, ...
+        self._items: list[bytes] = []  # the pending group: header, body, header, body, ...
         self._next: tuple[dict[str, Image], dict[tuple[str, str], int]] | None = None
         self._base: Iterator[tuple[int, bytes]] | None = None
         self._base_bytes = 0
@@ -109,16 +118,16 @@ class Journal:
         self._name = ""
         self._number = 0
         self._follows = 0
-        self._groups = 0  # of all segments
+        self._groups = 0  # counted over all segments
         self._first = 0  # the number of the newest segment's first group
         self._at = 0
         self._reserved = 0
-        self._next_file = -1  # of the segment that comes next, once this one is about to be full
+        self._next_file = -1  # the next segment, once this one is about to be closed
 
     # --- reading ----------------------------------------------------------------------------------
 
     def recover(self, format: int = FORMAT) -> None:
-        """Read a directory of that format; changes nothing. Raises Damaged or Mismatch."""
+        """Replay a journal of the given format, without writing. Raises Damaged or Mismatch."""
         names = [name for name in self.disk.names() if _NAME.fullmatch(name)]
         self.old = {name: self.disk.size(name) for name in names}
         if not names:
@@ -128,10 +137,10 @@ class Journal:
         unread = sorted(numbers)
         segment = self._read(numbers[unread.pop()], format)
         while segment.head is None and not segment.damage and unread:
-            # Begun, and never synced: it is as if it were not there.
+            # The segment was created but never synced, so ignore it.
             segment = self._read(numbers[unread.pop()], format)
         chain: list[Segment] = []
-        after = -1  # how many groups came before the segment that follows
+        after = -1  # the group count that the following segment expects
         while True:
             if segment.damage:
                 raise Damaged(f"{self.disk}: {segment.damage}; {ADVICE}")
@@ -175,7 +184,7 @@ class Journal:
             self._forget_dropped(place, persist)
 
     def _read(self, name: str, format: int) -> Segment:
-        """The groups of a segment, as far as they are whole."""
+        """Read a segment up to its first incomplete or damaged group."""
         number = int(name[8:20])
         segment = Segment(name, number)
         raw = self.disk.read(name)
@@ -217,7 +226,7 @@ class Journal:
     # --- writing ----------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Begin a segment with a whole base, durable when this returns; remove older ones."""
+        """Durably start a segment with a complete checkpoint, and remove the older segments."""
         name = _name_of(self._number + 1)
         try:
             self._prepare(name)
@@ -230,13 +239,13 @@ class Journal:
                 self.disk.remove(old)
             self.disk.sync_names()
         except OSError as error:
-            with contextlib.suppress(OSError):  # others may need the room
+            with contextlib.suppress(OSError):  # free the space for other users of the disk
                 self.disk.remove(f"{name}.part")
             raise self._fail(error) from None
         self.old.clear()
 
     def append(self, place: str, persist: Persist) -> None:
-        """Add a record to the group that gathers."""
+        """Add a record to the pending group, and apply it to the in-memory state."""
         if self.failed:
             raise SyncFailed(self.failed)
         try:
@@ -244,7 +253,7 @@ class Journal:
         except KeyError:
             places = ", ".join(self.images)
             raise BadInput(f"place {place!r}: unknown to the store, expected {places}") from None
-        children = persist.changes[-1].path  # they come last
+        children = persist.changes[-1].path  # changes of child nodes come last
         if children:
             for change in persist.changes:
                 if change.field:
@@ -257,14 +266,14 @@ class Journal:
         self.dirty = True
 
     def note_saved(self, place: str, path: str, index: int) -> None:
-        """From the next sync on, that snapshot or a newer one must be found."""
+        """Record that, after the next sync, recovery must find this snapshot or a newer one."""
         self.saved[place, path] = index
         data = encode((place, path, index))
         self._items += (_pack_item(len(data), _SAVED), data)
         self.dirty = True
 
     def sync(self) -> None:
-        """One write and one sync for all that was appended. Raises SyncFailed; then always."""
+        """Write and sync the pending group. After one SyncFailed, every later call raises it."""
         if self.failed:
             raise SyncFailed(self.failed)
         if not self.dirty:
@@ -286,7 +295,7 @@ class Journal:
             raise self._fail(error) from None
 
     def compact(self) -> None:
-        """Let a sync begin a new segment soon, if that makes room."""
+        """Make an upcoming sync start a new segment, if that would free enough space."""
         if self._at > 2 * self._base_bytes + SLACK_BYTES:
             self._full = True
 
@@ -300,7 +309,7 @@ class Journal:
 
     @property
     def size(self) -> int:
-        """Bytes of all segments, without what is only reserved."""
+        """The size of all segments in bytes, excluding the current one's preallocated space."""
         return self._at + sum(self.old.values())
 
     @property
@@ -323,7 +332,7 @@ class Journal:
             self._freeze()
 
     def _reserve(self, file: int, size: int, end: int) -> int:
-        """Let a file of `size` bytes go on with blank sectors beyond `end`. -> its new size."""
+        """Extend a file of `size` bytes beyond `end` with blank sectors. Return its new size."""
         room = BLANK * (self.disk.reserve_bytes // SECTOR_BYTES)
         while size <= end:
             self.disk.write(file, room, size)
@@ -332,7 +341,7 @@ class Journal:
         return size
 
     def _prepare(self, name: str) -> None:
-        """Make the file of the next segment, with room. It does not count until it is published."""
+        """Create and preallocate the next segment, under a name that recovery ignores."""
         self._next_file = self.disk.create(f"{name}.part")
         self._reserve(self._next_file, 0, 0)
 
@@ -341,12 +350,12 @@ class Journal:
         self.disk.sync_names()
 
     def _freeze(self) -> None:
-        """Hold what the next segment's base will tell: the images between two syncs."""
+        """Capture the state for the next segment's checkpoint. Called between two syncs."""
         images = {place: dict(image) for place, image in self.images.items()}
         self._next = images, dict(self.saved)
 
     def _rotate(self) -> None:
-        """A new segment; its first group is the one that gathers, behind a head."""
+        """Switch to the next segment. Its first group is a head followed by the pending items."""
         assert self._next is not None
         if self._file >= 0:
             self.disk.close(self._file)
@@ -364,7 +373,7 @@ class Journal:
         self._base_bytes = 0
 
     def _add_base(self, most: int | None) -> None:
-        """About `most` bytes more of the base, or all of it, into the group that gathers."""
+        """Add about `most` more bytes of the checkpoint (None: all) to the pending group."""
         assert self._base is not None
         told = 0
         for kind, data in self._base:
@@ -378,12 +387,12 @@ class Journal:
         self._base_bytes += told
 
     def _remove_old(self) -> None:
-        """The base is whole: what older segments hold is superfluous."""
+        """Remove the older segments, which the complete checkpoint has made obsolete."""
         self.disk.discard(self.old)
         self.old.clear()
 
     def _forget_dropped(self, place: str, persist: Persist) -> None:
-        """The snapshots of a node that was dropped are no longer expected."""
+        """Stop requiring the snapshots of child nodes that `persist` drops."""
         for change in persist.changes:
             if change.path and not change.field:
                 below = f"{change.path}/"

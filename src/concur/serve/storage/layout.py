@@ -1,4 +1,4 @@
-"""The names of the files that Concur creates in a storage directory. It touches no others."""
+"""The names of the files that Concur creates in a storage directory. It touches no other files."""
 
 import os
 import re
@@ -26,7 +26,7 @@ _SIGNATURES = (
     (_SNAPSHOT, b"concur snapshot "),
     (re.escape(IDENTITY), b'"incarnation"'),
 )
-"""A file with such a name, whose head contains those bytes, marks a directory as storage."""
+"""A file with such a name, whose first bytes contain the signature, marks a storage directory."""
 _HEAD_BYTES = 4096
 
 
@@ -43,7 +43,7 @@ def is_set_aside(name: str) -> bool:
 def foreign_file(directory: Path) -> str:
     """Return the name of a file in `directory` that Concur did not create, or "". Raises OSError.
 
-    The names of the lock, the identity and snapshots are common, so their contents decide.
+    The lock, the identity file and snapshots have common names, so their contents are checked too.
     """
     for name in sorted(os.listdir(directory)):
         if name == LOCK:

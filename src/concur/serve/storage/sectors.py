@@ -1,19 +1,19 @@
-"""Groups: what one sync writes, in sectors that each prove that they were written, and whole.
+"""Encode journal writes as checksummed sectors, so recovery can tell a torn write from corruption.
 
-A group is its length and its payload, cut into sectors of 512 bytes, each 4 bytes of checksum and
-508 of content, the last one filled up with zeros. The checksum of a sector also covers whose it is:
-it starts from the group's seed, made of the journal, the segment, the group's number and its
-position, plus the sector's number in the group. So a sector never passes for another one.
+A group is the data written by one sync: a length and a payload, split into 512-byte sectors. Each
+sector holds a 4-byte checksum and 508 bytes of content; the last is padded with zeros. The checksum
+is seeded with the journal's identity, the segment number, the group's number and offset, and the
+sector's index in the group, so a misplaced or stale sector fails verification.
 
-**Room.** Before a group is written, its place and a sector more are filled with BLANK, durably. No
-sector of a group looks like that, because no checksum is 0 (0 is stored as 1).
+**Preallocation.** Before a group is written, its space and one more sector are durably filled with
+BLANK. No sector of a group can equal BLANK, because a checksum of 0 is stored as 1.
 
-**What the last group proves.** A crash in the middle of a write leaves any subset of its sectors;
-a group that was synced is there whole. So if every sector of the group is intact or blank, and at
-least one is blank, its sync never returned, nothing of it was ever acknowledged, and it may be
-dropped. Anything else that is not a whole group is damage: something that was synced has changed.
-Zeros prove nothing, nor does the end of the file: they are what disks and file systems leave of
-data that they lost, and a crash leaves them only further on, where room was being made.
+**Torn writes.** A crash during a write leaves any subset of the group's sectors, whereas a synced
+group is complete. So if every sector of the last group is intact or blank, and at least one is
+blank, its sync never returned and nothing in it was acknowledged: it is safe to drop. Any other
+incomplete group is damage, meaning that synced data has changed. Zeros and the end of the file are
+not evidence of a torn write. Disks and file systems leave them in place of lost data, and a crash
+leaves them only further on, where space was being preallocated.
 """
 
 import struct
@@ -25,9 +25,9 @@ from concur.serve.storage.disk import SECTOR_BYTES
 
 CONTENT_BYTES = SECTOR_BYTES - 4
 GROUP_BYTES_MAX = (1 << 32) - 1
-"""What the length of a group can say."""
+"""The largest size that a group's length field can hold."""
 BLANK = bytes(4) + b"." * CONTENT_BYTES
-"""A sector that waits to be written."""
+"""A preallocated sector that has not been written yet."""
 
 _MASK = 0xFFFFFFFF
 _place = struct.Struct(">IQQQ").pack
@@ -38,7 +38,7 @@ _PADDING = bytes(CONTENT_BYTES)
 
 
 class Broken(Exception):
-    """A group is neither whole nor provably unsynced. `at` is the byte of the first bad sector."""
+    """A group is neither complete nor provably unsynced. `at` is the first bad sector's offset."""
 
     def __init__(self, at: int, how: str = "damaged") -> None:
         super().__init__(f"the sector at byte {at} is {how}")
@@ -46,12 +46,12 @@ class Broken(Exception):
 
 
 def seed_of(journal: int, segment: int, group: int, at: int) -> int:
-    """Whose the sectors of a group are: of the `group`-th of that segment, which begins at `at`."""
+    """Return the checksum seed for group number `group` of a segment, at offset `at`."""
     return crc32(_place(journal, segment, group, at))
 
 
 def seal(parts: Sequence[Any], seed: int) -> bytes:
-    """The sectors of a group whose payload is `parts`, joined."""
+    """Return the sectors of a group whose payload is the concatenation of `parts`."""
     size = sum(map(len, parts))
     if size > GROUP_BYTES_MAX:
         raise OverflowError(f"a group of {size} bytes, at most {GROUP_BYTES_MAX} expected")
@@ -67,13 +67,13 @@ def seal(parts: Sequence[Any], seed: int) -> bytes:
 
 
 def unseal(data: memoryview, at: int, seed: int) -> tuple[bytes, int] | None:
-    """The payload of the group at `at`, and where the next one begins.
+    """Return the payload of the group at offset `at`, and the offset of the next group.
 
-    None if there is none, or one whose sync provably never returned, and nothing after it. Raises
-    Broken for everything else.
+    Return None at the end of the segment: there is no group, or only one whose sync provably never
+    returned, and nothing follows it. Raises Broken in every other case.
     """
     first = _content(data, at, seed)
-    if first is None:  # its length is unknown, so whatever follows must be of this group
+    if first is None:  # the length is unknown, so all later sectors must belong to this group
         for start in _written(data, at):
             _content(data, start, seed + (start - at) // SECTOR_BYTES)
         return None
@@ -85,19 +85,19 @@ def unseal(data: memoryview, at: int, seed: int) -> tuple[bytes, int] | None:
     if len(pieces) == count:
         return b"".join(pieces)[4 : 4 + size], end
     for start in _written(data, end):
-        raise Broken(start)  # a later group was begun, so this one had been synced
+        raise Broken(start)  # a later group was started, so this one had been synced
     return None
 
 
 def from_format_1(data: bytes, reserve_bytes: int) -> bytes:
-    """A file whose room was zeros, and made only when it had run out, as it would be now."""
+    """Convert a format 1 segment, which was preallocated with zeros and only when it was full."""
     sectors = (data[at : at + SECTOR_BYTES] for at in range(0, len(data), SECTOR_BYTES))
     room = b"" if len(data) % reserve_bytes else BLANK
     return b"".join(BLANK if sector == _ZEROS else sector for sector in sectors) + room
 
 
 def _content(data: memoryview, at: int, seed: int) -> memoryview | None:
-    """What the sector at `at` holds, None if it is blank. Raises Broken."""
+    """Return the content of the sector at `at`, or None if it is blank. Raises Broken."""
     sector = data[at : at + SECTOR_BYTES]
     if len(sector) < SECTOR_BYTES:
         raise Broken(at, "cut off")
@@ -109,7 +109,7 @@ def _content(data: memoryview, at: int, seed: int) -> memoryview | None:
 
 
 def _written(data: memoryview, at: int) -> Iterator[int]:
-    """Where the sectors are, from `at` on, that are neither room nor room in the making."""
+    """Yield the offsets, from `at` on, of sectors that are not fully or partly preallocated."""
     for start in range(at, len(data), SECTOR_BYTES):
         if not BLANK.startswith(bytes(data[start : start + SECTOR_BYTES]).rstrip(b"\0")):
             yield start

@@ -1,11 +1,11 @@
-"""Saved snapshots, read by parts for replicas that fetch them.
+"""Read chunks of saved snapshot files, to send them to replicas that need a snapshot.
 
-To encode a large machine takes long: 0.8 s of CPU for 300,000 keys, in which a leader would
-say nothing. But the child that saved it has done so already, and what the file holds is what
-`concur.parts.transfer` sends. So a chunk costs one read, however large the machine is.
+Encoding a large state machine takes long, and a leader would send nothing in the meantime. The
+snapshot file already holds exactly the bytes that `concur.parts.transfer` sends, so a chunk costs
+one read whatever the size of the state.
 
-A transfer goes on with the snapshot that it began with, though newer ones replace it: its file
-stays open, and so the disk keeps it, until another one is asked for or nobody asks any more.
+A transfer continues with the snapshot it started with, even after newer ones replace it. The file
+stays open, which keeps it on disk, until another snapshot is requested or requests stop.
 """
 
 import os
@@ -16,19 +16,19 @@ from concur.serve.storage.disk import Disk
 from concur.serve.storage.snapshots import head_of, name_of
 
 UNREAD_MAX = 64
-"""Snapshots saved since anybody read a part, after which a file is closed."""
+"""Open files are closed once more than this many snapshots have been saved without a read."""
 
 
 class Open(msgspec.Struct, frozen=True):
     index: int
     file: int
-    begin: int  # where in the file its bytes begin
+    begin: int  # offset of the encoded snapshot in the file
     total: int
     digest: bytes
 
 
 class Images:
-    """The files that are being read, one for each replica and child."""
+    """The snapshot files open for reading, at most one for each replica or child node."""
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
@@ -38,10 +38,12 @@ class Images:
     def part(
         self, place: str, path: str, index: int, offset: int, size: int
     ) -> tuple[int, bytes, bytes] | None:
-        """How long snapshot `index` is, its digest, and `size` bytes from `offset` on. None if it
-        is not to be had, or no longer. Offset 0 opens the file that has this name now."""
+        """Return the length and digest of snapshot `index`, and `size` bytes of it from `offset`.
+
+        Return None if the snapshot is not available. A read at offset 0 reopens the file by name.
+        """
         if not self.disk.concurrent:
-            return None  # in memory: nothing is saved beside the loop
+            return None  # an in-memory disk has no files to open
         self._unread = 0
         found = self._open.get((place, path))
         try:
@@ -56,7 +58,7 @@ class Images:
         return found.total, found.digest, data
 
     def saved(self) -> None:
-        """Another snapshot was saved."""
+        """Count a newly saved snapshot, and close the files if they are no longer being read."""
         self._unread += 1
         if self._unread > UNREAD_MAX:
             self.close()

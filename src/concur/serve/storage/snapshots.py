@@ -1,20 +1,22 @@
-"""Snapshot files: written beside the loop by a forked child, complete or not there at all.
+"""Write snapshot files atomically in a forked child process, and read them back.
 
-A snapshot of a large machine takes long to encode. A forked child has the whole state, frozen as it
-was, for the price of its page tables; it encodes, writes, syncs and renames, and the loop goes on.
-What a child of this process must not do is act like it, so it
+Encoding a large state machine takes long. A forked child gets a frozen copy of the state for the
+cost of copying the page tables. It encodes, writes, syncs and renames the file while the parent's
+event loop keeps running. The child must never act as the node, so it:
 
-* runs no handlers of signals, no `atexit`, no `finally` of its parent: it ends in `os._exit`;
-* closes every other file at once: a socket stays connected, a port bound and a lock held as long as
-  any process has it;
-* writes into a file that the parent made before. If the parent dies, whoever opens the directory
-  next removes that file, so that the orphan's rename fails: nothing appears behind anyone's back.
+* runs none of the parent's signal handlers, `atexit` hooks or `finally` blocks, and ends with
+  `os._exit`;
+* immediately closes all other descriptors, because a socket stays connected, a port bound and a
+  lock held for as long as any process has it open;
+* writes to a temporary file that the parent created. If the parent dies, the next process to open
+  the directory removes that file, so the orphan's rename fails and no file appears unexpectedly.
 
-The child loads the snapshot before it writes it, because the log is cut once the file is durable.
+The child checks that the snapshot can be restored before writing it, because the log is compacted
+once the file is durable.
 
-A child that dies, or finds the disk full, is told of in the log and tried again after RETRY_S; the
-snapshot before stays until a newer one is durable. Where there is no fork, a thread does the work;
-a disk that is not `concurrent` gets it done at once.
+If the child dies or the disk is full, the failure is logged and the save is retried after RETRY_S.
+The previous snapshot is kept until a newer one is durable. Without `os.fork`, a thread does the
+work. On a disk that is not `concurrent`, snapshots are saved synchronously.
 """
 
 import contextlib
@@ -44,18 +46,21 @@ from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.serve.storage.identity import ADVICE
 
 NICE = 5
-"""Of a child: the loop comes first. On a busy core it gets a quarter, for the log grows too."""
+"""The child's niceness. The event loop has priority, but the child still gets a quarter of a busy
+core, because the log keeps growing until the snapshot is saved.
+"""
 
 RETRY_S = 5.0
-"""Between two attempts to save the same snapshot."""
+"""The delay before a failed save is retried."""
 
 FILES_MAX = 1 << 20
-"""A child closes files with lower numbers: more than a process has, and soon done where each takes
-a system call."""
+"""The child closes all descriptors below this number. It is more than a process uses, yet small
+enough for systems that need one system call per descriptor.
+"""
 
 _MAGIC = b"concur snapshot 2\n"
 _HEAD = struct.Struct(f">{len(_MAGIC)}s16s16sQ")
-"""The magic word; digests of the file's name and of what follows, and how long that is."""
+"""The file header: magic string, digest of the file name, digest and length of the snapshot."""
 _NAME = re.compile(r"snapshot-(.+)-(\d{12,})")
 
 _log = logging.getLogger("concur.serve.snapshots")
@@ -71,7 +76,7 @@ def name_of(place: str, path: str, index: int) -> str:
 
 
 def owner_of(name: str) -> tuple[str, str, int] | None:
-    """The place, the path and the index of a snapshot file; None if it is none."""
+    """Return the slot id, path and index in a snapshot's file name, or None for any other name."""
     match = _NAME.fullmatch(name)
     if match is None:
         return None
@@ -98,8 +103,10 @@ def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any]) -> bytes:
 
 
 def head_of(file: int) -> tuple[int, int, bytes]:
-    """Where the encoded snapshot begins in an open file, its length and digest. Raises ValueError
-    if there is none."""
+    """Return the offset, length and digest of the encoded snapshot in an open file.
+
+    Raises ValueError if the file has no snapshot header.
+    """
     try:
         magic, _, digest, size = _HEAD.unpack(os.pread(file, _HEAD.size, 0))
     except struct.error:
@@ -110,21 +117,24 @@ def head_of(file: int) -> tuple[int, int, bytes]:
 
 
 def read_snapshot(disk: Disk, name: str, machine: Machine[Any, Any]) -> Snapshot:
-    """Raises Damaged if the file is not whole, Mismatch if the machine does not take its state."""
+    """Load a snapshot file.
+
+    Raises Damaged if it is corrupt, and Mismatch if the machine cannot restore its state.
+    """
     raw = disk.read(name)
     data = raw[_HEAD.size :]
     if raw[: _HEAD.size] != _HEAD.pack(_MAGIC, digest(name.encode()), digest(data), len(data)):
         raise Damaged(f"{disk}: {name} is damaged, or holds another snapshot; {ADVICE}")
     try:
         return decode_snapshot(data, machine)
-    except Exception as error:  # a machine is the user's: it may raise anything
+    except Exception as error:  # a user's machine may raise anything
         raise Mismatch(
             f"{disk}: {name}: {error}, expected a snapshot of machine {machine.name}"
         ) from None
 
 
 class Job(msgspec.Struct, eq=False):
-    """A snapshot to be saved as `name`; `done` is told when it is durable."""
+    """A snapshot to save under `name`. The store calls `done` once it is durable."""
 
     name: str
     encode: Callable[[], bytes]
@@ -132,8 +142,10 @@ class Job(msgspec.Struct, eq=False):
 
 
 class Saver:
-    """Saves one snapshot after the other. Not for several threads: `completed` tells the caller's
-    thread what is done, once `fd` is readable."""
+    """Saves snapshots in the background, one at a time and in order.
+
+    Not thread-safe. When `fd` becomes readable, call `completed` to collect the finished jobs.
+    """
 
     def __init__(self, disk: Disk, clock: Callable[[], float] = time.monotonic) -> None:
         self.disk = disk
@@ -141,12 +153,12 @@ class Saver:
         self.fd, self._told = os.pipe()
         os.set_blocking(self.fd, False)
         self._queue: deque[Job] = deque()
-        self._ends: deque[str] = deque()  # of the job under way: its error, "" if there is none
+        self._ends: deque[str] = deque()  # result of the running job: its error, or ""
         self._waiter: threading.Thread | None = None
         self._child = 0
         self._busy = False
         self.retry_at: float | None = None
-        self.error = ""  # of the last attempt that ended
+        self.error = ""  # of the last finished attempt
         self.failures = 0
 
     def save(self, job: Job) -> None:
@@ -154,7 +166,7 @@ class Saver:
         self.start()
 
     def start(self) -> None:
-        """Begin the next job, unless one is under way or failed a moment ago."""
+        """Start the next job, unless one is running or the retry delay has not elapsed."""
         if self._busy or not self._queue:
             return
         if self.retry_at is not None and self.clock() < self.retry_at:
@@ -182,7 +194,7 @@ class Saver:
             self._wait(self._work, job, file)
 
     def completed(self) -> list[Job]:
-        """The jobs that are done since the last call; begins the next one."""
+        """Return the jobs that have finished since the last call, and start the next one."""
         with contextlib.suppress(BlockingIOError):
             while os.read(self.fd, 64):
                 pass
@@ -208,7 +220,7 @@ class Saver:
         return done
 
     def close(self) -> None:
-        """Give up what is under way."""
+        """Abandon all jobs and kill the child process."""
         self._queue.clear()
         if self._child:
             with contextlib.suppress(ProcessLookupError):
@@ -220,13 +232,15 @@ class Saver:
     # --- in the parent ----------------------------------------------------------------------------
 
     def _reap(self) -> None:
-        """The child has ended, or is about to. Only here is it waited for, so that until then its
-        process id is nobody else's."""
+        """Wait for a child that has exited or is about to.
+
+        Only this method reaps the child, so its process id cannot be reused before then.
+        """
         if self._waiter is not None:
             self._waiter.join()
             self._waiter = None
         if self._child:
-            with contextlib.suppress(ChildProcessError):  # somebody waits for all children
+            with contextlib.suppress(ChildProcessError):  # already reaped by other code
                 os.waitpid(self._child, 0)
             self._child = 0
 
@@ -239,7 +253,7 @@ class Saver:
         self._waiter.start()
 
     def _work(self, job: Job, file: int) -> None:
-        """In a thread of its own, where there is no fork."""
+        """Save a snapshot on a platform without fork. Runs in its own thread."""
         try:
             self._end(_attempt(self.disk, job, file))
         finally:
@@ -247,11 +261,11 @@ class Saver:
 
     def _fork(self, job: Job, file: int) -> None:
         hear, tell = os.pipe()
-        # No handler of a signal may run in the child, which would think itself the parent.
+        # Block signals: a handler that ran in the child would act as the parent.
         before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
             with warnings.catch_warnings():
-                # Of threads that hold locks: the child touches nothing that another thread has.
+                # Python warns about locks held by other threads. The child uses none of them.
                 warnings.simplefilter("ignore", DeprecationWarning)
                 child = os.fork()
             if child == 0:
@@ -266,12 +280,12 @@ class Saver:
         self._wait(self._hear, hear)
 
     def _hear(self, hear: int) -> None:
-        """In a thread of its own: wait for the child's last words, and the end of them."""
+        """Read the child's result from the pipe until it is closed. Runs in its own thread."""
         words = b""
         while part := os.read(hear, 4096):
             words += part
         os.close(hear)
-        if sys.platform == "linux":  # it may be long in ending, and the loop must not wait for that
+        if sys.platform == "linux":  # exiting can be slow, so wait here and not in the event loop
             with contextlib.suppress(ChildProcessError):
                 os.waitid(os.P_PID, self._child, os.WEXITED | os.WNOWAIT)
         if words == b"done":
@@ -281,7 +295,7 @@ class Saver:
 
 
 def _attempt(disk: Disk, job: Job, file: int) -> str:
-    """Write the file and give it its name. What was wrong, else nothing."""
+    """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     try:
         disk.write(file, job.encode(), 0)
         disk.sync(file)
@@ -293,7 +307,7 @@ def _attempt(disk: Disk, job: Job, file: int) -> str:
 
 
 def _be_child(disk: Disk, job: Job, file: int, tell: int) -> NoReturn:
-    """The whole life of a child process."""
+    """Save the snapshot in the forked child, report the result, and exit."""
     status = 1
     try:
         signal.set_wakeup_fd(-1)
@@ -315,7 +329,7 @@ def _be_child(disk: Disk, job: Job, file: int, tell: int) -> NoReturn:
 
 
 def newest(disk: Disk) -> dict[tuple[str, str], int]:
-    """The index of the newest snapshot file by (place, path)."""
+    """Return the index of the newest snapshot file for each (slot, path)."""
     found: dict[tuple[str, str], int] = {}
     for name in disk.names():
         owner = owner_of(name)
@@ -326,7 +340,7 @@ def newest(disk: Disk) -> dict[tuple[str, str], int]:
 
 
 def remove_older(disk: Disk, keep: dict[tuple[str, str], int]) -> None:
-    """Remove every snapshot that is older than `keep` says."""
+    """Remove every snapshot whose index is below the one in `keep` for its (slot, path)."""
     older = []
     for name in disk.names():
         owner = owner_of(name)
@@ -341,7 +355,7 @@ def remove_older(disk: Disk, keep: dict[tuple[str, str], int]) -> None:
 def refuse_missing(
     disk: Disk, found: dict[tuple[str, str], int], expected: dict[tuple[str, str], int]
 ) -> None:
-    """Raise Damaged unless every snapshot that the journal relies on is there, or a newer one."""
+    """Raise Damaged unless each snapshot that the journal requires, or a newer one, exists."""
     for (place, path), index in expected.items():
         if found.get((place, path), -1) < index:
             raise Damaged(f"{disk}: {name_of(place, path, index)} is missing; {ADVICE}")

@@ -1,29 +1,30 @@
-"""`Store`: what a node of a real cluster remembers, in a directory of its own.
+"""The durable storage of one cluster node: a directory with a journal and snapshots.
 
     store = Store.open(Path("data"), identity, {"r1": Replica}, machine, initialise=True)
-    store.append("r1", persist)      # one atomic record, in memory
-    store.sync()                     # all records since the last sync: one write, one sync
-    store.save("r1", save, done)     # a snapshot, beside the loop; done() in completed()
+    store.append("r1", persist)      # buffer one atomic record
+    store.sync()                     # write and sync all buffered records at once
+    store.save("r1", save, done)     # save a snapshot in the background; completed() calls done()
 
-| file | holds | module |
+| file | contents | module |
 | --- | --- | --- |
-| `lock` | the process that has the directory | `disk` |
-| `identity.json` | whose it is, which format, the incarnation | `identity` |
-| `cluster-id.json` | the unique ID of its cluster; the server writes it | `cluster_id` |
-| `journal-N.log` | records, and images to read them from | `journal`, `sectors`, `fields` |
-| `snapshot-NODE-INDEX` | a machine with its sessions | `snapshots` |
-| `set-aside-INCARNATION/` | what was there when it was opened as wiped | here |
+| `lock` | the id of the process that uses the directory | `disk` |
+| `identity.json` | the owner, the format version and the incarnation | `identity` |
+| `cluster-id.json` | the cluster's unique ID, written by the server | `cluster_id` |
+| `journal-N.log` | records, and checkpoints to replay them from | `journal`, `sectors`, `fields` |
+| `snapshot-NODE-INDEX` | a state machine and its client sessions | `snapshots` |
+| `set-aside-INCARNATION/` | the files found when the store was opened as wiped | this one |
 
 Other files in the directory are never moved or removed (`layout`).
 
-**What is kept.** What `sync` returned for is there again at the next opening, exactly; what was
-appended after it may be, but only the first so many records of it. **What cannot be kept** is said:
-storage that is damaged, unless provably in what was never synced, raises Damaged, and it is the
-caller who decides to open it as wiped. A snapshot that a log was cut by is part of that: the
-journal notes which snapshots must be there.
+**Durability.** Every record appended before a successful `sync` is recovered exactly. Of the
+records appended after it, some prefix is recovered.
 
-Damage that nothing can prove is a disk that goes back to what the last sectors held before, though
-it said that they were durable.
+**Damage.** Opening damaged storage raises `Damaged`, unless the damage is provably confined to data
+that was never synced. The caller then decides whether to open it as wiped. This covers snapshots
+too: logs are compacted up to them, so the journal records which ones must exist.
+
+One fault cannot be detected: a disk that reverts the most recently written sectors to their
+previous contents after reporting them durable.
 """
 
 import errno
@@ -77,18 +78,47 @@ Kinds = Mapping[str, type[Node[Any]]]
 
 
 def _wall_s() -> int:
-    """Seconds, so that incarnations stay small: protocols count 32 bits of things in each."""
+    """Return the Unix time in seconds.
+
+    Seconds keep incarnations small: protocols combine an incarnation with a 32-bit counter.
+    """
     return time.time_ns() // 1_000_000_000
 
 
 class Store:
-    """One node's storage. Open it with `open`; use it from one thread.
+    """The storage of one node. Create it with `Store.open`, and use it from a single thread.
 
-    `kind` is what `Start` wants: new, restart or wiped. `images` are the durable fields by place as
-    they were found, and `snapshots` the newest ones, by place and path.
+    A process hosts one or more top-level nodes, each in a slot with an id such as "r1". Methods
+    take that id as `place`.
 
-    `snapshot_bytes` is the size of the last snapshot. `set_aside_bytes` is that of all that was set
-    aside and is there still: somebody may need it, so only people remove it.
+    Parameters
+    ----------
+    disk : Disk
+        The storage directory.
+    identity : Identity
+        The owner of the storage.
+    fields : Fields
+        Decoders for the nodes' durable fields.
+    machine : Machine
+        The state machine, which encodes and restores snapshots.
+    size : int
+        The size in bytes at which the journal starts a new segment.
+
+    Attributes
+    ----------
+    kind : str
+        The kind for the node's `Start` event: "new", "restart" or "wiped".
+    incarnation : int
+        A number that increases each time the store is opened.
+    images : dict
+        The recovered durable state of each slot: values by (child path, field name).
+    snapshots : dict
+        The newest snapshots found on opening, by slot id and then by child path.
+    snapshot_bytes : int
+        The size of the latest snapshot file.
+    set_aside_bytes : int
+        The total size of the `set-aside-*` directories. An operator may need them, so the store
+        never removes them.
     """
 
     kind: str
@@ -108,7 +138,7 @@ class Store:
         self._images = Images(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
-        self.cluster: cluster_id.Record | None = None  # as found when it was opened
+        self.cluster: cluster_id.Record | None = None  # as read on opening
         self._handed = True
         self._locked = False
         self._closed = False
@@ -128,13 +158,45 @@ class Store:
         segment_bytes_max: int = SEGMENT_BYTES_MAX,
         wall_s: Callable[[], int] = _wall_s,
     ) -> "Store":
-        """The storage in `directory`, locked until it is closed.
+        """Open and recover the storage in `directory`, and lock it until `close`.
 
-        `kinds` are the classes of the nodes by place id, and by `place/path` those of children with
-        durable fields. `initialise` makes that of a new node in an empty or missing directory.
-        `wiped` sets aside the storage that is there, and begins anew as a node that lost its disk.
+        Parameters
+        ----------
+        directory : Path or Disk
+            The storage directory.
+        identity : Identity
+            The owner of the storage.
+        kinds : mapping of str to Node subclass
+            The node class for each slot id, and for each `slot/path` of a child with durable
+            fields.
+        machine : Machine
+            The state machine, which encodes and restores snapshots.
+        initialise : bool, default False
+            Create the storage of a new node. The directory must be empty or missing.
+        wiped : bool, default False
+            Set any existing storage aside, and start as a node that has lost its disk.
+        segment_bytes_max : int, default 64 MiB
+            The size at which the journal starts a new segment.
+        wall_s : callable, optional
+            Returns the Unix time in seconds, which is a lower bound for the incarnation.
 
-        Raises Damaged (Missing if there is nothing), Locked, Mismatch, BadInput, SyncFailed.
+        Returns
+        -------
+        Store
+            The open store.
+
+        Raises
+        ------
+        Damaged
+            If the storage is corrupt. The subclass `Missing` means that there is no storage.
+        Locked
+            If another store is using the directory.
+        Mismatch
+            If the storage has another owner, a newer format, or data that does not fit `kinds`.
+        BadInput
+            If the arguments conflict, or the directory is unusable or holds only unrelated files.
+        SyncFailed
+            If the journal cannot be written.
         """
         if initialise and wiped:
             raise BadInput("a node is either initialised or wiped, expected one of the two")
@@ -152,7 +214,10 @@ class Store:
         kinds: Kinds,
         machine: Machine[Any, Any],
     ) -> None:
-        """Make the storage of a new node, for another process to open, which finds it `new`."""
+        """Create a new node's storage and close it. The first process to open it starts as `new`.
+
+        The parameters and exceptions are those of `open` with `initialise=True`.
+        """
         store = cls(Disk(directory), identity, Fields(kinds), machine, SEGMENT_BYTES_MAX)
         store._handed = False
         store._open(store._initialise, _wall_s(), create=True, wiped=False)
@@ -202,8 +267,11 @@ class Store:
         return names
 
     def _wipe(self, found: Record | None) -> None:
-        """Set aside what is there. At every moment of it the directory says so, or is unreadable,
-        so that a rest of the old files is never taken for all of them."""
+        """Move the existing files into a `set-aside-*` directory and start an empty journal.
+
+        Throughout, the identity file is either marked `wiping` or unreadable, so after a crash the
+        remaining old files are never mistaken for complete storage.
+        """
         disk = self.disk
         folder = f"{SET_ASIDE}{self.incarnation}"
         names = [name for name in self._own_names() if not name.startswith(FILE)]
@@ -223,7 +291,7 @@ class Store:
         self._begin("wiped")
 
     def _begin(self, kind: str) -> None:
-        """An empty journal; with it the node begins."""
+        """Create an empty journal and mark the storage as ready."""
         self._journal.begin()
         self._write_identity(READY, kind)
         self.kind = kind
@@ -244,16 +312,16 @@ class Store:
         journal.recover(found.format)
         self._read_snapshots()
         self.images = {place: dict(image) for place, image in journal.images.items()}
-        # What it was before it persisted anything, it is until then.
+        # A node keeps its first start kind until it has persisted something.
         empty = not any(self.images.values())
         again = empty if self._fields.durable else not found.handed
         self.kind = found.began if again else "restart"
         for name in self._own_names():
             if name.endswith(".part"):
                 disk.remove(name)
-        disk.sync_names()  # the base will rely on the snapshots that were found
+        disk.sync_names()  # the checkpoint will require the snapshots that were found
         journal.begin()
-        self._write_identity(READY, found.began)  # only now is nothing left of an older format
+        self._write_identity(READY, found.began)  # last: no segment of an older format remains
         remove_older(disk, journal.saved)
 
     def _read_snapshots(self) -> None:
@@ -269,7 +337,7 @@ class Store:
                 raise Mismatch(f"{disk}: {name}: unknown place, expected {places}")
             known = (place, path) in journal.saved or not path
             if not known and not any(f"{key}/".startswith(f"{path}/") for key, _ in image):
-                disk.remove(name)  # of a node that was dropped
+                disk.remove(name)  # its node was dropped
                 continue
             self.snapshots[place][path] = read_snapshot(disk, name, self.machine)
             self._weigh(name)
@@ -285,29 +353,39 @@ class Store:
 
     @property
     def dirty(self) -> bool:
-        """Whether something was appended since the last sync."""
+        """Whether any record was appended since the last sync."""
         return self._journal.dirty
 
     def append(self, place: str, persist: Persist) -> None:
-        """One atomic record. Raises BadInput for a node that could not be read back."""
+        """Buffer `persist` as one atomic record of the slot `place`.
+
+        Raises BadInput if the slot or a child's class is unknown, and SyncFailed after a failed
+        sync.
+        """
         self._journal.append(place, persist)
 
     def sync(self) -> None:
-        """Make all that was appended durable. Raises SyncFailed, and then every call does: what
-        was not synced may be on the disk or not, so the process must stop."""
+        """Make all appended records durable.
+
+        Raises SyncFailed if that fails, and so does every later `append`, `sync` or `save`. The
+        unsynced records may or may not be on disk, so the process must stop.
+        """
         self._journal.sync()
         if self._saver.retry_at is not None:
             self._saver.start()
 
     def compact(self) -> None:
-        """Let the journal begin anew soon, if that makes room. It does so by itself as well."""
+        """Start a new journal segment soon, if that would free space. Full ones rotate anyway."""
         self._journal.compact()
 
     # --- snapshots --------------------------------------------------------------------------------
 
     def save(self, place: str, save: SaveSnapshot, done: Callable[[], None]) -> None:
-        """Save a snapshot beside the loop, after those before it. `done` is called by `completed`,
-        once it is durable, in the thread that calls that."""
+        """Save the snapshot in `save` for the slot `place` in the background, after earlier ones.
+
+        Once the snapshot is durable, `completed` calls `done` in the caller's thread. Raises the
+        same exceptions as `append`.
+        """
         journal = self._journal
         if journal.failed:
             raise SyncFailed(journal.failed)
@@ -340,7 +418,7 @@ class Store:
         return self._saver.failures
 
     def _weigh(self, name: str) -> None:
-        """Say in time what nobody could put right later."""
+        """Record a snapshot's size, and warn well before it becomes too large to transfer."""
         self.snapshot_bytes = self.disk.size(name)
         if self.snapshot_bytes > SNAPSHOT_BYTES_MAX // 2:
             log.warning(
@@ -350,33 +428,33 @@ class Store:
             )  # fmt: skip
 
     def parts(self, place: str) -> Parts:
-        """What `Node.bind` takes for the node at `place`: parts of the snapshots that are saved."""
+        """Return the function that reads chunks of the slot's saved snapshots, for `Node.bind`."""
         return partial(self._images.part, place)
 
     @property
     def completions_fd(self) -> int:
-        """Readable when `completed` has something to tell."""
+        """A file descriptor that becomes readable when `completed` should be called."""
         return self._saver.fd
 
     def completed(self) -> None:
-        """Tell of the snapshots that have become durable."""
+        """Call `done` for each snapshot that has become durable."""
         for job in self._saver.completed():
             job.done()
 
-    # --- the rest ---------------------------------------------------------------------------------
+    # --- size and closing -------------------------------------------------------------------------
 
     @property
     def bytes_on_disk(self) -> int:
-        """What the journal takes."""
+        """The size of the journal in bytes."""
         return self._journal.size
 
     @property
     def segments(self) -> int:
+        """The number of journal segments."""
         return self._journal.segments
 
     def close(self) -> None:
-        """Let go of the directory. What was appended and not synced is forgotten, and a snapshot
-        that is being saved is given up."""
+        """Unlock the directory, discarding unsynced records and any snapshot being saved."""
         if self._closed:
             return
         self._closed = True
@@ -397,7 +475,7 @@ def _read_identity(disk: Disk, identity: Identity, wiped: bool) -> Record | None
 
 
 def _meaning(disk: Disk, error: OSError) -> Exception:
-    """A medium that cannot be read is damaged; everything else is for people to put right."""
+    """Map an I/O error (EIO) to Damaged, and any other to BadInput for the operator to fix."""
     if error.errno == errno.EIO:
         return Damaged(f"{disk}: {error}; {ADVICE}")
     return BadInput(f"{disk}: {error}, expected to read and write there")

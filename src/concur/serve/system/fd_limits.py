@@ -1,22 +1,23 @@
-"""How many files this process may have open, and how many of them its connections may take.
+"""Raise the process's limit on open files, and divide it among the kinds of connection.
 
-Every connection is one. A node without any left can reach no peer and begin no file, so clients get
-a share only, and are refused beyond it. (For the journal a few are held back: `Disk.create`.)
+Each connection uses a file descriptor. A node that runs out can neither reach its peers nor create
+files, so clients get only a share and are rejected beyond it. The journal also keeps a few
+descriptors in reserve (`Disk.create`).
 """
 
 import resource
 from contextlib import suppress
 
 WANTED = 1 << 16
-"""More than all connections that a node accepts; systems give 1024 unless they are asked."""
+"""More than all the connections that a node accepts. The usual default limit is 1024."""
 
 
 def raise_files_max() -> None:
-    """Let this process open as many as it wants, or as whoever started it allows."""
+    """Raise the soft limit on open files to WANTED, or to the hard limit if that is lower."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = WANTED if hard == resource.RLIM_INFINITY else min(WANTED, hard)
     if soft != resource.RLIM_INFINITY and soft < most:
-        with suppress(OSError, ValueError):  # macOS has a limit of its own below what it says
+        with suppress(OSError, ValueError):  # macOS enforces a lower limit than it reports
             resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
 
 
@@ -26,10 +27,10 @@ def files_max() -> int:
 
 
 def gateway_share(gateways: int) -> int:
-    """Connections to each of the gateways, which share five eighths of all files."""
+    """Return the connection limit of each gateway. Together they get 5/8 of the descriptors."""
     return files_max() * 5 // 8 // gateways
 
 
 def peers_share() -> int:
-    """Connections to the peers' port, where Python clients knock, too."""
+    """Return the connection limit of the peer port, which Python clients also use."""
     return files_max() // 8

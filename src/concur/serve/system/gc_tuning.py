@@ -1,9 +1,10 @@
-"""The cycle collector of a node, in pauses that are too short for an election.
+"""Schedule Python's cyclic garbage collector so that its pauses cannot trigger an election.
 
-Left to itself it looks at all that was made since some time, or at all there is: for a quarter of a
-second and more with half a million keys, none of which is part of a cycle. So it runs by the clock,
-and looks only at what is new. A cycle that is let go later in its life waits for the collection of
-everything, once a day; so what there is much of, such as connections, must end without one.
+By default the collector periodically scans the older generations or the whole heap. With a large
+key space, which contains no cycles, that pause can exceed the election timeout. A node therefore
+disables automatic collection and collects only the youngest generation, on a timer. A cycle that
+becomes garbage later in its life waits for the daily full collection, so numerous objects such as
+connections must not leave cycles behind.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ ALL_S = 24 * 3600.0
 
 
 async def sweep() -> NoReturn:
-    """Collect in the place of the interpreter, until this is cancelled."""
+    """Run garbage collections in place of the interpreter's automatic ones, until cancelled."""
     gc.disable()
     try:
         while True:

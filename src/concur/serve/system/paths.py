@@ -1,4 +1,4 @@
-"""Paths that no shell has expanded: those in a configuration, or after `=` in an option."""
+"""Expand `~` and variables in paths that no shell has seen: in config files or `--option=PATH`."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""The process of one node: its loop, its signals, its log, and how it ends."""
+"""Run one node as a process: set up logging, the event loop and signals, and shut down cleanly."""
 
 import asyncio
 import gc
@@ -19,7 +19,7 @@ from concur.serve.system.gc_tuning import sweep
 log = logging.getLogger("concur.serve")
 
 STOPPED = 1
-"""Exit status of a node that had to stop: a failed sync, a step that raised."""
+"""The exit status after a fatal error, such as a failed sync or an exception in a step."""
 
 
 def run(
@@ -30,8 +30,11 @@ def run(
     verbose: bool = False,
     while_stdin: bool = False,
 ) -> int:
-    """Serve until a signal, a failure or, with `while_stdin`, the end of standard input; the exit
-    status. `initialise` makes the storage, of all groups or only of `group`. Raises BadInput."""
+    """Run the node until a signal or a fatal error stops it, and return the exit status.
+
+    With `while_stdin`, the end of standard input also stops it. `initialise` first creates the
+    storage of all groups, or only of `group`. Raises BadInput if the node cannot start.
+    """
     logging.basicConfig(
         level=logging.DEBUG if verbose else logging.INFO,
         format=f"%(asctime)s {config.node} %(levelname)s %(message)s",
@@ -71,9 +74,9 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
     except OSError as error:
         node = server.config.node
         raise BadInput(f"{node}: {error}, expected addresses and folders to use") from None
-    except ConcurError as error:  # storage that is damaged, for a protocol that cannot bear it
+    except ConcurError as error:  # e.g. damaged storage, if the protocol cannot recover from it
         raise BadInput(str(error)) from None
-    # What was made so far stays: there is no need to look at it in every collection.
+    # Objects created during start-up live forever, so exclude them from later collections.
     gc.collect()
     gc.freeze()
     sweeping = asyncio.create_task(sweep())

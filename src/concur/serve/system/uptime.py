@@ -1,7 +1,8 @@
-"""A clock that nobody sets, and that goes on while the machine sleeps.
+"""A monotonic clock that keeps running while the machine is suspended.
 
-A lease that was good for a second when the lid was closed is not good when it opens: others have
-led since. On Linux `time.monotonic` stands still meanwhile; elsewhere CLOCK_MONOTONIC does not.
+A lease must expire during a suspend, because another node may have become leader in the meantime.
+On Linux, `time.monotonic` stops during a suspend, so this uses CLOCK_BOOTTIME. Elsewhere
+CLOCK_MONOTONIC keeps running.
 """
 
 import time
@@ -10,5 +11,5 @@ _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def uptime_ns() -> int:
-    """Nanoseconds since some moment before this process began."""
+    """Return the nanoseconds since an arbitrary point before this process started."""
     return time.clock_gettime_ns(_CLOCK)
