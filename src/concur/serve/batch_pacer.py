@@ -1,19 +1,19 @@
-"""When the next batch leaves: the pace of whoever asks in batches.
+"""Decide when the Redis gateway or the Python client sends its next batch of commands.
 
-One batch at a time is best where an answer comes soon: while it is under way the next one gathers,
-and every sync and message is shared among as many as can be. But where an answer takes the round
-trip of a continent nobody should wait for that of a stranger's batch: what has waited for GATHER_S
-leaves all the same, as long as no more than so many are under way.
+With short round trips, one batch in flight is best: the next batch grows meanwhile, and each sync
+and message is shared by as many commands as possible. With wide-area round trips, a command should
+not wait for another client's batch. A batch that has waited for `GATHER_S` is therefore sent
+anyway, up to a limit on batches in flight.
 
-Clients in a closed loop ask again as soon as they are answered. A batch that left with the first of
-them would cost as much as one of all, and keep the others waiting. Such a crowd shows in that the
-number of those who ask keeps reaching the same ceiling. Then the next batch waits for all of them,
-for LINGER_S (group commit, as databases have it), and a little longer while a large one is still
-streaming in. Nobody waits for a few clients, and hardly ever for those who come as they please.
+Closed-loop clients send their next command as soon as they get a reply. A batch sent for the first
+of them would cost as much as one for all, and would delay the others. The pacer detects such a
+group when the number of active clients repeatedly reaches the same maximum. The next batch then
+waits for the whole group (group commit): for `LINGER_S`, and slightly longer while a large group is
+still arriving. It never waits for a small group, and rarely for clients that arrive independently.
 
-Writes run in a session, which remembers the results of its last commands only. So while one of them
-is late, perhaps because it went to a leader that is no more, only so many others may pass it; the
-client node would refuse what comes after them.
+Writes run in a session, which remembers only the results of its latest commands. While one batch is
+late, for example because it went to a failed leader, at most `PASS_MAX` later batches may overtake
+it. The client node would reject any more.
 """
 
 from collections import deque
@@ -27,26 +27,30 @@ W = TypeVar("W")
 Done = Callable[[Outcome], None]
 Soon = Callable[[Callable[[], None]], object]
 Later = Callable[[float, Callable[[], None]], object]
-"""A delay in seconds, and what to do then."""
+"""Schedules a callback after a delay in seconds."""
 
 GATHER_S = 0.005
-"""Longer than a batch takes in one rack, and little beside the round trip of a continent."""
+"""Longer than a batch takes within one rack, and short relative to a wide-area round trip."""
 LINGER_S = 0.003
 GRACE_S, GRACES_MAX = 0.001, 7
-"""Beyond that, while a crowd is missing; and again only if a crowd came in the grace before."""
+"""After `LINGER_S`, the wait is extended by `GRACE_S` while at least `GROUP_MIN` clients are
+missing. Each further extension requires that as many arrived during the previous one.
+"""
 CROWD_MIN = 8
 REACHED_MIN, RECALLED = 3, 32
-"""How often, of the last so many batches, a number was reached that counts as a ceiling."""
+"""A maximum counts as the group size if it was reached `REACHED_MIN` times in the last `WINDOW`
+batches.
+"""
 PASS_MAX = IN_FLIGHT_MAX - 2
-"""Batches that may pass a late one: the node asks for something itself now and then."""
+"""Batches that may overtake a late one. The margin is for commands that the node itself issues."""
 
 
 class Pace:
-    """Calls `go`, which sends one batch and says `left`, or finds that nothing waits any more."""
+    """Calls `send` when a batch is due. If commands are waiting, `send` must call `track`."""
 
     def __init__(self, go: Callable[[], None], soon: Soon, later: Later, most: int) -> None:
-        """`most` batches may be under way. `soon` and `later` are those of an event loop."""
-        self._out: dict[int, None] = {}  # the numbers of those under way, in order
+        """Allow `in_flight_max` batches in flight. `soon` and `later` schedule callbacks."""
+        self._out: dict[int, None] = {}  # numbers of the batches in flight, in order
         self._go = go
         self._soon = soon
         self._later = later
@@ -55,10 +59,10 @@ class Pace:
         self._going = False
         self._gathering = False
         self.awaited = 0
-        """How many the next batch lingers for; 0 if it does not."""
+        """Number of clients that the next batch is waiting for, or 0 if it is not lingering."""
 
     def wanted(self) -> None:
-        """Something waits: send it at the end of this turn of the loop, or as soon as it may."""
+        """Request a batch: at the end of this iteration of the loop, or as soon as permitted."""
         if self.awaited:
             return
         if not self._out:
@@ -71,7 +75,7 @@ class Pace:
             self._later(GATHER_S, lambda: self._gathered(number))
 
     def linger(self, awaited: int, waiting: Sized) -> None:
-        """Let no batch leave until `enough` is said, or those who are not `waiting` are late."""
+        """Hold the next batch until `stop_lingering` is called or the missing clients are late."""
         self.awaited = awaited
         number = self._number
         self._later(LINGER_S, lambda: self._lingered(number, waiting, 0, GRACES_MAX))
@@ -94,8 +98,10 @@ class Pace:
         return len(self._out)
 
     def left(self, done: Done) -> Done:
-        """A batch is under way. -> whom to tell its outcome, which `done` then hears; if that has
-        more, it says `wanted`."""
+        """Record a batch as in flight, and return the callback for its outcome.
+
+        The callback calls `done`, which must call `request` if more commands are waiting.
+        """
         number = self._number = self._number + 1
         self.awaited = 0
         self._out[number] = None
@@ -118,12 +124,12 @@ class Pace:
         self._gathering = False
         if number == self._number and self._out and self._has_room():
             self._go()
-        else:  # what waited then has left; something else may wait now
+        else:  # the commands that started this timer were sent, but newer ones may be waiting
             self.wanted()
 
 
 class Lane(Generic[W]):
-    """Those who wait for the next batch of one kind, and when it leaves."""
+    """A queue of clients waiting for one kind of batch (reads or writes), and its pacer."""
 
     __slots__ = ("_asking", "pace", "waiting")
 
@@ -137,11 +143,11 @@ class Lane(Generic[W]):
         count = len(self.waiting)
         if count == self.pace.awaited:
             self.pace.enough()
-        elif count == 1:  # else that has been said
+        elif count == 1:  # otherwise a batch has already been requested
             self.pace.wanted()
 
     def expect(self, count: int) -> None:
-        """So many are about to be answered, and may come again."""
+        """Note that `count` clients are about to get replies, and linger if they are a group."""
         self._asking.append(count + len(self.waiting))
         if count >= CROWD_MIN and count >= len(self.waiting):
             ceiling = max(self._asking)

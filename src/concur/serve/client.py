@@ -1,4 +1,4 @@
-"""Python clients of a cluster: `AsyncClient` for asyncio, `Client` for everything else.
+"""Python clients for a running cluster: `AsyncClient` for asyncio, and the blocking `Client`.
 
     from concur.machines.redis import Get, Set
     from concur.serve.client import Client
@@ -7,13 +7,14 @@
         cluster.propose(Set(b"greeting", b"hello"))
         cluster.read(Get(b"greeting"))
 
-The protocol's own client node runs here, in the application's process: it knows whom to ask, asks
-others when they are silent, and repeats itself without anything happening twice, because commands
-have an identity in a session that the cluster remembers. What is asked for in one turn of the event
-loop goes out as one batch.
+The protocol's own client node runs in the application's process. It selects the replica to contact,
+fails over when there is no reply, and retries. A retry never executes a command twice, because each
+command has an id in a session that the cluster remembers. Commands submitted in one iteration of
+the event loop are sent as one batch.
 
-**Errors.** `DefiniteError`: it did not happen and never will. `IndefiniteError`: it may have
-happened, may still happen, or not. `CommandRefused`, a definite one: the machine would not do it.
+`DefiniteError` means that the command did not take effect and never will. Its subclass
+`CommandRefused` means that the state machine rejected it. After `IndefiniteError`, the command may
+have taken effect, may do so later, or may never do so.
 """
 
 import asyncio
@@ -52,36 +53,44 @@ T = TypeVar("T")
 
 DEADLINE_S_MAX = 86_400.0
 WAITING_MAX = 100_000
-"""Commands that wait for a batch; more are refused, definitely."""
+"""Commands that may wait for a batch. Further ones fail with `DefiniteError`."""
 WRITES_MAX, READS_MAX = IN_FLIGHT_MAX // 2, IN_FLIGHT_MAX // 2
-"""Batches under way."""
+"""Write batches and read batches that may be in flight."""
 BATCH_BYTES_MAX = 1 << 20
-"""Of a batch with more than one command."""
+"""Size limit of a batch that has more than one command."""
 BATCH_COMMANDS_MAX = 512
-"""Every replica executes a batch in one go, and says nothing meanwhile."""
+"""A replica executes a batch in one step and sends no messages meanwhile, so batches must be
+short.
+"""
 TOLD_NS_MAX = 60 * 10**9
-"""For how long the time is believed that a node has told."""
+"""How long the client extrapolates a node's clock reading before it fetches a new one."""
 COMMAND_BYTES_MAX = batching.COMMAND_BYTES_MAX - 64
-"""Of one command: what it becomes in a batch is what leaders take."""
+"""Size limit of one command, leaving room for the batch framing within the leader's limit."""
 LINKS_S_MAX = 1.0
-"""How long to wait for links to all nodes, where the protocol has no `retry_s`."""
+"""How long `connect` waits for links to all nodes if the protocol has no `retry_s`."""
 LINK_S = 0.02
-"""How long to wait for a link that is not up yet before another node is asked."""
+"""How long a local read waits for a link that is down before it tries the next node."""
 LOCALLY = "/local"
-"""Behind the name of a group: where frames about its local reads travel."""
+"""Suffix of the group name on frames that bypass the protocol: local reads and node discovery."""
 LINEARIZABLE, LOCAL = "linearizable", "local"
 
 
 class DefiniteError(ConcurError):
-    """It did not happen, and never will."""
+    """The command did not take effect and never will."""
 
 
 class IndefiniteError(ConcurError):
-    """Nobody knows whether it happened, happens, or will happen."""
+    """The outcome is unknown: the command may have taken effect, or may do so later."""
 
 
 class CommandRefused(DefiniteError):
-    """The machine's own error: `error` has its type and message."""
+    """The state machine rejected the command.
+
+    Parameters
+    ----------
+    error : MachineError
+        The machine's error, with its type and message. Available as the attribute `error`.
+    """
 
     def __init__(self, error: MachineError) -> None:
         super().__init__(str(error))
@@ -89,14 +98,14 @@ class CommandRefused(DefiniteError):
 
 
 class LocalRead(Message, frozen=True):
-    """Answer the read-only `body` from what this replica has executed, however old that is."""
+    """Ask a replica to run the read-only `body` on its current state, which may be stale."""
 
     number: int
     body: bytes
 
 
 class LocalResult(Message, frozen=True):
-    """`now_ms` is the time by the node's clock."""
+    """The reply to a `LocalRead`. `now_ms` is the node's wall-clock time."""
 
     number: int
     result: bytes
@@ -104,12 +113,15 @@ class LocalResult(Message, frozen=True):
 
 
 class WhoIsThere(Message, frozen=True):
-    """Which nodes does the cluster have? Asked whenever a link is up: a node hears of new ones when
-    it starts again."""
+    """Ask a node for the list of nodes.
+
+    The client sends this whenever a link comes up, because a node learns of added nodes when it
+    restarts.
+    """
 
 
 class Nodes(Message, frozen=True):
-    """These, and where they are reached."""
+    """The reply to `WhoIsThere`: the name and address of every node."""
 
     nodes: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=NODES_MAX)]
 
@@ -118,7 +130,7 @@ LOCAL_CODEC = Codec([LocalRead, LocalResult, WhoIsThere, Nodes])
 
 
 class Volatile:
-    """The disk of a host that keeps nothing, as clients do."""
+    """The storage of a client's host. Clients persist nothing, so every write is a bug."""
 
     dirty = False
 
@@ -133,7 +145,7 @@ class Volatile:
 
 
 class Asked:
-    """A command that waits, or is under way."""
+    """A command that is waiting for a batch or is in flight."""
 
     __slots__ = ("body", "future", "launched", "read", "timed")
 
@@ -142,13 +154,33 @@ class Asked:
     ) -> None:
         self.body = body
         self.read = read
-        self.timed = timed  # may count from now
+        self.timed = timed  # may set a TTL
         self.future = future
         self.launched = False
 
 
 class AsyncClient:
-    """Asks a cluster from one event loop. Make it with `connect`."""
+    """An asyncio client for a running cluster. Create it with `connect`, and use it on one loop.
+
+    The constructor starts dialling the nodes, which need not be running yet.
+
+    Parameters
+    ----------
+    description : Description
+        The cluster's name, protocol, state machine and node addresses.
+    protocol, tls, name
+        As for `connect`.
+
+    Raises
+    ------
+    BadInput
+        If the name, protocol, machine or TLS files are invalid.
+
+    Examples
+    --------
+    >>> async with await AsyncClient.connect("http://127.0.0.1:8001") as cluster:  # doctest: +SKIP
+    ...     await cluster.propose(Set(b"greeting", b"hello"))
+    """
 
     def __init__(
         self,
@@ -157,7 +189,6 @@ class AsyncClient:
         tls: TlsFiles | None = None,
         name: str = "client",
     ) -> None:
-        """Raises BadInput. Dials the nodes; nothing has to be up yet."""
         if not isinstance(name, str) or not name or set("/:") & set(name):
             raise BadInput(f"name={name!r}, expected one without '/' and ':'")
         self.description = description
@@ -167,7 +198,7 @@ class AsyncClient:
         self._batch = Batch(self.machine)
         self._loop = asyncio.get_running_loop()
         self._codec = Codec(self.protocol.messages())
-        self._id = f"{name}:{secrets.token_hex(8)}"  # no other client, and no other life, has it
+        self._id = f"{name}:{secrets.token_hex(8)}"  # unique across clients and restarts
         loop = self._loop
         self._writes: Lane[Asked] = Lane(
             self._send_writes, loop.call_soon, loop.call_later, WRITES_MAX
@@ -179,7 +210,7 @@ class AsyncClient:
         self._local: dict[int, asyncio.Future[LocalResult]] = {}
         self._learning = asyncio.Lock()
         self._told: tuple[int, int] | None = None
-        """`uptime_ns` when a node last told the time, and that, in milliseconds."""
+        """The last clock reading from a node: local `uptime_ns`, and the node's time in ms."""
         self._numbers = itertools.count(1)
         role = next(role for role in self.protocol.roles() if role.place == "client")
         self._transport = Transport(
@@ -204,21 +235,39 @@ class AsyncClient:
         name: str = "client",
         token: str | None = None,
     ) -> Self:
-        """A client of the cluster that is described at `where` (see `describe`).
+        """Look up the cluster at `where`, and return a client for it.
 
-        `protocol` is needed only where the cluster runs one that is not installed here by name.
-        `tls`: paths of a certificate, which names `name`, of its key, and of the authority that
-        signed the nodes' certificates. `token`: for the admin address, beyond loopback.
+        Waits for links to the nodes for at most the protocol's `retry_s`.
+
+        Parameters
+        ----------
+        where : str or Path
+            A node's admin address (http://host:port or https://host:port), its configuration
+            file, or the directory of `concur up --dir`.
+        protocol : Protocol, Protocol subclass or str, optional
+            The cluster's protocol. Needed only if it cannot be looked up here by name.
+        tls : tuple of three paths, optional
+            The client's certificate, which must name `name`; its key; and the authority that
+            signed the nodes' certificates.
+        name : str
+            The client's name, without "/" or ":".
+        token : str, optional
+            The token of the admin address, which is required beyond loopback.
+
+        Raises
+        ------
+        BadInput
+            If an argument is invalid, or no cluster description is found at `where`.
         """
         client = cls(await asyncio.to_thread(describe, where, tls, token), protocol, tls, name)
-        # Else the first command may find no link, and would be sent again after `retry_s` only.
+        # Without a link, the first command would be dropped and not resent until `retry_s` later.
         await client._transport.tried(getattr(client.protocol, "retry_s", LINKS_S_MAX))
         return client
 
-    # --- who is there -----------------------------------------------------------------------------
+    # --- node discovery ---------------------------------------------------------------------------
 
     def _config(self, client: str) -> Config:
-        """For the client node, whose role is `client`: all nodes, and itself."""
+        """Return the configuration of the client node, whose role is named `client`."""
         nodes = tuple(sorted(self.description.nodes, key=lambda name: (len(name), name)))
         return Config(nodes, ((self.protocol.roles()[0].name, nodes), (client, (self._id,))))
 
@@ -227,7 +276,10 @@ class AsyncClient:
             self._say_locally(id, WhoIsThere())
 
     def _meet(self, told: Nodes) -> None:
-        """Nodes that were added since; one that is gone is only asked in vain. Raises BadInput."""
+        """Connect to newly added nodes. Raises BadInput for an invalid address.
+
+        Removed nodes stay in the list: requests to them merely go unanswered.
+        """
         known = self.description.nodes
         new = {name: address for name, address in told.nodes if name not in known}
         if not new or len(known) + len(new) > NODES_MAX:
@@ -240,13 +292,29 @@ class AsyncClient:
         for name, address in new.items():
             self._transport.connect(name, address)
 
-    # --- asking -----------------------------------------------------------------------------------
+    # --- requests ---------------------------------------------------------------------------------
 
     async def propose(self, command: Any, *, deadline_s: float | None = None) -> Any:
-        """Have `command` executed, once, and return its result.
+        """Execute `command` once, in log order, and return its result.
 
-        Raises BadInput if it is no command of the machine, CommandRefused, DefiniteError,
-        IndefiniteError.
+        Parameters
+        ----------
+        command : object
+            A command of the cluster's state machine.
+        deadline_s : float, optional
+            Seconds to wait. The protocol's own `deadline_s` is the default, and also limits how
+            long a batch is retried.
+
+        Raises
+        ------
+        BadInput
+            If the command is too large or not one of the machine, or the deadline is invalid.
+        CommandRefused
+            If the state machine rejected the command.
+        DefiniteError
+            If the command did not take effect and never will.
+        IndefiniteError
+            If the outcome is unknown.
         """
         return await self._ask(command, False, deadline_s)
 
@@ -258,11 +326,29 @@ class AsyncClient:
         node: str = "",
         deadline_s: float | None = None,
     ) -> Any:
-        """The result of a read-only `command`.
+        """Execute the read-only `command` and return its result.
 
-        "linearizable": of a state that has everything that was complete before, by the protocol's
-        own read path. "local": of what `node`, or else the first one that answers, has executed,
-        which may be old; two of them may come from two nodes, and so go back in time.
+        Parameters
+        ----------
+        command : object
+            A read-only command of the cluster's state machine.
+        consistency : {"linearizable", "local"}
+            A linearizable read takes the protocol's read path and reflects every command that
+            completed before it began. A local read uses one node's current state, which may be
+            stale; successive local reads may reach different nodes and so go back in time.
+        node : str, optional
+            The node for a local read. By default, the first node that replies.
+        deadline_s : float, optional
+            Seconds to wait, as for `propose`.
+
+        Raises
+        ------
+        BadInput
+            If the command is not read-only, or another argument is invalid.
+        CommandRefused
+            If the state machine rejected the command.
+        DefiniteError
+            If there was no reply in time. A read never raises `IndefiniteError`.
         """
         if self.machine.is_command(command) and not self.machine.read_only(command):
             raise BadInput(f"{type(command).__name__}: not read-only, expected propose()")
@@ -275,7 +361,7 @@ class AsyncClient:
         return await self._ask(command, True, deadline_s)
 
     def _encode(self, command: Any) -> bytes:
-        """Raises BadInput."""
+        """Encode a command. Raises BadInput if it is invalid or too large."""
         body = self.machine.encode(command)
         if len(body) > COMMAND_BYTES_MAX:
             raise BadInput(
@@ -285,7 +371,7 @@ class AsyncClient:
         return body
 
     def _deadline(self, deadline_s: float | None) -> float:
-        """Raises BadInput."""
+        """Return the given or the default deadline. Raises BadInput if it is out of range."""
         if deadline_s is None:
             return self.deadline_s
         between("deadline_s", deadline_s, 0, DEADLINE_S_MAX)
@@ -316,8 +402,11 @@ class AsyncClient:
         return result
 
     async def _learn_time(self, within: float) -> float:
-        """Know what time it is for the nodes, whose clocks somebody looks after; with that of this
-        machine, a wrong one would end the lifetimes of everybody's keys. -> how long it took."""
+        """Fetch a node's time unless a recent reading exists. Return the seconds that this took.
+
+        Ticks use the nodes' clocks, which operators maintain. A client with a wrong clock could
+        otherwise expire the keys of all clients.
+        """
         began = self._loop.time()
         try:
             async with asyncio.timeout(within), self._learning:
@@ -349,14 +438,14 @@ class AsyncClient:
         self._send(self._reads)
 
     def _send(self, lane: "Lane[Asked]") -> None:
-        """A batch of as many as fit into one."""
+        """Send one batch with as many waiting commands as fit."""
         batch: list[Asked] = []
         left = BATCH_BYTES_MAX
         while lane.waiting and len(batch) < BATCH_COMMANDS_MAX:
             if batch and left < len(lane.waiting[0].body):
                 break
             asked = lane.waiting.popleft()
-            if not asked.future.done():  # else it is late, or its task was cancelled
+            if not asked.future.done():  # otherwise it timed out or was cancelled
                 asked.launched = True
                 batch.append(asked)
                 left -= len(asked.body)
@@ -376,7 +465,7 @@ class AsyncClient:
             for asked, result in zip(batch, results, strict=False):
                 if not asked.future.done():
                     asked.future.set_result(result)
-            rest = batch[len(results) :]  # left out: not executed
+            rest = batch[len(results) :]  # not executed, because the results filled up
             for asked in rest:
                 asked.launched = False
             lane.waiting.extendleft(reversed(rest))
@@ -395,7 +484,7 @@ class AsyncClient:
     # --- local reads ------------------------------------------------------------------------------
 
     async def _read_local(self, command: Any, node: str, deadline_s: float | None) -> Any:
-        """Ask the node, or each in turn, as long as there is time."""
+        """Send a local read to `node`, or to each node in turn, until the deadline."""
         nodes = [node] if node else list(self.description.nodes)
         if not set(nodes) <= set(self.description.nodes):
             raise BadInput(f"node {node!r}: expected one of {', '.join(self.description.nodes)}")
@@ -412,7 +501,7 @@ class AsyncClient:
             sent = self._say_locally(to, LocalRead(number, Batch.join([body])))
             patience = getattr(self.protocol, "retry_s", 1.0) if sent else LINK_S
             try:
-                # Not wait_for, which loses a cancellation that comes with the answer (3.11).
+                # Python 3.11's wait_for loses a cancellation that coincides with the reply.
                 async with asyncio.timeout(min(left, patience)):
                     answer = await future
                 (result,) = Batch.split(answer.result)
@@ -432,7 +521,7 @@ class AsyncClient:
         self._transport.flush()
         return sent
 
-    # --- below ------------------------------------------------------------------------------------
+    # --- transport --------------------------------------------------------------------------------
 
     def _receive(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
@@ -449,7 +538,7 @@ class AsyncClient:
         self._host.receive(source, target, path, self._codec.decode(message))  # type: ignore[arg-type]
 
     async def close(self) -> None:
-        """Hang up. Whatever has no answer yet is told so."""
+        """Close all links. Unsent commands fail definitely, and writes in flight indefinitely."""
         if self._closed:
             return
         self._closed = True
@@ -473,7 +562,25 @@ class AsyncClient:
 
 
 class Client:
-    """`AsyncClient` for code without an event loop: one runs in a thread. Any thread may ask."""
+    """A blocking, thread-safe client that runs an `AsyncClient` in a background thread.
+
+    Parameters
+    ----------
+    where, protocol, tls, name, token
+        As for `AsyncClient.connect`.
+
+    Raises
+    ------
+    BadInput
+        If an argument is invalid, or no cluster description is found at `where`.
+
+    Examples
+    --------
+    >>> with Client("http://127.0.0.1:8001") as cluster:  # doctest: +SKIP
+    ...     cluster.propose(Set(b"greeting", b"hello"))
+    ...     cluster.read(Get(b"greeting"))
+    b'hello'
+    """
 
     def __init__(
         self,
@@ -484,7 +591,6 @@ class Client:
         name: str = "client",
         token: str | None = None,
     ) -> None:
-        """See `AsyncClient.connect`. Raises BadInput."""
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(
             target=self._loop.run_forever, name="concur-client", daemon=True
@@ -499,7 +605,7 @@ class Client:
             raise
 
     def propose(self, command: Any, *, deadline_s: float | None = None) -> Any:
-        """See `AsyncClient.propose`."""
+        """Execute `command` once and return its result. See `AsyncClient.propose`."""
         return self._wait(self._client.propose(command, deadline_s=deadline_s))
 
     def read(
@@ -510,13 +616,14 @@ class Client:
         node: str = "",
         deadline_s: float | None = None,
     ) -> Any:
-        """See `AsyncClient.read`."""
+        """Execute the read-only `command` and return its result. See `AsyncClient.read`."""
         reading = self._client.read(
             command, consistency=consistency, node=node, deadline_s=deadline_s
         )
         return self._wait(reading)
 
     def close(self) -> None:
+        """Close all links and stop the background thread."""
         if self._thread.is_alive():
             self._wait(self._client.close())
             self._end()

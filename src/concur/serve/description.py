@@ -1,5 +1,8 @@
-"""What a client has to know of a cluster, and where that is said: by any node at its admin address,
-in a configuration, or in the folder of `concur up --dir`."""
+"""Discover a cluster's protocol, state machine and node addresses on behalf of a client.
+
+The source is the admin address of any node, a node's configuration file, or the directory of
+`concur up --dir`.
+"""
 
 import re
 import urllib.request
@@ -27,7 +30,7 @@ EXPECTED = (
 
 
 class Description(msgspec.Struct, frozen=True):
-    """What a client has to know of a cluster; `status` of any node tells it."""
+    """What a client needs in order to connect to a cluster. Every node serves it at /status."""
 
     cluster: str
     protocol: str
@@ -37,7 +40,10 @@ class Description(msgspec.Struct, frozen=True):
     group: str = ""
 
     def make_protocol(self, known: Protocol | type[Protocol] | str | None) -> Protocol:
-        """`known`, or the one of that name. What a network says is never imported."""
+        """Return `known` if given, or else the built-in protocol that the description names.
+
+        A module name received from the network is never imported.
+        """
         if known is not None:
             return as_protocol(known)
         if ":" in self.protocol:
@@ -54,11 +60,11 @@ class Description(msgspec.Struct, frozen=True):
 def describe(
     where: "str | Path", tls: TlsFiles | None = None, token: str | None = None
 ) -> Description:
-    """What is said of a cluster at a node's admin address (http://host:port or https://...), in its
-    configuration or in the folder of `concur up --dir`. Raises BadInput.
+    """Return the description of the cluster at `where`. Raises BadInput.
 
-    Where the address is guarded: `token` is what its token_file holds, and `tls` has the authority
-    that signed its certificate, last.
+    `where` is a node's admin address (http://host:port or https://...), its configuration file, or
+    the directory of `concur up --dir`. For a protected address, `token` is the content of the
+    node's `token_file`, and the last item of `tls` is the authority that signed its certificate.
     """
     if not isinstance(where, str | Path):
         raise BadInput(f"{where!r}: {EXPECTED}")
@@ -71,7 +77,7 @@ def describe(
         text = f"http://{where}"
     if text.startswith(("http://", "https://")):
         asked = urllib.request.Request(f"{text.rstrip('/')}/status")
-        if token:  # for this address, and for none that it may redirect to
+        if token:  # do not forward the token if the server redirects
             asked.add_unredirected_header("Authorization", f"Bearer {token.strip()}")
         context = None
         if text.startswith("https://"):
@@ -79,7 +85,7 @@ def describe(
         try:
             with urllib.request.urlopen(asked, timeout=STATUS_S_MAX, context=context) as answer:
                 return decode_status(answer.read(STATUS_BYTES_MAX), text)
-        except (OSError, ValueError) as error:  # of a token that is no header
+        except (OSError, ValueError) as error:  # ValueError: the token is not a valid header
             reason = getattr(error, "reason", error)
             raise BadInput(f"{text}: {reason}, expected the admin address of a node") from None
     path = expand(where)

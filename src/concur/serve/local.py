@@ -1,16 +1,16 @@
-"""A cluster of processes on this machine: made once, started, watched, stopped.
+"""Create and supervise a cluster of `concur serve` processes on this machine, for `concur up`.
 
-    <dir>/cluster.toml          who there is; written last when a cluster is made, so that a folder
-                                without it never served anybody, and may be made again
-    <dir>/r1/node.toml          what `concur serve` is told
+    <dir>/cluster.toml          the list of nodes. It is written last, so a directory without
+                                it has never served a client and may be initialised again
+    <dir>/r1/node.toml          the configuration for `concur serve`
     <dir>/r1/storage/           journal and snapshots
-    <dir>/r1/log                what the process has to say
+    <dir>/r1/log                the output of the process
 
-A process that ends without being asked is started again after a moment, as whoever runs servers for
-a living would have it: so `kill -9` is survived for good, and not only once for each node. One that
-cannot begin (a full disk, a port that is taken) ends the cluster while that is being started; later
-the others serve without it, and it is tried again, less and less often. If its whole folder is
-gone, its configuration is written again, and it recovers from the others.
+Like a service manager, the supervisor restarts a process that exits unexpectedly, so the cluster
+survives any number of `kill -9`s. If a node cannot start (a full disk, a port in use) while the
+cluster is starting, the whole cluster stops. Later on, the other nodes keep serving and the node is
+retried with exponential back-off. If a node's whole directory is gone, its configuration is
+rewritten and it recovers from its peers.
 """
 
 import asyncio
@@ -41,11 +41,11 @@ RESTART_AFTER_S_MAX = 10.0
 READY_S_MAX = 60.0
 STOP_S_MAX = 10.0
 CANNOT_BEGIN = 2
-"""Exit status of a node that was told something wrong, or does not find what it needs."""
+"""Exit status of a node with an invalid configuration or a missing resource."""
 LAST_BYTES = 4096
 LOOK_S = 0.25
 PORTS = range(20_000, 32_768)
-"""Below those that systems hand out to connections, one of which may come while a node is down."""
+"""Below the ephemeral range, so that an outgoing connection cannot take a stopped node's port."""
 PLAN, LOCK = "cluster.toml", "lock"
 NEARBY: dict[str, Any] = {
     "heartbeat_s": 0.05,
@@ -57,20 +57,23 @@ NEARBY: dict[str, Any] = {
     "snapshot_every_bytes": 16 << 20,
     "acknowledge_first": True,
 }
-"""Parameters of a local cluster where nobody says otherwise. The protocols' own defaults bear the
-round trips of a continent; here one takes less than a millisecond. And leases need a bound on how
-far the clocks of nodes drift apart: here all go by the same one. Nodes take their snapshots at the
-same time and on the same cores, so they take few: one for 100,000 small puts, as etcd does."""
+"""Default parameters for a local cluster. The protocols' own defaults tolerate wide-area round
+trips, whereas a round trip here takes under a millisecond. Leases need bounded clock drift, which
+holds because all nodes share one clock. Nodes take snapshots at the same time and on the same
+cores, so they take few: one per 100,000 small puts, as etcd does.
+"""
 THRIFTY_S = 0.05
-"""Its nodes share cores and a disk (`concur.serve.thrifty`). A heartbeat takes along what waits,
-so to wait for longer would spare nothing."""
+"""Local nodes share cores and a disk, so they use thrifty replication (`concur.serve.thrifty`). A
+heartbeat flushes the deferred messages, so a longer delay would save nothing.
+"""
 QUORUMS = {"phase1_quorum", "phase2_quorum"}
-"""With one of these parameters a majority may be no quorum, nor with spares, which may become
-learners. Then every write would wait for the spared."""
+"""Parameters with which a majority may not be a quorum. The same holds with spares, which may
+become learners. Thrifty replication is then off, or every write would wait for deferred messages.
+"""
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """The fields of the file PLAN that a restart reads."""
+    """The fields of cluster.toml that a restart reads."""
 
     machine: str
     replicas: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)]
@@ -87,13 +90,14 @@ def make(
     spares: int = 0,
     named: Collection[str] = (),
 ) -> list[NodeConfig]:
-    """Make a cluster on this machine, or find the one that is there. Raises BadInput.
+    """Create a cluster in `directory`, or load the existing one. Raises BadInput.
 
-    Node i listens to clients at `port` + i - 1; at free ports if it is 0. The last `spares` nodes
-    have no vote until an operator gives them one. Parameters that are `named` are meant as they
-    are, even if that is their default.
+    Node i listens for clients at `port` + i - 1, or at a free port if `port` is 0. The last
+    `spares` nodes have no vote until an operator adds them. The parameters in `named` were set
+    explicitly, so `LOCAL_DEFAULTS` does not override them even if they equal the protocol's
+    default.
     """
-    members = len(universe(protocol, replicas).members)  # some have one, whatever is asked for
+    members = len(universe(protocol, replicas).members)  # some protocols always have one
     if spares and not protocol.tags.membership:
         raise BadInput(f"--spares {spares}: but {protocol.label} never changes its members")
     plan = directory / PLAN
@@ -175,7 +179,7 @@ def _write_toml(path: Path, values: dict[str, Any]) -> None:
 
 
 def _read_plan(directory: Path) -> Plan:
-    """Raises BadInput."""
+    """Read cluster.toml. Raises BadInput if it is invalid."""
     path = directory / PLAN
     try:
         plan = msgspec.convert(read_toml(path, str(path)), Plan)
@@ -187,7 +191,7 @@ def _read_plan(directory: Path) -> Plan:
 
 
 def _nearby(protocol: Protocol, meant: dict[str, Any], members: int) -> dict[str, Any]:
-    """What is `meant`, and as much of NEARBY as the protocol has and goes with that."""
+    """Return `explicit`, plus each local default that the protocol accepts alongside it."""
     parameters = meant
     for name, value in NEARBY.items():
         if name in type(protocol).parameters:
@@ -199,7 +203,7 @@ def _nearby(protocol: Protocol, meant: dict[str, Any], members: int) -> dict[str
 
 
 def refuse_strange(directory: Path) -> None:
-    """Raise BadInput if `directory` holds anything else than a cluster, whole or begun."""
+    """Raise BadInput if `directory` holds anything but a complete or partly created cluster."""
     if directory.exists() and not directory.is_dir():
         raise BadInput(f"--dir {directory}: is a file, expected a folder")
     for path in directory.glob("*"):
@@ -210,7 +214,7 @@ def refuse_strange(directory: Path) -> None:
 
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
-    """Have `directory` for this process alone. Raises BadInput if another one has it."""
+    """Lock `directory` for this process. Raises BadInput if another process holds the lock."""
     refuse_strange(directory)
     try:
         make_directories(directory)
@@ -228,7 +232,7 @@ def locked(directory: Path) -> Iterator[None]:
 def found(
     directory: Path, protocol: Protocol, replicas: int, machine: str, port: int, spares: int
 ) -> list[NodeConfig]:
-    """The cluster that was made in `directory`, if it is the one that is asked for."""
+    """Load the cluster in `directory`. Raises BadInput unless it matches the arguments."""
     if not protocol.tags.durable:
         raise BadInput(
             f"--dir {directory}: its nodes have stopped, and {protocol.label} kept what they knew "
@@ -258,7 +262,7 @@ def found(
 
 
 def rewrite(folder: Path, listen: dict[str, str]) -> None:
-    """Write the configuration of a node that lost it, by that of another one. Raises BadInput."""
+    """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left."""
     others = sorted(folder.parent.glob("r*/node.toml"))
     if not others:
         raise BadInput(f"--dir {folder.parent}: no node is left there, expected a new folder")
@@ -268,7 +272,7 @@ def rewrite(folder: Path, listen: dict[str, str]) -> None:
 
 
 def refuse_taken(config: NodeConfig) -> None:
-    """Raise BadInput if somebody else listens where this node is to, and would answer for it."""
+    """Raise BadInput if another process listens on one of the node's ports and could pose as it."""
     for address in (config.listen.redis, config.listen.admin, config.nodes[config.node]):
         host, _, port = address.rpartition(":")
         try:
@@ -279,7 +283,7 @@ def refuse_taken(config: NodeConfig) -> None:
 
 
 def name_of(protocol: Protocol) -> str:
-    """How a configuration names the class of `protocol`."""
+    """Return the name by which a configuration file refers to the class of `protocol`."""
     kind = type(protocol)
     if kind.__module__.startswith("concur.protocols."):
         return kind.name
@@ -287,7 +291,7 @@ def name_of(protocol: Protocol) -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports that nobody uses now. Somebody may before we do: then a node says so and ends."""
+    """Return unused ports. If another process takes one first, the node reports that and exits."""
     ports: list[int] = []
     for port in secrets.SystemRandom().sample(PORTS, len(PORTS)):
         if len(ports) == count:
@@ -298,7 +302,9 @@ def free_ports(count: int) -> list[int]:
 
 
 def toml(values: dict[str, Any]) -> str:
-    """TOML of plain values and one level of tables; the standard library only reads it."""
+    """Format plain values and one level of tables as TOML, which the standard library only
+    reads.
+    """
     plain = [f"{k} = {_value(v)}" for k, v in values.items() if not isinstance(v, dict)]
     for name, table in values.items():
         if isinstance(table, dict):
@@ -307,11 +313,11 @@ def toml(values: dict[str, Any]) -> str:
 
 
 def _value(value: Any) -> str:
-    return msgspec.json.encode(value).decode()  # scalars, strings and arrays look alike in both
+    return msgspec.json.encode(value).decode()  # JSON scalars and arrays are valid TOML
 
 
 class Cluster:
-    """The processes of a local cluster."""
+    """Starts, restarts and stops the processes of a local cluster."""
 
     def __init__(self, configs: Iterable[NodeConfig], say: Callable[[str], None]) -> None:
         self.configs = tuple(configs)
@@ -323,7 +329,7 @@ class Cluster:
         self._watching: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-        """Raises BadInput if a port is taken."""
+        """Start all nodes. Raises BadInput if a port is in use."""
         for config in self.configs:
             refuse_taken(config)
         for config in self.configs:
@@ -339,13 +345,14 @@ class Cluster:
             self.processes[config.node] = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", "concur.cli", "serve", "--while-stdin",
                 "--config", str(folder / "node.toml"),
-                stdin=asyncio.subprocess.PIPE,  # ends when we do, and then so do they
+                # closes when the supervisor exits, which stops the node
+                stdin=asyncio.subprocess.PIPE,
                 stdout=output, stderr=output,
-                start_new_session=True,  # Ctrl-C is for us, who then stop them
+                start_new_session=True,  # Ctrl-C reaches only the supervisor
             )  # fmt: skip
 
     async def _repeat_errors(self, config: NodeConfig) -> None:
-        """Say what a node logs as an error from now on: nobody looks there while all seems well."""
+        """Forward new ERROR lines from a node's log, where they would otherwise go unnoticed."""
         path = Path(config.base) / "log"
         seen = path.stat().st_size if path.exists() else 0
         while True:
@@ -361,7 +368,7 @@ class Cluster:
                 self._say(words)
 
     async def _watch(self, config: NodeConfig) -> None:
-        """Start a node again when it ends; not if the cluster was never able to begin."""
+        """Restart a node whenever it exits, unless it fails while the cluster is still starting."""
         delay_s = RESTART_AFTER_S
         while True:
             process = self.processes[config.node]
@@ -397,8 +404,10 @@ class Cluster:
                 return
 
     async def ready(self) -> None:
-        """Wait until every node answers a read, which takes a leader. Raises BadInput if one does
-        not start, or none answers within READY_S_MAX."""
+        """Wait until every node answers a read, which requires a leader.
+
+        Raises BadInput if a node cannot start, or after `READY_S_MAX` seconds.
+        """
         everyone = asyncio.create_task(self._everyone_answers())
         either: list[asyncio.Future[Any]] = [everyone, self.failed]
         first = asyncio.FIRST_COMPLETED
@@ -422,7 +431,7 @@ class Cluster:
                 group.create_task(answering(config.listen.redis))
 
     async def stop(self) -> None:
-        """Ask all to end, and insist after a while."""
+        """Send SIGTERM to all nodes, and SIGKILL to those still running after `STOP_S_MAX`."""
         self._stopping = True
         for process in self.processes.values():
             if process.returncode is None:
@@ -441,7 +450,7 @@ class Cluster:
 
 
 def _last_line(config: NodeConfig) -> str:
-    """What a node said before it ended."""
+    """Return the last line that a node logged."""
     path = Path(config.base) / "log"
     try:
         with path.open("rb") as file:
@@ -453,7 +462,7 @@ def _last_line(config: NodeConfig) -> str:
 
 
 async def answering(address: str) -> None:
-    """Return once a node that speaks RESP at `address` has answered a read."""
+    """Wait until the Redis endpoint at `address` answers a read."""
     host, _, port = address.rpartition(":")
     while True:
         try:

@@ -1,4 +1,4 @@
-"""Why a command was not executed, in words for whoever asked for it."""
+"""Format the reason why a command was not executed, for the client's error message."""
 
 from typing import Any
 
@@ -7,11 +7,13 @@ from concur.machines import Batch
 from concur.machines.redis import Tick
 
 SHOWN_MAX = 200
-"""Characters of the commands that were chosen instead; a value may have megabytes."""
+"""Characters shown of the commands that were chosen instead, since a value may be megabytes
+long.
+"""
 
 
 def why(outcome: Definite, machine: Batch[Any]) -> str:
-    """With what was chosen, where that is one batch of `machine` for ever."""
+    """Return the error text, with the chosen batch if a single-value protocol decided another."""
     if outcome.chosen is None:
         return outcome.error
     chosen = [repr(each) for each in machine.decode(outcome.chosen) if type(each) is not Tick]

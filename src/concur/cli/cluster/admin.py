@@ -1,4 +1,6 @@
-"""`concur admin`: have nodes of a real cluster do something."""
+"""`concur admin`: take snapshots, transfer leadership and change the members of a running
+cluster.
+"""
 
 from typing import Annotated, Any
 from urllib.parse import quote
@@ -81,7 +83,7 @@ def snapshot(
     authority: Authority = None,
     json: Json = False,
 ) -> int:
-    """Have nodes save a snapshot now, after which their logs are cut."""
+    """Make nodes save a snapshot now and compact their logs."""
     doors = doors_of(addresses, directory, token_file, authority)
     chosen = [door for door in doors if not node or door.node == node]
     if not chosen:
@@ -99,7 +101,7 @@ def leader(
     authority: Authority = None,
     json: Json = False,
 ) -> int:
-    """Hand over leadership. Any node may be asked; it finds the leader."""
+    """Transfer leadership. The request may go to any node, which finds the leader."""
     doors = doors_of(addresses, directory, token_file, authority)
     row = act_somewhere(doors, f"/leader?to={quote(to, safe='')}")
     return _report([row], json, lambda row: f"{row['leader']} leads")
@@ -121,7 +123,7 @@ def members(
     authority: Authority = None,
     json: Json = False,
 ) -> int:
-    """Change who votes. Any node may be asked; newcomers catch up first."""
+    """Change the voting members. The request may go to any node; new members catch up first."""
     doors = doors_of(addresses, directory, token_file, authority)
     target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
     row = act_somewhere(doors, target)
@@ -129,7 +131,9 @@ def members(
 
 
 def act_somewhere(doors: list[Door], target: str) -> dict[str, Any]:
-    """At the first node that answers."""
+    """Send the request to each endpoint in turn, and return the result of the first that
+    replies.
+    """
     row: dict[str, Any] = {}
     for door in doors:
         row = act(door, target)
@@ -139,7 +143,10 @@ def act_somewhere(doors: list[Door], target: str) -> dict[str, Any]:
 
 
 def act(door: Door, target: str) -> dict[str, Any]:
-    """What became of it: `outcome` is ok, definite (it did not happen), indefinite or down."""
+    """POST `target` and return a row whose `outcome` is ok, definite, indefinite or down.
+
+    "definite" means that the action did not happen.
+    """
     from concur.histories.formats import plain
 
     row: dict[str, Any] = {"node": door.node, "address": door.address}

@@ -1,4 +1,4 @@
-"""`concur bench`: load a real cluster, ours or a peer's, and check what it answered."""
+"""`concur bench`: measure a Redis-compatible cluster under load, and check its replies."""
 
 import asyncio
 import math
@@ -28,7 +28,7 @@ LOAD = "The load"
 UNDECIDED = 3
 INTERRUPTED = 130
 BUSY = 0.9
-"""A generator that needs this much of a core may be what is measured."""
+"""A load generator that uses this share of a core may itself be the bottleneck."""
 
 
 def bench(
@@ -105,11 +105,11 @@ def bench(
     ] = None,
     json: Json = False,
 ) -> int:
-    """Load a real cluster that speaks Redis' protocol, measure it, and check its answers.
+    """Benchmark a running Redis-compatible cluster and check its replies.
 
-    A closed loop: each connection asks, waits for the answer, and asks the next. Exit status 0: the
-    history is linearizable. 1: it is not. 3: undecided within --check-s-max. 130: after Ctrl-C,
-    with what there is so far.
+    The load is a closed loop: each connection sends a request and waits for the reply before it
+    sends the next. Exit status: 0 if the history is linearizable, 1 if it is not, 3 if the check is
+    undecided after --check-s-max, 130 after Ctrl-C (with partial results).
     """
     from concur._internal.output import check_target
     from concur.cli.terminal import err, print_json, progress
@@ -182,7 +182,7 @@ def _run(plan: "Plan", progress: Any) -> "Bench":
         return runner.run(run(plan, progress))
 
 
-# --- what is printed ------------------------------------------------------------------------------
+# --- output ---------------------------------------------------------------------------------------
 
 
 def _consistency(verdict: "Verdict | None") -> str:
@@ -193,7 +193,7 @@ def _consistency(verdict: "Verdict | None") -> str:
 
 
 def _as_json(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> dict[str, Any]:
-    """As `concur compare` has it, with one row; what nobody outside can measure is null."""
+    """Return one row in the format of `concur compare`, with null for server-side metrics."""
     import concur
     from concur.score.compare import ROW_METRICS
 

@@ -1,4 +1,4 @@
-"""The admin doors of nodes that run: where they are, and how to ask there."""
+"""Find the admin endpoints of running nodes and send requests to them."""
 
 import codecs
 import http.client
@@ -13,7 +13,9 @@ from concur.errors import BadInput, ConcurError
 
 ANSWER_S_MAX = 5.0
 ACTION_S_MAX = 120.0
-"""Handing over leadership waits for the operator's deadline, a snapshot for a slow disk."""
+"""Timeout of admin actions. A leadership transfer may take the operator's whole deadline, and a
+snapshot may wait for a slow disk.
+"""
 ANSWER_BYTES_MAX = 4 << 20
 TOKEN_BYTES_MAX = 4096
 
@@ -60,11 +62,13 @@ Authority = Annotated[
 
 
 class Unreachable(ConcurError):
-    """No answer, or not from a node of Concur. The message says what was asked and what came."""
+    """The endpoint did not reply, or is not a Concur node. The message has the address and
+    cause.
+    """
 
 
 class Door(msgspec.Struct, frozen=True):
-    """Where one node can be asked; `node` is "" if it is not known yet."""
+    """The admin endpoint of one node. `node` is "" if the node's name is not known yet."""
 
     host: str
     port: int
@@ -82,7 +86,10 @@ class Door(msgspec.Struct, frozen=True):
     def ask(
         self, method: str, target: str, patience_s: float = ANSWER_S_MAX
     ) -> tuple[int, dict[str, Any]]:
-        """Status and JSON of the answer. Raises Unreachable; BadInput for a wrong authority."""
+        """Send a request, and return the HTTP status and the JSON body.
+
+        Raises Unreachable, or BadInput if the authority file is invalid.
+        """
         from concur.serve.net.tls import verifying_context
 
         line: http.client.HTTPConnection
@@ -98,7 +105,7 @@ class Door(msgspec.Struct, frozen=True):
             line.request(method, target, headers=headers)
             answer = line.getresponse()
             body = answer.read(ANSWER_BYTES_MAX)
-        except http.client.RemoteDisconnected:  # a port for Redis clients does so, for one
+        except http.client.RemoteDisconnected:  # a Redis port does this, for example
             raise Unreachable(
                 f"{self.address}: hung up without an answer, expected the port of an admin door"
             ) from None
@@ -119,7 +126,7 @@ def doors_of(
     token_file: Path | None,
     authority: Path | None,
 ) -> list[Door]:
-    """The doors that were named. Raises BadInput."""
+    """Return the endpoints that the command-line arguments select. Raises BadInput."""
     from concur.serve.system.paths import expand
 
     if bool(addresses) == (directory is not None):

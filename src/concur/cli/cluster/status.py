@@ -1,4 +1,4 @@
-"""`concur status`: what the nodes of a real cluster say of themselves, one row each."""
+"""`concur status`: query the nodes of a running cluster and print one row for each."""
 
 from typing import Any
 
@@ -34,7 +34,7 @@ def status(
     authority: Authority = None,
     json: Json = False,
 ) -> int:
-    """Ask the nodes of a real cluster how they are: one row each."""
+    """Show the status of a running cluster, one row per node."""
     from concurrent.futures import ThreadPoolExecutor
 
     from concur.cli.terminal import err, out, print_json
@@ -60,7 +60,9 @@ def status(
 
 
 def ask(door: Door) -> dict[str, Any]:
-    """What a node says, with its `state`: ready, not ready or down, and `why`. Raises BadInput."""
+    """Return a node's status, plus `state` (ready, not ready or down) and `why`. Raises
+    BadInput.
+    """
     row: dict[str, Any] = {"node": door.node, "address": door.address, "state": "down", "why": ""}
     try:
         code, said = door.ask("GET", "/status")
@@ -107,7 +109,7 @@ def _cells(node: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _duration(seconds: float) -> str:
-    """In its two largest units: 3h 20m."""
+    """Format a duration in its two largest units, such as "3h 20m"."""
     whole = int(seconds)
     for size, unit, smaller, below in ((86400, "d", 3600, "h"), (3600, "h", 60, "m"),
                                        (60, "m", 1, "s")):  # fmt: skip

@@ -67,8 +67,8 @@ def up(
 ) -> None:
     """Run a real cluster of processes on this machine, until Ctrl-C.
 
-    Prints one line, `ready redis://127.0.0.1:PORT`, once it serves. A node that is killed is
-    started again.
+    Prints one line, `ready redis://127.0.0.1:PORT`, once the cluster accepts requests. A node that
+    is killed is restarted.
     """
     from concur.protocols import as_protocol, split_settings
 

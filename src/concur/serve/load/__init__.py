@@ -1,8 +1,9 @@
-"""Closed-loop load against a real server: many connections, one request outstanding on each.
+"""A closed-loop load generator for real servers: many connections, one request in flight on each.
 
-wire.py       what a protocol's client side must be able to say and understand
-resp.py       that of Redis, and so of our gateways
-drive.py      the loop: connections, reconnecting, deadlines
-bench.py      reads and writes of random keys, recorded and checked: `concur bench`
-target.py     redis://host:port, and who answers there
+wire.py          the interface to the client side of a wire protocol
+resp.py          its implementation for Redis and for Concur's gateway
+drive.py         the request loop, with reconnection and timeouts
+bench.py         the checked read-write workload of `concur bench`
+measurements.py  throughput, latency and unavailability
+target.py        parsing of redis:// URLs, and identification of the server
 """

@@ -1,8 +1,8 @@
-"""Reads and writes of random keys on a real cluster, measured, recorded, and checked.
+"""Run random reads and writes on a real cluster, measure them, and record a history to check.
 
-Every value is written once, so that a read says which write it saw. The keys are new in each run:
-nobody else's are touched, and a run begins with keys that are absent. In the end all keys are read
-back, which is part of the history, and deleted.
+Every written value is unique, so each read identifies the write that it saw. Each run uses fresh
+keys, so it starts from absent keys and touches no other data. At the end it reads all keys back, as
+part of the history, and deletes them.
 """
 
 import asyncio
@@ -29,19 +29,19 @@ CONNECTIONS_MAX = 20_000
 SECONDS_MAX = 86_400.0
 KEYS_MAX = 1_000_000
 VALUE_BYTES_MIN = 16
-"""Room for the number that makes a value unique."""
+"""Leaves room for the number that makes each value unique."""
 VALUE_BYTES_MAX = 1 << 20
 OPERATIONS_MAX = 5_000_000
-"""Of a recorded history, about 1 GB."""
+"""Limit on the length of a recorded history, which then takes about 1 GB."""
 STEP_S = 0.25
 DELETED_AT_ONCE = 100
 
 Progress = Callable[[float, int], None]
-"""Called with the seconds that are over, and how many operations have ended."""
+"""Called with the elapsed seconds and the number of completed operations."""
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """What is asked of whom. `validate` raises BadInput."""
+    """The targets and the workload of a run. `validate` raises BadInput."""
 
     targets: tuple[Target, ...]
     tls: ssl.SSLContext | None = None
@@ -66,18 +66,18 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Bench(msgspec.Struct, kw_only=True):
-    """What was found. `figures` by the names of `concur.simulate.named_metrics`."""
+    """The result of a run. `metrics` uses the names of `concur.simulate.named_metrics`."""
 
     protocol: str
     figures: dict[str, Any]
     history: History
     mangled: str
-    """A value that nobody wrote; "" if there was none."""
+    """Describes a returned value that was never written, or is "" if there was none."""
     lost: int
     complete: bool
 
     def verdict(self, budget_s: float) -> Verdict:
-        """Whether the recorded history is linearizable."""
+        """Check whether the recorded history is linearizable, for at most `budget_s` seconds."""
         if self.mangled:
             return Verdict(
                 valid=False,
@@ -95,7 +95,7 @@ class Mangled(ConcurError):
 
 
 class _Run:
-    """What the connections of a run share."""
+    """State shared by all connections of a run."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -114,7 +114,7 @@ class _Run:
         return (b"%d:" % number).ljust(self.plan.value_bytes, b"v")
 
     def number(self, value: bytes) -> int:
-        """Which write a value is from. Raises Mangled."""
+        """Return the number of the write that produced `value`. Raises `CorruptValue`."""
         digits = value.partition(b":")[0]
         number = int(digits) if digits.isdigit() and len(digits) < 16 else -1
         if value != self.value(number):
@@ -123,7 +123,7 @@ class _Run:
 
 
 class _Mix(Asker):
-    """Random reads and writes of random keys, by one connection."""
+    """One connection's random reads and writes of random keys."""
 
     def __init__(self, run: _Run, index: int) -> None:
         self.run = run
@@ -136,7 +136,7 @@ class _Mix(Asker):
         self.reading = False
 
     def choose(self) -> bool:
-        """What is next: `at` and `reading`. False: nothing."""
+        """Choose the next operation by setting `at` and `reading`. Return False if none is left."""
         self.at = int(self.random() * self.count)
         self.reading = self.random() < self.reads
         return True
@@ -181,7 +181,7 @@ class _Mix(Asker):
 
 
 class _ReadBack(_Mix):
-    """Reads each of its keys, once."""
+    """Reads each of one connection's share of the keys once."""
 
     def __init__(self, run: _Run, index: int) -> None:
         super().__init__(run, index)
@@ -213,9 +213,9 @@ class _Delete(Asker):
 
 
 async def bench(plan: Plan, progress: Progress = lambda seconds, operations: None) -> Bench:
-    """Run a plan. When its task is cancelled, which Ctrl-C does, it gives what there is so far.
+    """Run `plan`. If the task is cancelled, as by Ctrl-C, return the partial result.
 
-    Raises BadInput if a server cannot be reached at the beginning, or refuses.
+    Raises BadInput if no server can be reached at the start, or a server returns a fatal error.
     """
     plan.validate()
     run = _Run(plan)
@@ -241,7 +241,7 @@ Found = tuple[dict[str, Any], str, int, bool]
 
 
 async def _who(plan: Plan) -> dict[str, str]:
-    """What the first server says of itself that can be reached."""
+    """Return the INFO fields of the first reachable target."""
     for target in plan.targets[:-1]:
         try:
             return await who(target, plan.tls)
@@ -265,7 +265,7 @@ def _load(plan: Plan, askers: Sequence[Asker], *, reconnect: bool) -> Load:
 async def _loaded(plan: Plan, run: _Run, progress: Progress) -> Found:
     load = _load(plan, [_Mix(run, i) for i in range(plan.connections)], reconnect=True)
     complete = True
-    gc.disable()  # what is recorded makes no cycles; looking for them takes longer and longer
+    gc.disable()  # the history has no cycles, and collections slow down as it grows
     try:
         await load.connect()
         load.begin()
@@ -297,7 +297,7 @@ async def _loaded(plan: Plan, run: _Run, progress: Progress) -> Found:
                 await _to_the_end(plan, [_ReadBack(run, i) for i in range(plan.connections)])
         except Mangled as wrong:
             mangled = str(wrong)
-        except Unreachable:  # then there is nothing to be known of the end
+        except Unreachable:  # the final state cannot be checked
             pass
         return figures, mangled, load.lost, complete
     finally:
@@ -307,7 +307,7 @@ async def _loaded(plan: Plan, run: _Run, progress: Progress) -> Found:
 
 
 async def _to_the_end(plan: Plan, askers: Sequence[Asker]) -> None:
-    """Let askers ask all that they have, as long as there are answers."""
+    """Run finite request sources until they are exhausted or time out."""
     load = _load(plan, askers, reconnect=True)
     try:
         await load.connect()
@@ -320,7 +320,7 @@ async def _to_the_end(plan: Plan, askers: Sequence[Asker]) -> None:
 
 
 async def _clean(plan: Plan, run: _Run) -> None:
-    """Leave nothing behind, if that is possible."""
+    """Delete the keys of the run, if the servers are still reachable."""
     try:
         await _to_the_end(plan, [_Delete(run.keys)])
     except ConcurError:

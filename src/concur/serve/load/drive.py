@@ -1,8 +1,8 @@
-"""A closed loop: each connection asks, waits for the answer, and asks the next.
+"""Drive a closed-loop load: each connection sends a request, awaits the reply, and sends the next.
 
-The generator must not be what is measured, so an answer costs one callback, one look at the clock
-and one write: no task, no future, no queue. What is asked, and what becomes of the answers, is up
-to an `Asker` for each connection.
+The generator must not become the bottleneck, so a reply costs one callback, one clock reading and
+one write, with no task, future or queue. Each connection has an `Asker` that produces its requests
+and consumes the replies.
 """
 
 import asyncio
@@ -18,44 +18,44 @@ from concur.serve.load.wire import MORE, Answer, Garbled, Refusal, Wire
 Address = tuple[str, int]
 
 BACK_OFF_S = 0.01
-"""Between a refusal, or a lost connection, and the next attempt."""
+"""Delay before the next attempt after an error reply or a lost connection."""
 CONNECT_S_MAX = 5.0
 TIMEOUT_S = 10.0
 WATCH_S = 0.1
 FAREWELL_S_MAX = 1.0
 CONNECTING_MAX = 100
-"""Connections that are being made at the same time, within any server's backlog."""
+"""Concurrent connection attempts, few enough for any server's listen backlog."""
 
 
 class Unreachable(ConcurError):
-    """Nobody serves at an address."""
+    """A server cannot be reached or does not reply."""
 
 
 class Refused(ConcurError):
-    """A server says that it will not do what is asked."""
+    """A server returned an error that a retry cannot fix."""
 
 
 class Asker(ABC):
-    """What one connection asks, one request at a time, and what it makes of the answers.
+    """Produces one connection's requests, one at a time, and consumes the replies.
 
-    It may raise a ConcurError about an answer: that ends the load.
+    Raising a ConcurError for a reply ends the whole load.
     """
 
     @abstractmethod
     def ask(self, wire: Wire, now_ns: int) -> bytes | None:
-        """The next request; None: there is no more to ask."""
+        """Return the next request, or None if there are no more."""
 
     @abstractmethod
     def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
-        """What came back, a definite or indefinite Refusal among it."""
+        """Handle the reply, which may be a definite or indefinite `Refusal`."""
 
     @abstractmethod
     def lost(self, why: str, now_ns: int) -> None:
-        """The connection broke, or nothing came in time: nobody knows what became of it."""
+        """Handle a request whose outcome is unknown because of a disconnect or a timeout."""
 
 
 class _Connection(asyncio.Protocol):
-    """One connection, which is made again when it breaks."""
+    """One connection of a load, which reconnects when it breaks."""
 
     def __init__(self, load: "Load", index: int, asker: Asker) -> None:
         self.load = load
@@ -67,7 +67,7 @@ class _Connection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.ready: asyncio.Future[None] | None = None
         self.asked_ns = -1
-        """When the request that is outstanding was asked; -1: there is none."""
+        """When the outstanding request was sent, or -1 if there is none."""
         self.done = False
 
     # --- the hot path -----------------------------------------------------------------------------
@@ -97,10 +97,10 @@ class _Connection(asyncio.Protocol):
         self.asked_ns = now
         self.transport.write(request)  # type: ignore[union-attr]
 
-    # --- the rest ---------------------------------------------------------------------------------
+    # --- start-up and errors ----------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Ask, if there is something to ask."""
+        """Send the next request, if there is one and none is outstanding."""
         if self.done or self.transport is None or self.asked_ns >= 0:
             return
         now = time.perf_counter_ns()
@@ -118,7 +118,7 @@ class _Connection(asyncio.Protocol):
         self.load.loop.call_later(BACK_OFF_S, self.begin)
 
     def _unasked(self, answer: Answer) -> None:
-        """The answer to the greeting, or something that nobody asked for."""
+        """Handle a reply without a request: either the reply to the greeting, or an error."""
         if isinstance(answer, Refusal):
             raise Refused(f"it said {answer.text!r}")
         if self.ready is None or self.ready.done():
@@ -143,7 +143,7 @@ class _Connection(asyncio.Protocol):
     # --- connecting -------------------------------------------------------------------------------
 
     async def connect_within(self, attempts: int) -> None:
-        """Raises Unreachable."""
+        """Try up to `attempts` addresses. Raises Unreachable if all fail."""
         for left in reversed(range(attempts)):
             try:
                 return await self.connect()
@@ -152,7 +152,7 @@ class _Connection(asyncio.Protocol):
                     raise
 
     async def connect(self) -> None:
-        """Raises Unreachable."""
+        """Connect to the next address and complete the greeting. Raises Unreachable."""
         self.address = self.load.addresses[(self.index + self.attempts) % len(self.load.addresses)]
         self.attempts += 1
         self.wire = self.load.wire()
@@ -198,7 +198,7 @@ class _Connection(asyncio.Protocol):
         load.spawn(self._again())
 
     async def _again(self) -> None:
-        """Until somebody takes us, or the load is over."""
+        """Reconnect until a server accepts or the load stops."""
         while not self.load.stopping:
             await asyncio.sleep(BACK_OFF_S)
             try:
@@ -210,7 +210,7 @@ class _Connection(asyncio.Protocol):
         self._finish()
 
     def leave(self) -> None:
-        """Say good-bye, if the protocol has a word for it, and close."""
+        """Send the protocol's closing message, if it has one, and close the connection."""
         if self.transport is not None:
             farewell = self.wire.farewell()
             if farewell:
@@ -223,14 +223,14 @@ class _Connection(asyncio.Protocol):
 
 
 def _reason(error: OSError) -> str:
-    """Loops word the same error differently."""
+    """Return a text for `error` that is the same under asyncio and uvloop."""
     if error.errno and not isinstance(error, ssl.SSLError):
         return os.strerror(error.errno)
     return error.strerror or str(error)
 
 
 class Load:
-    """Connections that ask from `begin` to `stop`. Belongs to one event loop."""
+    """A set of connections that send requests from `begin` until `stop`, on one event loop."""
 
     def __init__(
         self,
@@ -242,9 +242,11 @@ class Load:
         timeout_s: float = TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Connection i goes to address i, around and around. With `reconnect` a connection that
-        breaks, or waits for longer than `timeout_s`, is made again, to the next address; without,
-        that ends the load."""
+        """Assign connections to `addresses` round-robin, one for each of `askers`.
+
+        With `reconnect`, a connection that breaks or waits longer than `timeout_s` moves to the
+        next address. Without it, either event ends the load.
+        """
         self.addresses = tuple(addresses)
         self.wire = wire
         self.reconnect = reconnect
@@ -253,7 +255,7 @@ class Load:
         self.loop = asyncio.get_running_loop()
         self.stopping = self.closed = False
         self.lost = 0
-        """Connections that broke."""
+        """Number of connections that broke."""
         self._connections = [_Connection(self, i, asker) for i, asker in enumerate(askers)]
         self._left = len(self._connections)
         self._over: asyncio.Future[None] = self.loop.create_future()
@@ -261,8 +263,10 @@ class Load:
         self._watching: asyncio.TimerHandle | None = None
 
     async def connect(self) -> None:
-        """Make all connections; with `reconnect`, to whichever address takes them. Raises
-        Unreachable or Refused."""
+        """Open all connections, trying every address if `reconnect` is set.
+
+        Raises Unreachable or Refused.
+        """
         attempts = len(self.addresses) if self.reconnect else 1
         for start in range(0, len(self._connections), CONNECTING_MAX):
             some = self._connections[start : start + CONNECTING_MAX]
@@ -283,16 +287,18 @@ class Load:
             self.fail(str(error), type(error))
 
     async def during(self, seconds: float) -> None:
-        """Let it go on for so long, or until all is asked. Raises what an asker or a server did."""
+        """Run for `seconds`, or until no requests are left. Raises any error that ended the
+        load.
+        """
         await asyncio.wait([self._over], timeout=seconds)
         self._raise()
 
     def stop(self) -> None:
-        """Ask nothing more."""
+        """Stop sending new requests."""
         self.stopping = True
 
     async def ended(self) -> None:
-        """Wait for what is outstanding, for `timeout_s` at most. Raises as `during` does."""
+        """Wait up to `timeout_s` for outstanding requests. Raises like `during`."""
         await asyncio.wait([self._over], timeout=self.timeout_s + WATCH_S)
         self._raise()
         now = time.perf_counter_ns()
@@ -304,7 +310,7 @@ class Load:
     async def close(self) -> None:
         self.closed = self.stopping = True
         if self._over.done():
-            self._over.exception()  # whoever closes has heard it, or does not want to
+            self._over.exception()  # mark it as retrieved, so that asyncio does not log it
         if self._watching is not None:
             self._watching.cancel()
         for task in self._tasks:
@@ -318,9 +324,9 @@ class Load:
             if self.loop.time() > deadline:
                 for connection in self._connections:
                     connection.abort()
-                break  # a loop may never tell of a connection whose making was cancelled
+                break  # the loop may never report a connection whose set-up was cancelled
 
-    # --- told by connections ----------------------------------------------------------------------
+    # --- called by connections --------------------------------------------------------------------
 
     def one_done(self) -> None:
         self._left -= 1
@@ -342,7 +348,7 @@ class Load:
             self._over.result()
 
     def _watch(self) -> None:
-        """Give up what has waited for too long."""
+        """Time out overdue requests, and schedule the next check."""
         self._watching = self.loop.call_later(WATCH_S, self._watch)
         before = time.perf_counter_ns() - int(self.timeout_s * 1e9)
         for connection in self._connections:

@@ -1,14 +1,14 @@
-"""When requests were answered and how long each took, and the figures made of it."""
+"""Record when requests complete, and compute throughput, latency and unavailability."""
 
 from array import array
 from typing import Any
 
 OUTAGE_NS = 500_000_000
-"""Time without any answer counts as unavailable from this length on, as in a simulation."""
+"""A period without replies counts as unavailability from this length on, as in the simulator."""
 
 
 class Answers:
-    """Two columns: appending is all that is done while a load runs."""
+    """Completion times and latencies, in two arrays that are cheap to append to during a run."""
 
     def __init__(self) -> None:
         self.ends_ns = array("q")
@@ -22,7 +22,7 @@ class Answers:
         self.took_ns.append(now_ns - asked_ns)
 
     def figures(self, from_ns: int, to_ns: int) -> dict[str, Any]:
-        """Of what was answered from one moment to the other: throughput, latencies, gaps."""
+        """Return the metrics of the requests that completed between `from_ns` and `to_ns`."""
         inside = [i for i, end in enumerate(self.ends_ns) if from_ns <= end <= to_ns]
         ordered = sorted(self.took_ns[i] for i in inside)
         span_s = (to_ns - from_ns) / 1e9
@@ -38,7 +38,7 @@ class Answers:
         }
 
     def _unavailable_ns(self, inside: list[int], from_ns: int, to_ns: int) -> int:
-        """Gaps of `OUTAGE_NS` and more, added up. Answers are kept in the order of time."""
+        """Sum the gaps of at least `OUTAGE_NS`. Completions are stored in time order."""
         last, total = from_ns, 0
         for end in [*(self.ends_ns[i] for i in inside), to_ns]:
             if end - last >= OUTAGE_NS:
@@ -48,7 +48,7 @@ class Answers:
 
 
 def percentile_ms(ordered: list[int], share: float) -> float | None:
-    """The nearest-rank percentile of sorted nanoseconds, in ms; None if there are none."""
+    """Return the nearest-rank percentile of sorted nanoseconds in ms, or None if there are none."""
     if not ordered:
         return None
     rank = -(-int(share * 1000) * len(ordered) // 1000)

@@ -1,4 +1,4 @@
-"""What a client of Redis says and hears, as much of it as a load needs."""
+"""The client side of the Redis protocol (RESP2), as far as the load generator needs it."""
 
 from concur.serve.load.wire import MORE, Answer, Garbled, More, Refusal, Wire
 
@@ -6,7 +6,7 @@ OK = b"+OK\r\n"
 DEFINITE = frozenset(
     ("TRYAGAIN", "LOADING", "CLUSTERDOWN", "MASTERDOWN", "BUSY", "READONLY", "NOREPLICAS")
 )
-"""First words of errors that say: not done, ask again."""
+"""Error codes that mean that the command was not executed and may be retried."""
 INDEFINITE = frozenset(("INDEFINITE", "UNBLOCKED"))
 SHOWN_BYTES_MAX = 40
 LINE_BYTES_MAX = 64 << 10
@@ -19,7 +19,7 @@ class RespWire(Wire):
     def __init__(self, password: str = "", user: str = "") -> None:
         self.user, self.password = user, password
         self._rest = b""
-        self._head, self._size = b"", -1  # of the last value: the next is mostly as long
+        self._head, self._size = b"", -1  # of the last value; the next usually has the same length
 
     def greeting(self) -> bytes:
         if not self.password:
@@ -70,19 +70,19 @@ class RespWire(Wire):
         raise _garbled(data)
 
     def _end(self, data: bytes, end: int) -> None:
-        """The answer ends at `end`, and nothing may follow that was not asked for."""
+        """Check that the reply ends at `end` and that no unrequested data follows it."""
         if len(data) != end or (data[:1] == b"$" and data[-2:] != b"\r\n"):
             raise _garbled(data[end:] or data)
         self._rest = b""
 
 
 def command(*words: bytes) -> bytes:
-    """A request of any command."""
+    """Encode a request for an arbitrary command."""
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
 
 
 def refusal(text: str) -> Refusal:
-    """What an error means, by its first word."""
+    """Classify an error reply by its code."""
     word = text.partition(" ")[0]
     if word in DEFINITE:
         return Refusal("fail", text)

@@ -1,4 +1,4 @@
-"""What is loaded, as people write it, and who answers there."""
+"""Parse the redis:// URLs of the servers to load, and identify the server behind a URL."""
 
 import ssl
 from collections.abc import Sequence
@@ -26,10 +26,7 @@ class Target(msgspec.Struct, frozen=True):
 
 
 def target(url: str) -> Target:
-    """The server that `redis://[[user]:password@]host[:port]` or `rediss://...` (TLS) means.
-
-    Raises BadInput.
-    """
+    """Parse `redis://[[user]:password@]host[:port]`, or `rediss://...` for TLS. Raises BadInput."""
     wrong = BadInput(f"target {url!r}: expected redis://host:port, or rediss:// for TLS")
     try:
         parts: SplitResult = urlsplit(url)
@@ -56,7 +53,7 @@ def tls_for(targets: Sequence[Target], authority: str = "") -> ssl.SSLContext | 
 
 
 class _Once(Asker):
-    """One request."""
+    """Sends a single request and keeps its reply."""
 
     def __init__(self, request: bytes) -> None:
         self.request: bytes | None = request
@@ -74,7 +71,7 @@ class _Once(Asker):
 
 
 async def who(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
-    """What a server says of itself in INFO. Raises Unreachable, Refused or Garbled."""
+    """Return the fields of a server's INFO reply. Raises Unreachable, Refused or Garbled."""
     asker = _Once(command(b"INFO"))
     load = Load(
         [at.address], lambda: RespWire(at.password, at.user), [asker],
@@ -96,6 +93,6 @@ async def who(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
 
 
 def name_of(info: dict[str, str]) -> str:
-    """The protocol of one of our servers; what else it is otherwise."""
+    """Return the protocol of a Concur server, or "redis" and the version for any other server."""
     version = info.get("redis_version", "")
     return info.get("protocol") or f"redis {version}".strip()

@@ -1,7 +1,7 @@
-"""The client's side of a wire protocol, without sockets: bytes to send, and what came back.
+"""The sans-I/O interface between the load generator and a server's wire protocol.
 
-A connection has one request outstanding, so that a wire needs no queue: what it receives belongs to
-what it asked last. It is the one place that runs for every byte of a measurement, and does little.
+A connection has at most one request outstanding, so a `Wire` needs no queue: whatever it receives
+belongs to the last request. It handles every byte of a measurement and must do little work.
 """
 
 import enum
@@ -15,14 +15,14 @@ from concur.errors import ConcurError
 
 
 class Garbled(ConcurError):
-    """The other side does not speak this protocol, or says what makes no sense in it."""
+    """The server sent data that is not valid in this protocol."""
 
 
 class Refusal(msgspec.Struct, frozen=True):
-    """The server did not do it, or does not know whether it did.
+    """An error reply.
 
-    `fail`: it did not happen, and may be asked again. `info`: nobody knows. `fatal`: it did not
-    happen, and asking again would be in vain.
+    `kind` is "fail" if the request was not executed and may be retried, "info" if its outcome is
+    unknown, and "fatal" if it was not executed and a retry cannot succeed.
     """
 
     kind: Literal["fail", "info", "fatal"]
@@ -30,7 +30,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
 
 class More(enum.Enum):
-    """The answer has not come whole."""
+    """Marks a reply that is still incomplete."""
 
     MORE = enum.auto()
 
@@ -38,31 +38,31 @@ class More(enum.Enum):
 MORE = More.MORE
 
 Answer = bytes | int | None | Refusal
-"""Of a get the value, None if there is none; of a put True."""
+"""For a get, the value, or None if the key is absent. For a put, True."""
 
 
 class Wire(ABC):
-    """One connection's protocol."""
+    """Encodes the requests and decodes the replies of one connection."""
 
     send: Callable[[bytes], None]
-    """Set by whoever owns the socket, for what a protocol says on its own account."""
+    """Set by the owner of the socket, for messages that the protocol sends on its own."""
 
     def greeting(self) -> bytes:
-        """What is said first. Unless it is empty, its answer comes before any other."""
+        """Return the first message to send, if any. Its reply precedes all other replies."""
         return b""
 
     def farewell(self) -> bytes:
-        """What is said before the connection is closed."""
+        """Return the message to send before closing the connection, if any."""
         return b""
 
     @abstractmethod
     def put(self, key: bytes, value: bytes) -> bytes:
-        """A request to bind `key`."""
+        """Encode a request that sets `key` to `value`."""
 
     @abstractmethod
     def get(self, key: bytes) -> bytes:
-        """A request to read `key`, linearizably."""
+        """Encode a linearizable read of `key`."""
 
     @abstractmethod
     def receive(self, data: bytes) -> Answer | More:
-        """More bytes came: the answer, or MORE if it is not whole. Raises Garbled."""
+        """Consume `data` and return the reply, or MORE if it is incomplete. Raises Garbled."""

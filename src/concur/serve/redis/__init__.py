@@ -1,6 +1,7 @@
-"""Redis' protocol in front of a cluster: what clients that people have already can talk to.
+"""A Redis-compatible front end that lets unmodified Redis clients use a cluster.
 
-`Gateway` is the core, `RedisServer` puts it on a port; docs/redis.md says what differs from Redis.
+`Gateway` batches the clients' commands and `RedisServer` exposes it on a TCP port. docs/redis.md
+lists the differences from Redis.
 """
 
 from concur.serve.redis.gateway import MACHINE, Gateway

@@ -1,7 +1,8 @@
-"""The commands of Redis that become commands of the machine: a table, and how each is made.
+"""Translate Redis requests into commands of the replicated Redis state machine.
 
-`make(arguments, clock_ms)` gives the command and the shape of its reply, or raises `Wrong` with the
-words that the client gets.
+`MACHINE_COMMANDS` is the table of these requests. Each entry's `translate(args, clock_ms)` returns
+the machine command and the shape of its reply, or raises `CommandError` with the error text for the
+client.
 """
 
 from collections.abc import Callable
@@ -20,12 +21,16 @@ Made = tuple[Any, Shape]
 
 
 class Wrong(Exception):
-    """The client asked wrongly; the words begin with ERR."""
+    """An invalid request. The message is the error reply, and starts with a code such as ERR."""
 
 
 class Verb(msgspec.Struct, frozen=True):
-    """`arity` counts the name, and is negative for "at least". `keys`: first, last, step. `walks`
-    over the keys, which may take long."""
+    """A Redis command that the state machine executes.
+
+    `arity` includes the command name; a negative value means "at least". `keys` gives the positions
+    of the keys as (first, last, step). `scans` marks commands that iterate over the keyspace and
+    may therefore be slow.
+    """
 
     name: str
     arity: int
@@ -36,12 +41,12 @@ class Verb(msgspec.Struct, frozen=True):
     walks: bool = False
 
     def keys_in(self, a: list[bytes]) -> int:
-        """How many keys `a` names; 1 where it names none."""
+        """Return the number of keys in `args`, or 1 if the command takes none."""
         _, last, step = self.keys
         return (len(a) - 1) // step if last < 0 else 1
 
     def refuse_long(self, a: list[bytes]) -> None:
-        """Raise Wrong if a key in `a` is too long."""
+        """Raise `CommandError` if a key in `args` is too long."""
         first, last, step = self.keys
         named = a[first : last % len(a) + 1 : step] if step else []
         if any(len(key) > m.KEY_LENGTH_MAX for key in named):
@@ -49,7 +54,7 @@ class Verb(msgspec.Struct, frozen=True):
 
 
 SHORT_WALK = 1000
-"""Keys that are looked at in little time, if their beginning or end says whether they match."""
+"""A SCAN of up to this many keys is cheap if its pattern tests only a prefix or a suffix."""
 
 SYNTAX = "ERR syntax error"
 INTEGER = f"ERR {m.NOT_AN_INTEGER}"
@@ -214,7 +219,8 @@ def _only(words: list[bytes]) -> str:
         raise Wrong("ERR GT and LT options at the same time are not compatible")
     if b"LT" in options and b"XX" in options:
         return "xx-lt"
-    later = b"GT" in options  # which a key that never expires does not fulfil, so XX adds nothing
+    # GT never holds for a key without an expiry, so XX adds nothing to it.
+    later = b"GT" in options
     return "gt" if later else options[0].decode().lower() if options else ""
 
 
@@ -250,7 +256,7 @@ def _scan(a: list[bytes], clock: Clock) -> Made:
             none = value.lower() != b"string"
         else:
             raise Wrong(SYNTAX)
-    # Of another type there is nothing: "[]" is a pattern that no key fits.
+    # Only strings exist. For any other TYPE, use "[]", a pattern that matches no key.
     return m.Scan(cursor, b"[]" if none else match, count), r.SCANNED
 
 
@@ -259,7 +265,7 @@ def _keys(a: list[bytes], clock: Clock) -> Made:
 
 
 def takes_long(command: Any) -> bool:
-    """Whether a KEYS or SCAN may take more than a millisecond or so."""
+    """Return whether a KEYS or SCAN command may take more than about a millisecond."""
     if type(command) is m.Scan and command.count <= SHORT_WALK:
         return glob(command.match).cost(b"1") > 0
     return True
@@ -330,7 +336,7 @@ def wrong_arity(name: bytes) -> str:
 
 
 def unknown(a: list[bytes]) -> str:
-    """As Redis says it, to tell what was understood of it."""
+    """Return Redis's error text for an unknown command, which quotes the first arguments."""
     name = a[0][:128].decode("utf-8", "replace")
     beginning = "".join(f"'{each[:32].decode('utf-8', 'replace')}' " for each in a[1:5])
     return f"ERR unknown command '{name}', with args beginning with: {beginning}"

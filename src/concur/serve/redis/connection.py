@@ -1,10 +1,10 @@
-"""One client's connection: requests in, replies out, in order.
+"""One Redis client connection: parse its requests, queue them for the gateway, reply in order.
 
-What a client asks for waits in two lists side by side: `bodies`, commands for the machine, encoded;
-and `replies`, one for each request: the bytes, if the gateway knows them itself, or a function of
-the machine's result. The gateway takes both as they are (`Gateway.pump`) and hands the results
-back. Only then does it take what has come meanwhile. So the commands of a connection take effect
-in order, and one sees what those before it did.
+Pending requests wait in two lists. `bodies` holds the encoded state-machine commands. `replies` has
+one item per request: the reply itself if it is already known, or else a function from the machine's
+result to the reply. The gateway takes both lists (`take_segment`) and later returns the replies
+(`deliver`). Only then does it take the requests that arrived meanwhile, so the commands of a
+connection take effect in order and each one sees the effects of its predecessors.
 """
 
 import asyncio
@@ -23,17 +23,18 @@ from concur.serve.redis.ticks import TIMED
 if TYPE_CHECKING:
     from concur.serve.redis.gateway import Gateway
 
-_SMALL, _FEW = 4096, 64  # bytes and requests that are not worth being counted
+_SMALL, _FEW = 4096, 64  # buffered bytes and requests below which memory is not tracked
 
 REQUEST_BYTES = 100
-"""What a request that waits takes beside its body. Of short ones in a pipeline that is most."""
+"""Memory overhead of a pending request. It exceeds the body of a short pipelined request."""
 
 KEEP_ALIVE = keep_alive(300)
-"""As Redis has it: whose machine went without a word is hung up on, and holds nothing any more."""
+"""TCP keep-alive as in Redis, which frees the connections of hosts that have disappeared."""
 
 HTTP = (b"POST", b"HOST:")
-"""Words of a browser that a web page has sent here; as with Redis, whoever says them is not heard
-out, or a page could write to a cluster on its reader's machine."""
+"""Tokens that identify an HTTP request. Like Redis, the gateway then closes the connection;
+otherwise a web page could make a browser write to a cluster on the same machine.
+"""
 
 STRANGE = "NOAUTH Authentication required."
 
@@ -41,7 +42,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Transaction:
-    """What came after MULTI. `broken`: something was refused, so EXEC will be."""
+    """The commands queued since MULTI. If one was rejected, `broken` is set and EXEC fails."""
 
     __slots__ = ("bodies", "broken", "keys", "parts", "size", "timed", "writes")
 
@@ -53,7 +54,10 @@ class Transaction:
 
 
 class RespConnection:
-    """Has the methods of an `asyncio.Protocol`. Ten thousand may be idle, so they hold little."""
+    """A client connection, with the methods of an `asyncio.Protocol`.
+
+    Instances are kept small, because ten thousand of them may be idle.
+    """
 
     __slots__ = (
         "_gateway", "_parser", "_transport", "authenticated", "behind", "bodies", "busy", "bytes",
@@ -74,19 +78,19 @@ class RespConnection:
         self.transaction: Transaction | None = None
         self.bodies: list[bytes] = []
         self.replies: list[Reply | bytes] = []
-        self.keys: list[int] = []  # how many each of the bodies names, or what else it costs
-        self.bytes = 0  # of the bodies
-        self.ready = 0  # bytes of the replies that are there already
-        self.taken = 0  # and of such that the gateway has taken, to be told in their turn
-        self.writes = self.timed = False  # whether one of them does
-        self.waiting = False  # for the gateway to take them
-        self.busy = False  # what was taken has not been answered
-        self.stuck = False  # the client does not read what it was told
-        self.behind = False  # of what has been read, some waits to be looked at
-        self.going_on = False  # and will be soon
-        self.paused = False  # the client is not read from
+        self.keys: list[int] = []  # number of keys in each body, or an equivalent cost
+        self.bytes = 0  # total size of `bodies`
+        self.ready = 0  # size of the replies that are already known
+        self.taken = 0  # size of known replies that are part of a batch in flight
+        self.writes = self.timed = False  # whether a pending command writes, or sets a TTL
+        self.waiting = False  # queued for the gateway's next batch
+        self.busy = False  # a segment is in flight
+        self.stuck = False  # the client is not reading its replies
+        self.behind = False  # received data is waiting to be parsed
+        self.going_on = False  # parsing of that data has been scheduled
+        self.paused = False  # reading from the socket is paused
         self.closing = False
-        self.held = 0  # bytes, as the gateway knows
+        self.held = 0  # buffered bytes, as last reported to the gateway
 
     # --- called by the event loop ----------------------------------------------------------------
 
@@ -120,7 +124,7 @@ class RespConnection:
         self.settle()
 
     def eof_received(self) -> bool:
-        """What was asked is still answered: `printf ... | nc` closes its side at once."""
+        """Answer pending requests before closing: `printf ... | nc` half-closes immediately."""
         self.finish()
         return not self._transport.is_closing()
 
@@ -136,14 +140,17 @@ class RespConnection:
         self.closing = True
         self.bodies, self.keys, self.replies, self.transaction = [], [], [], None
         self.bytes = self.ready = self.taken = 0
-        self._parser = Parser(STRANGER)  # the other one refers to this: a cycle (sweeping.py)
+        self._parser = Parser(STRANGER)  # break the reference cycle (see system/gc_tuning.py)
         self._gateway.forget(self)
 
     # --- requests --------------------------------------------------------------------------------
 
     def _take_plain(self, a: list[bytes]) -> bool:
-        """A small GET or SET of a client that waits for nothing else: most requests are, and no
-        limit can be near. Does what `_take` and `settle` would. -> whether it was one."""
+        """Handle a small GET or SET on an idle connection, and return whether it was one.
+
+        This fast path covers most requests. It is equivalent to `_handle_request` followed by
+        `advance`, but skips the limits, none of which can be near.
+        """
         if not self.authenticated or self.transaction is not None:
             return False
         name = a[0]
@@ -162,7 +169,7 @@ class RespConnection:
         return True
 
     def _take(self, a: list[bytes]) -> bool:
-        """-> whether what follows has to wait: there is too much, or others should have a turn."""
+        """Handle one request. Return True to pause parsing, for back-pressure or fairness."""
         if self.closing:
             return True
         entry = TABLE.get(a[0]) or TABLE.get(a[0].upper())
@@ -213,12 +220,12 @@ class RespConnection:
         except Wrong as wrong:
             if t is None:
                 self.refuse(str(wrong))
-            else:  # as with Redis, which looks at arguments when it executes
+            else:  # Redis also reports invalid arguments only at EXEC
                 self._queue(t, error(str(wrong)))
             return
         timed = verb.writes and type(command) in TIMED
         if verb.walks and (t is not None or takes_long(command)):
-            keys = gateway.limits.batch_keys_max  # so it is the last of its batch
+            keys = gateway.limits.batch_keys_max  # make it the last command of its batch
         if t is None:
             self._ask(body, shape[self.protocol], verb.writes, timed, keys)
         else:
@@ -240,13 +247,13 @@ class RespConnection:
             self.refuse(f"ERR request too large: {words}")
 
     def refuse(self, words: str) -> None:
-        """Answer with an error, which also breaks a transaction that has begun."""
+        """Reply with an error, and mark any open transaction as failed."""
         if self.transaction is not None:
             self.transaction.broken = True
         self.say(error(words))
 
     def say(self, reply: bytes) -> None:
-        """Answer, after what was asked before has been."""
+        """Queue a known reply behind the replies to earlier requests."""
         self.replies.append(reply)
         self.ready += len(reply)
 
@@ -260,7 +267,7 @@ class RespConnection:
         writes: bool = False,
         timed: bool = False,
     ) -> None:
-        """Add a command; or, without a body, a reply that is known already."""
+        """Add a command to the transaction or, without `body`, a reply that is already known."""
         t.size += len(reply) if isinstance(reply, bytes) else len(body)
         limits = self._gateway.limits
         if (
@@ -283,7 +290,7 @@ class RespConnection:
         self.transaction = Transaction()
 
     def execute(self) -> None:
-        """EXEC: one command to the machine, which nothing can come between."""
+        """Handle EXEC: submit the transaction as a single, atomic state-machine command."""
         t = self.transaction
         assert t is not None
         self.transaction = None
@@ -294,13 +301,15 @@ class RespConnection:
         self._ask(body, of_transaction(t.parts), t.writes, t.timed, max(t.keys, 1))
         self.ready += sum(len(part) for part in t.parts if type(part) is bytes)
 
-    # --- taken and answered ----------------------------------------------------------------------
+    # --- batching and back-pressure ---------------------------------------------------------------
 
     def segment(
         self, keys_max: int, bytes_max: int
     ) -> tuple[list[bytes], list[int], list[Reply | bytes]]:
-        """What the gateway takes: all, or of what is too much for one batch the beginning, and the
-        command that goes beyond it."""
+        """Remove and return the pending commands, their key counts and their replies.
+
+        If they exceed the limits, take the prefix up to and including the command that reaches one.
+        """
         bodies, keys, replies = self.bodies, self.keys, self.replies
         self.waiting = False
         self.busy = True
@@ -320,23 +329,23 @@ class RespConnection:
         self.bodies, self.keys, self.replies = bodies[count:], keys[count:], replies[end:]
         self.bytes = sum(map(len, self.bodies))
         self.taken = sum(len(reply) for reply in replies[:end] if type(reply) is bytes)
-        self.ready -= self.taken  # what transactions hold is counted until all is taken
+        self.ready -= self.taken  # replies inside transactions count until all is taken
         return bodies[:count], keys[:count], replies[:end]
 
     def put_back(
         self, bodies: list[bytes], keys: list[int], replies: list[Reply | bytes], writes: bool
     ) -> None:
-        """What was taken and not executed, to be taken again before anything else."""
+        """Return commands that were taken but not executed to the front of the queue."""
         self.bodies = bodies + self.bodies
         self.keys = keys + self.keys
         self.replies = replies + self.replies
         self.bytes += sum(map(len, bodies))
-        self.ready += self.taken  # perhaps less
+        self.ready += self.taken  # may overestimate
         self.writes |= writes
-        self.timed |= writes  # perhaps: to tell the time once too often does no harm
+        self.timed |= writes  # conservative: an extra tick is harmless
 
     def answer(self, data: bytes) -> None:
-        """What was taken has been answered."""
+        """Write the replies to the segment in flight."""
         self.busy = False
         self.taken = 0
         if not self._transport.is_closing():
@@ -345,7 +354,7 @@ class RespConnection:
                 self.settle()
 
     def settle(self) -> None:
-        """After any change: see to it that everything goes on."""
+        """Make progress after any state change: join a batch, write known replies, or close."""
         if self._transport.is_closing():
             return
         if not self.busy and not self.stuck:
@@ -373,7 +382,7 @@ class RespConnection:
             self._bound()
 
     def _bound(self) -> None:
-        """See to it that it does not hold too much."""
+        """Apply back-pressure, report memory use, and drop a client with too much unread output."""
         self._pause_or_resume()
         held = self._parser.memory + self.bytes + self.ready + self.taken
         held += REQUEST_BYTES * len(self.replies)
@@ -389,7 +398,7 @@ class RespConnection:
             self._gateway.holds(self, held)
 
     def finish(self) -> None:
-        """Take nothing more, and close when what was asked is answered."""
+        """Stop accepting requests, and close once the pending ones are answered."""
         self.closing = True
         self.settle()
 
@@ -410,7 +419,7 @@ class RespConnection:
         self._parser.limits = self._gateway.limits.request
 
     def reset(self) -> None:
-        """RESET: as a new connection, but for the name of the transport."""
+        """Handle RESET: restore the state of a new connection, keeping the socket and the id."""
         self.transaction = None
         self.protocol = 0
         self.name = b""
@@ -424,7 +433,7 @@ class RespConnection:
         return self._gateway
 
     def _is_full(self) -> bool:
-        """Whether it waits for so much that it may ask for nothing more."""
+        """Return whether the limit on pending requests or pending bytes has been reached."""
         limits = self._gateway.limits
         return (
             len(self.replies) >= limits.pending_commands_max
@@ -445,14 +454,14 @@ class RespConnection:
                 self._transport.resume_reading()
 
     def _go_on(self) -> None:
-        """With what had been read and had to wait, after others had their turn."""
+        """Parse the remaining buffered data, now that other connections have had a turn."""
         self.going_on = False
         if not self.stuck:
             self.data_received(b"")
 
 
 def _fitting(bodies: list[bytes], keys: list[int], keys_max: int, bytes_max: int) -> int:
-    """How many of them have so many keys or bytes, with the one that goes beyond."""
+    """Count the commands up to and including the first one that reaches either limit."""
     for at, body in enumerate(bodies):
         keys_max -= keys[at]
         bytes_max -= len(body)

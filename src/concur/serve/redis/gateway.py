@@ -1,11 +1,11 @@
-"""The gateway: commands of all connections become batches, one Invoke for each.
+"""The Redis gateway, which merges the commands of all connections into batches.
 
-What comes in a turn of the event loop goes out as one command: one entry of the log, one execution
-on each replica, one reply, whatever the protocol. Reads go by themselves, as protocols have shorter
-ways for them. While batches are under way, the next ones gather more.
+The commands that arrive in one iteration of the event loop become a single `Invoke`. With any
+protocol, that costs one log entry, one execution on each replica and one reply. Reads are batched
+separately, because protocols have faster paths for them. While batches are in flight, the next ones
+grow.
 
-The gateway knows neither sockets nor hosts: `invoke` asks for a body to be executed and tells the
-outcome, `soon` runs something at the end of the turn, `later` after so many seconds.
+The gateway does no I/O and does not depend on the host: its caller supplies callbacks.
 """
 
 from collections.abc import Callable
@@ -25,15 +25,15 @@ from concur.serve.redis.ticks import tick
 from concur.serve.rejections import why
 
 MACHINE = Batch(Redis())
-"""What the cluster behind a gateway replicates."""
+"""The state machine that a cluster behind a gateway must replicate."""
 
 
 Segment = tuple[RespConnection, list[bytes], list[int], list[Reply | bytes]]
-"""Of a batch: whose commands, those, how many keys each names, how they want to be answered."""
+"""One connection's share of a batch: connection, commands, key counts and reply functions."""
 
 
 class Taken:
-    """A batch in the making."""
+    """A batch that is being assembled or is in flight."""
 
     __slots__ = ("bodies", "segments", "ticked", "writes")
 
@@ -45,8 +45,31 @@ class Taken:
 
 
 class Gateway:
-    """`due(now_ms)`: whether the machine holds keys that a tick of now would sweep. Without it no
-    time passes but with commands that set an expiry."""
+    """Batch the commands of Redis connections, submit them, and distribute the results.
+
+    Parameters
+    ----------
+    invoke : callable
+        `invoke(body, done)` submits an encoded command of `MACHINE`, and later calls `done`
+        with its outcome.
+    soon : callable
+        `soon(f)` calls `f` at the end of this iteration of the event loop, like `call_soon`.
+    later : callable
+        `later(delay_s, f)` calls `f` after `delay_s` seconds, like `call_later`.
+    info : callable
+        Returns the fields of the "concur" section of INFO.
+    clock_ms : callable
+        Returns the wall-clock time in milliseconds since the Unix epoch.
+    password : str, optional
+        The password that clients must give with AUTH. By default none is required.
+    limits : Limits
+        Limits on connections, memory and batch sizes.
+    due : callable, optional
+        `due(now_ms)` returns whether a tick at that time would expire any key. Without it, the
+        machine's time advances only with commands that set an expiry.
+    log : callable, optional
+        Receives one line whenever the gateway closes a misbehaving connection.
+    """
 
     def __init__(
         self,
@@ -84,6 +107,7 @@ class Gateway:
     # --- connections -----------------------------------------------------------------------------
 
     def admit(self, connection: RespConnection) -> bool:
+        """Register a new connection and return True, or return False if there are too many."""
         if len(self.connections) >= self.limits.connections_max:
             self.counters["refused_connections"] += 1
             return False
@@ -93,12 +117,15 @@ class Gateway:
         return True
 
     def forget(self, connection: RespConnection) -> None:
+        """Unregister a connection and release its share of the memory budget."""
         if self.connections.pop(connection.id, None) is not None:
             self.held -= connection.held
             connection.held = 0
 
     def holds(self, connection: RespConnection, held: int) -> None:
-        """A connection holds so many bytes now. If all hold too many, the largest one goes."""
+        """Record that `connection` buffers `held` bytes. Over the total limit, evict the
+        largest.
+        """
         if connection.id not in self.connections:
             return
         self.held += held - connection.held
@@ -113,11 +140,11 @@ class Gateway:
     # --- batches ---------------------------------------------------------------------------------
 
     def ready(self, connection: RespConnection) -> None:
-        """It has commands, and none under way."""
+        """Queue a connection that has pending commands, and none in flight, for the next batch."""
         (self.writes if connection.writes else self.reads).join(connection)
 
     def tick(self) -> None:
-        """To be called every 100 ms or so: lets time pass in the machine if something is due."""
+        """Schedule a `Tick` command if a key is due to expire. Call this about every 100 ms."""
         if not self._tick and self._due(self.clock_ms()):
             self._tick = True
             self.writes.pace.wanted()
@@ -134,15 +161,15 @@ class Gateway:
         self._launch(self.reads, self._gathered(self.reads))
 
     def _gathered(self, lane: Lane[RespConnection]) -> Taken:
-        """As much as fits into a batch of those who wait. The others go on waiting."""
+        """Fill one batch from the waiting connections. Those that do not fit stay queued."""
         taken, waiting = Taken(), lane.waiting
         keys_left, bytes_left = self.limits.batch_keys_max, self.limits.batch_bytes_max
         while waiting and keys_left > 0 and bytes_left > 0:
             connection = waiting.popleft()
             if not connection.bodies or connection.stuck:
-                # Gone, or it does not read its replies; if it does again it will come again.
+                # Closed, or not reading its replies. It queues again when it resumes reading.
                 connection.waiting = False
-            elif connection.writes and lane is self.reads:  # since it came here
+            elif connection.writes and lane is self.reads:  # a write arrived after it queued
                 self.writes.join(connection)
             else:
                 if connection.writes:
@@ -170,7 +197,7 @@ class Gateway:
 
     def _done(self, lane: Lane[RespConnection], taken: Taken, outcome: Outcome) -> None:
         if type(outcome) is Ok:
-            if lane is self.writes:  # reads share no sync
+            if lane is self.writes:  # reads gain nothing from group commit
                 lane.expect(len(taken.segments))
             self._answer(taken, outcome.result)
         else:
@@ -199,14 +226,14 @@ class Gateway:
                 elif at < end:
                     data.append(reply(results[at]))  # type: ignore[operator]
                     at += 1
-                else:  # the results were too long for one batch: not executed, so once more
+                else:  # the batch's results filled up, so the rest was not executed: retry it
                     done = sum(type(each) is not bytes for each in replies[:number])
                     connection.put_back(bodies[done:], keys[done:], replies[number:], taken.writes)
                     break
             connection.answer(b"".join(data))
 
     def _put_back(self, taken: Taken, missing: int) -> None:
-        """Those who got none of the results queue again before whoever used up the room."""
+        """Requeue the connections that got no result, ahead of the one that filled the batch."""
         left_out: list[Segment] = []
         while taken.segments and len(taken.segments[-1][1]) <= missing:
             left_out.append(taken.segments.pop())
@@ -221,11 +248,11 @@ class Gateway:
 
 
 def _failure(outcome: Definite | Indefinite | Any, writes: bool) -> bytes:
-    """A read has no effect, so of a read nothing is uncertain."""
+    """Return the error reply for a failed batch. Reads have no effect, so they fail definitely."""
     if type(outcome) is Indefinite and writes:
         return error(f"INDEFINITE the command may have been executed: {outcome.error}")
     if type(outcome) is Definite and outcome.chosen is not None:
-        return error(f"ERR {why(outcome, MACHINE)}")  # clients may obey a TRYAGAIN, in vain
+        return error(f"ERR {why(outcome, MACHINE)}")  # not TRYAGAIN: retries cannot succeed
     return error(f"TRYAGAIN the command was not executed: {outcome.error}")
 
 

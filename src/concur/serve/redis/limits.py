@@ -1,4 +1,4 @@
-"""What the gateway's clients may cost."""
+"""Limits on the connections, memory and batch sizes of the Redis gateway."""
 
 import msgspec
 
@@ -7,18 +7,36 @@ from concur.sessions import IN_FLIGHT_MAX
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """Bounds of the gateway.
+    """Resource limits of a `Gateway`.
 
-    Who has to give a password does so within `stranger_s`, or is hung up on.
-    A connection that waits for so much (`pending_...`) is not read from until some of it is
-    answered. One that does not read its replies is not served once `output_low_bytes` wait for it,
-    and is closed when what it asked for before makes that `output_bytes_max`. If all connections
-    together hold `held_bytes_max`, in requests and in replies, the one that holds most is closed.
-    `writes_max` batches of writes may be under way, and `reads_max` of reads: less than a session
-    bears, for others than the gateway may ask something too. A batch has `batch_bytes_max`, and one
-    command more; with `request` that stays below what a leader takes (COMMAND_BYTES_MAX). Every
-    replica executes a batch in one go, and says nothing meanwhile: so it names `batch_keys_max`
-    keys, and those of one command more (of which a machine takes WRITTEN_MAX).
+    Parameters
+    ----------
+    connections_max : int
+        Number of open connections. Further clients get an error and are disconnected.
+    stranger_s : float
+        Seconds within which a client must authenticate if a password is set. Also the timeout
+        of the TLS handshake.
+    request : RequestLimits
+        Size limits of one request.
+    pending_commands_max, pending_bytes_max : int
+        Unanswered requests, and their bytes, at which the gateway stops reading from a
+        connection until some have been answered.
+    output_low_bytes : int
+        Unread reply bytes at which the gateway stops executing a connection's requests.
+    output_bytes_max : int
+        Unread reply bytes, from requests already in flight, at which it closes the connection.
+    held_bytes_max : int
+        Bytes of requests and replies buffered by all connections together. Above this, the
+        gateway closes the connection that holds the most.
+    writes_max, reads_max : int
+        Write batches and read batches in flight. Their sum is below the limit of a session,
+        because the node issues commands of its own in the same session.
+    batch_keys_max : int
+        Keys per batch, plus those of one more command (at most `WRITTEN_MAX`). A replica
+        executes a batch in one step and sends no messages meanwhile, so batches must be short.
+    batch_bytes_max : int
+        Bytes per batch, plus one more command. Together with `request`, this keeps a batch
+        below the largest command that a leader accepts (`COMMAND_BYTES_MAX`).
     """
 
     connections_max: int = 20_000

@@ -1,6 +1,7 @@
-"""Commands that the gateway answers by itself: of connections, transactions, and about itself.
+"""Redis commands that the gateway answers itself: connection, transaction and server commands.
 
-`answer(connection, arguments)` gives the reply, or b"" if it has seen to that; it raises `Wrong`.
+A handler takes the connection and the arguments. It returns the reply, or b"" if it has queued the
+reply itself, and raises `CommandError` for an invalid request.
 """
 
 import fnmatch
@@ -19,23 +20,28 @@ if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
 
 VERSION = "7.0.0"
-"""Of Redis: whose commands these are, for clients that go by it."""
+"""The Redis version that is reported to clients, some of which select commands by it."""
 
 ROLE = "master"
-"""Of every node, whoever leads: in Redis' words that is who takes writes, and clients that look at
-roles write to no other."""
+"""The role that every node reports, leader or not. In Redis a master is a node that accepts writes,
+and role-aware clients write to no other.
+"""
 
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 NAME_LENGTH_MAX = 256
 SETTINGS_ASKED_MAX = 32
-"""Patterns in one CONFIG GET: each is compiled."""
+"""Maximum number of patterns in one CONFIG GET. Each has to be compiled."""
 
 Answer = Callable[["RespConnection", list[bytes]], bytes]
 
 
 class Local(msgspec.Struct, frozen=True):
-    """`stranger`: allowed before AUTH. `direct`: done at once in a transaction, or refused. `long`:
-    it takes some time, so others have a turn before the next request of this connection."""
+    """A Redis command that does not reach the state machine.
+
+    `before_auth` allows it on an unauthenticated connection. `immediate` makes it run, or fail, at
+    once inside a transaction instead of being queued. `slow` gives other connections a turn before
+    this connection's next request.
+    """
 
     name: str
     arity: int
@@ -73,13 +79,13 @@ def _auth(c: "RespConnection", a: list[bytes]) -> bytes:
 
 
 def _log_in(c: "RespConnection", user: bytes, password: bytes) -> None:
-    """Both are compared in a time that tells nothing of where they differ."""
+    """Authenticate the connection, comparing user and password in constant time."""
     expected = c.gateway.password
     right = hmac.compare_digest(user, b"default")
     if expected is not None:
         right &= hmac.compare_digest(
             password,
-            expected.encode("utf-8", "surrogateescape"),  # as it stands in the file
+            expected.encode("utf-8", "surrogateescape"),  # the bytes of the password file
         )
     if not right:
         raise Wrong(WRONG_PASSWORD)
@@ -177,7 +183,7 @@ def _reset(c: "RespConnection", a: list[bytes]) -> bytes:
 
 
 def _multi(c: "RespConnection", a: list[bytes]) -> bytes:
-    if c.transaction is not None:  # an error that, as with Redis, does no harm to the transaction
+    if c.transaction is not None:  # as in Redis, this error does not abort the transaction
         return error("ERR MULTI calls can not be nested")
     c.begin()
     return OK
@@ -296,7 +302,7 @@ def _documented(entry: "Verb | Local", protocol: int) -> tuple[bytes, bytes]:
     return text(entry.name), mapping(protocol, [text("summary"), text(entry.summary)])
 
 
-@cache  # clients ask for all of them, and for one as often as they like
+@cache  # clients may request these any number of times
 def _described(entry: "Verb | Local | None", protocol: int) -> bytes:
     if entry is None:
         return (b"*-1\r\n", NIL[1])[protocol]
@@ -304,7 +310,7 @@ def _described(entry: "Verb | Local | None", protocol: int) -> bytes:
     flags = []
     if isinstance(entry, Verb):
         flags = [simple("write" if entry.writes else "readonly")]
-    # Last come categories of ACLs, tips, specifications of keys and subcommands: redis-py looks.
+    # redis-py expects four more fields: ACL categories, tips, key specifications and subcommands.
     nothing = [array([])] * 4
     return array(
         [text(entry.name), integer(entry.arity), array(flags), *map(integer, keys), *nothing]
@@ -346,4 +352,4 @@ ENTRIES: tuple[Verb | Local, ...] = (*VERBS, *LOCALS)
 TABLE: dict[bytes, Verb | Local] = {
     word.encode(): entry for entry in ENTRIES for word in (entry.name, entry.name.upper())
 }
-"""By name in capitals and in small letters, as clients write them; others are looked up twice."""
+"""Commands by upper-case and lower-case name. A mixed-case name needs a second lookup."""

@@ -1,7 +1,7 @@
-"""From results of the Redis machine to replies.
+"""Convert encoded results of the Redis state machine into RESP replies.
 
-A `Shape` is a pair of functions, for RESP2 and for RESP3, that turn an encoded result into the
-bytes of the reply. A result that is an error becomes an error whatever the shape.
+A `Shape` is a pair of functions, one for RESP2 and one for RESP3, that each turn an encoded result
+into the bytes of a reply. Every shape turns an error result into an error reply.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,18 +16,22 @@ Shape = tuple[Reply, Reply]
 
 _decode = Redis().decode_result
 _NONE = b"\xc0"
-_SHORT_BYTES = 0xC4  # MessagePack: a length of one byte follows, then so many
+_SHORT_BYTES = 0xC4  # MessagePack bin 8: a one-byte length, then the data
 _SHORT_HEADS = [b"$%d\r\n" % length for length in range(256)]
 
 
 def refusal(wrong: MachineError) -> bytes:
-    """Words of Redis go as they are; others say where they come from."""
+    """Return the error reply for a machine error.
+
+    Errors that the machine raises on purpose already have Redis's wording. Others include their
+    type.
+    """
     return error(f"ERR {wrong.message if wrong.type == 'Refused' else wrong}")
 
 
 def _of(render: Callable[[Any], bytes]) -> Reply:
     def reply(result: bytes) -> bytes:
-        if result[0] == _SHORT_BYTES:  # by far the commonest
+        if result[0] == _SHORT_BYTES:  # by far the most common case
             return _SHORT_HEADS[result[1]] + result[2:] + b"\r\n"
         value = _decode(result)
         if type(value) is bytes:  # the same in every shape
@@ -38,7 +42,7 @@ def _of(render: Callable[[Any], bytes]) -> Reply:
 
 
 def _shape(render: Callable[[Any, bytes], bytes]) -> Shape:
-    """Of a function that takes a value, and what stands for nil."""
+    """Build a shape from a function of the value and the protocol version's nil reply."""
     return _of(lambda value: render(value, NIL[0])), _of(lambda value: render(value, NIL[1]))
 
 
@@ -65,9 +69,9 @@ KIND = _same(lambda count: b"+string\r\n" if count else b"+none\r\n")
 SCANNED = _same(lambda found: array([bulk(b"%d" % found[0]), array([*map(bulk, found[1:])])]))
 
 
-@lru_cache(maxsize=8)  # for thousands may wait, each with its own
+@lru_cache(maxsize=8)  # thousands of pending TTL requests share one shape
 def time_left(clock_ms: Callable[[], int], unit_ms: int) -> Shape:
-    """Of a time to expire: what is left of it, in units."""
+    """Return a shape that converts an expiry time into the remaining time, in `unit_ms`."""
 
     def left(at_ms: int) -> bytes:
         return integer(
@@ -82,7 +86,7 @@ def time_of(unit_ms: int) -> Shape:
 
 
 def of_transaction(parts: Sequence[Reply | bytes]) -> Reply:
-    """The array of the replies, of which some are there before the transaction runs."""
+    """Return the reply function of EXEC. Parts that are bytes were known before execution."""
 
     def render(results: Sequence[bytes]) -> bytes:
         of = iter(results)

@@ -1,13 +1,14 @@
-"""RESP, the protocol that Redis and its clients speak, from the server's side.
+"""The server side of RESP, the Redis wire protocol: a request parser and reply encoders.
 
-Requests are arrays of bulk strings, or lines that a person types ("inline"). Nothing is believed
-before it is bounded, and no byte is looked at twice for more than a line. A request that is too
-large is read to its end and thrown away as it comes, so that whoever sent it can read why; what is
-absurd, or too much of a stranger, ends the conversation at once.
+A request is an array of bulk strings, or a line of text typed by hand (an inline command). The
+parser checks every length before it buffers the data, and never rescans more than one line. It
+reads and discards an oversized request, so that the client can receive the error. A request that
+Redis would not accept either, or an oversized one before authentication, is a protocol error and
+ends the connection.
 
-Replies are bytes from the start: there is nothing but functions that make them.
+Replies are encoded directly to bytes, without an intermediate representation.
 
-(The specification: "Redis serialization protocol specification", RESP2 and RESP3.)
+Reference: "Redis serialization protocol specification", RESP2 and RESP3.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,29 +16,31 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 INLINE_MAX = 64 << 10
-"""Bytes of an inline command, and of the line that announces a count or a length."""
+"""Maximum bytes of an inline command, and of a line that holds a count or a length."""
 
 OBJECT_BYTES = 50
-"""What a short argument takes beside what it says."""
+"""Approximate memory overhead of one argument, in bytes."""
 
 
 class RequestLimits(msgspec.Struct, frozen=True):
-    """What one request may hold."""
+    """Size limits of one request."""
 
     arguments_max: int = 1 << 16
     bulk_bytes_max: int = 8 << 20
     request_bytes_max: int = 16 << 20
     drop_arguments_max: int = 1 << 20
-    """What is too large and no larger than this, which is what Redis takes, is read out."""
+    """The `drop_` limits are those of Redis. An oversized request within them is read and
+    discarded; one beyond them is a protocol error.
+    """
     drop_bulk_bytes_max: int = 512 << 20
 
 
 STRANGER = RequestLimits(10, 16 << 10, 64 << 10, 0, 0)
-"""For a client that has yet to authenticate: enough to do so."""
+"""Limits before authentication: just enough for AUTH or HELLO."""
 
 
 class ProtocolError(Exception):
-    """The client does not speak RESP, or asks for too much at a time. Words are those of Redis."""
+    """The input is not RESP or exceeds a hard limit. Messages use Redis's wording."""
 
 
 def _end(words: str) -> None:
@@ -45,9 +48,10 @@ def _end(words: str) -> None:
 
 
 class Parser:
-    """Requests out of a stream of bytes, cut anywhere. After an error it must not be fed again.
+    """An incremental parser for a stream of requests that may be split at any byte.
 
-    `refuse` hears, in its turn, of a request that was too large; by default that is an error.
+    The parser calls `reject` with the reason for each oversized request, in stream order; the
+    default raises `ProtocolError`. Do not feed a parser again after it has raised.
     """
 
     __slots__ = (
@@ -58,23 +62,26 @@ class Parser:
     def __init__(self, limits: RequestLimits, refuse: Callable[[str], None] = _end) -> None:
         self.limits = limits
         self.refuse = refuse
-        self.held = 0  # bytes kept for a request that is not complete
+        self.held = 0  # bytes buffered for an incomplete request
         self._chunks: list[bytes] | None = None
-        self._needed = 0  # with fewer bytes than these there is no point in looking again
-        self._begun: list[bytes] | None = None  # the arguments of a request that is not complete
-        self._missing = 0  # and how many are to come
-        self._bytes = 0  # and the length of those it has
-        self._dropping = ""  # why the request that comes is thrown away,
-        self._left = 0  # and how much of its argument is to come
+        self._needed = 0  # bytes that must be buffered before parsing can continue
+        self._begun: list[bytes] | None = None  # the arguments of an incomplete request
+        self._missing = 0  # number of its arguments still to come
+        self._bytes = 0  # total length of its arguments so far
+        self._dropping = ""  # why the current request is being discarded
+        self._left = 0  # bytes of the current argument still to discard
 
     @property
     def memory(self) -> int:
-        """About what `held` takes of it."""
+        """Approximate memory used by the incomplete request, in bytes."""
         return self.held + OBJECT_BYTES * len(self._begun or ())
 
     def alone(self, data: bytes) -> list[bytes] | None:
-        """The arguments of `data` if it is one small request of two or three, from end to end, as
-        most are of clients that wait for each answer. It need not be fed then. Else None."""
+        """Return the arguments if `data` is exactly one small request with two or three of them.
+
+        This is the fast path for clients that do not pipeline. If it returns None, the caller must
+        pass `data` to `feed`.
+        """
         size = len(data)
         if size > _SMALL or size > self.limits.bulk_bytes_max:
             return None
@@ -96,11 +103,12 @@ class Parser:
         return None
 
     def feed(self, data: bytes, take: Callable[[list[bytes]], object]) -> bool:
-        """Call `take` with each request that `data` completes: its arguments, at least one.
+        """Call `take` with the arguments (at least one) of each request that `data` completes.
 
-        `take` may change the limits of what follows, and returns something true for that to wait
-        until there is more, or b"", to feed. -> whether something waits. Raises ProtocolError; what
-        was taken by then came before the error.
+        `take` may change the limits for later requests. If it returns a true value, parsing pauses
+        until the next call, in which `data` may be empty. Returns whether data was left unparsed
+        for that reason. Raises `ProtocolError`, after passing on all requests that precede the
+        error.
         """
         if self._dropping:
             return self._drop(data, take)
@@ -186,9 +194,8 @@ class Parser:
         return bool(enough) and at < size
 
     def _drop(self, data: bytes, take: Callable[[list[bytes]], object]) -> bool:
-        """Throw away what belongs to the request that is too large; refuse it when it has ended,
-        and go on behind it."""
-        if self._chunks is not None:  # the beginning of a line
+        """Discard the rest of an oversized request, reject it at its end, and resume parsing."""
+        if self._chunks is not None:  # an incomplete line
             data = b"".join((*self._chunks, data))
             self._chunks = None
             self.held = 0
@@ -265,8 +272,11 @@ def _integer(digits: bytes) -> int | None:
 
 
 def split_inline(line: bytes) -> list[bytes]:
-    """Words, some in quotes: in double ones backslashes mean what they do in C, in single ones
-    only a quote is escaped. Raises ProtocolError if they are not balanced."""
+    """Split an inline command into words. Raises `ProtocolError` for unbalanced quotes.
+
+    Inside double quotes, backslash escapes work as in C. Inside single quotes, only the quote can
+    be escaped.
+    """
     if b'"' not in line and b"'" not in line:
         return line.split()
     words: list[bytes] = []
@@ -290,7 +300,7 @@ def split_inline(line: bytes) -> list[bytes]:
 
 
 def _quoted(line: bytes, at: int, quote: int, word: bytearray) -> int:
-    """Append what is quoted, from `at` on; -> behind the closing quote."""
+    """Append the quoted text that starts at `at` to `word`. Return the index after its end."""
     while at < len(line):
         char = line[at]
         at += 1
@@ -329,7 +339,7 @@ _ESCAPES = dict(zip(b"nrtba", b"\n\r\t\b\a", strict=True))
 OK = b"+OK\r\n"
 QUEUED = b"+QUEUED\r\n"
 NIL = (b"$-1\r\n", b"_\r\n")
-"""Absence, in RESP2 and in RESP3; so it is with the others that come in pairs."""
+"""The null reply in RESP2 and in RESP3. Pairs like this are indexed by protocol (0 or 1)."""
 
 ERROR_LENGTH_MAX = 512
 
@@ -339,7 +349,7 @@ def simple(words: str) -> bytes:
 
 
 def error(words: str) -> bytes:
-    """`words` begin with a code: ERR, WRONGTYPE, ..."""
+    """Encode an error reply. The message starts with a code such as ERR or WRONGTYPE."""
     return b"-%b\r\n" % _one_line(words)
 
 
@@ -360,7 +370,7 @@ def array(replies: Sequence[bytes]) -> bytes:
 
 
 def mapping(protocol: int, replies: Sequence[bytes]) -> bytes:
-    """Of keys and values that alternate: a map in RESP3 (protocol 1), an array in RESP2 (0)."""
+    """Encode alternating keys and values: a map in RESP3 (protocol 1), an array in RESP2 (0)."""
     return b"%%%d\r\n%b" % (len(replies) // 2, b"".join(replies)) if protocol else array(replies)
 
 

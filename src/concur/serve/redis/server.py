@@ -1,4 +1,4 @@
-"""The gateway on a port: listens, lets time pass, and ends."""
+"""Serve a Redis `Gateway` on a TCP port, and drive its expiry timer."""
 
 import asyncio
 import ssl
@@ -7,18 +7,19 @@ from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.gateway import Gateway
 
 TICK_S = 0.1
-"""How late a key may expire, apart from how long a command takes."""
+"""Interval between expiry checks. A key may expire this late, plus the latency of a command."""
 
 LOOK_S = 0.01
-"""How often to look whether all have gone."""
+"""Polling interval while waiting for connections to close."""
 
 BACKLOG = 4096
-"""Connections that the system holds until they are accepted."""
+"""Length of the kernel's queue of connections not yet accepted."""
 
 
 class _Sampled(RespConnection, asyncio.Protocol):
-    """Translated code has no frames, by which `concur.serve.ops.profiler` goes: this lends it
-    one.
+    """Add a Python frame to a connection, so that `concur.serve.ops.profiler` can sample it.
+
+    Compiled code has no frames of its own.
     """
 
     __slots__ = ()
@@ -28,7 +29,18 @@ class _Sampled(RespConnection, asyncio.Protocol):
 
 
 class RedisServer:
-    """Serves `gateway` at one address."""
+    """A TCP listener for a `Gateway`.
+
+    Parameters
+    ----------
+    gateway : Gateway
+        The gateway that handles the accepted connections.
+
+    Examples
+    --------
+    >>> server = RedisServer(gateway)  # doctest: +SKIP
+    >>> port = await server.listen("127.0.0.1", 0)  # doctest: +SKIP
+    """
 
     def __init__(self, gateway: Gateway) -> None:
         self.gateway = gateway
@@ -36,7 +48,11 @@ class RedisServer:
         self._timer: asyncio.TimerHandle | None = None
 
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
-        """Begin to serve; -> the port, which the system chooses if it was 0."""
+        """Start accepting connections at `host` and `port`, and return the port.
+
+        If `port` is 0, the operating system chooses one. With a `tls` context, clients must use
+        TLS. Raises OSError if the address cannot be bound.
+        """
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
             lambda: _Sampled(self.gateway), host, port, ssl=tls, backlog=BACKLOG,
@@ -50,8 +66,10 @@ class RedisServer:
         self.gateway.tick()
 
     async def finish(self) -> None:
-        """Listen to nobody any more, and return when everybody has the answers that they waited
-        for, and was hung up on. Who does not read them may take for ever."""
+        """Stop accepting connections, answer all pending requests, and close the connections.
+
+        This never returns if a client does not read its replies, so callers need a timeout.
+        """
         if self._server is not None:
             self._server.close()
         for connection in list(self.gateway.connections.values()):
@@ -60,7 +78,7 @@ class RedisServer:
             await asyncio.sleep(LOOK_S)
 
     async def close(self) -> None:
-        """Stop listening, and hang up on everyone."""
+        """Stop listening and abort all connections."""
         if self._timer is not None:
             self._timer.cancel()
         if self._server is not None:

@@ -1,8 +1,8 @@
-"""Who asks for a lifetime tells the time first.
+"""Prepend a `Tick` to any batch that sets a TTL, so that expiry is computed from the current time.
 
-The Redis machine has no clock: lifetimes count from the last `Tick` of the log, and nobody may have
-asked for one in hours. So whoever sends it a command that may set an expiry, be it a gateway or a
-Python client, puts a tick in front, in the same batch.
+The Redis state machine has no clock. A TTL counts from the last `Tick` in the log, which may be
+hours old. Both the gateway and the Python client therefore put a tick at the start of a batch in
+which a command may set an expiry.
 """
 
 from typing import Any
@@ -13,14 +13,14 @@ from concur.machines import Redis
 from concur.machines.redis import Exec, Expire, SetWith, Tick
 
 TIMED = (SetWith, Expire)
-"""Commands that may count from now."""
+"""Command types that may set an expiry relative to the current time."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _WORDS = tuple([_encode(str(kind.__struct_config__.tag)) for kind in TIMED])
 
 
 def is_timed(machine: Any, command: Any) -> bool:
-    """Whether `command` of `machine` may count from now. Of a transaction: one of its commands."""
+    """Return whether `command`, or any command of a transaction, may set a relative expiry."""
     if type(machine) is not Redis:
         return False
     if type(command) is Exec:
@@ -29,5 +29,5 @@ def is_timed(machine: Any, command: Any) -> bool:
 
 
 def tick(now_ms: int) -> bytes:
-    """The encoded command that tells the time."""
+    """Return the encoded command that sets the machine's time to `now_ms`."""
     return _encode(Tick(max(now_ms, 0)))
