@@ -1,4 +1,4 @@
-"""`concur replay`: run a trace again, stop where you like, look inside, draw what happened."""
+"""`concur replay`: rerun a trace, stop at any step, inspect node state and draw a diagram."""
 
 import re
 from collections import deque
@@ -34,7 +34,7 @@ concur replay story.json --stop-at 7 --show r1"""
 DIAGRAM = "The diagram"
 
 STATE_MAX = 400
-"""Characters of one field that are shown to people; --json has all of it."""
+"""The maximum number of characters printed per field. `--json` does not truncate."""
 
 
 class FromFile(NamedTuple):
@@ -147,10 +147,10 @@ def replay(
     ] = None,
     json: Json = False,
 ) -> int:
-    """Run a trace again, step by step, and compare. Stop at any step and look at any node's state,
-    or draw a part of the run.
+    """Rerun a trace and compare it step by step. Stop at any step to inspect the state of nodes, or
+    draw part of the run.
 
-    A counter-example of concur verify is told event by event, as real nodes go through it.
+    A counterexample from concur verify is replayed event by event on real nodes.
 
     If the run differs from its trace, --diagram, --steps and --stop-at read the file instead.
 
@@ -254,7 +254,7 @@ def _obstacle(header: "Header", given: "Protocol | None") -> str:
         workload_of(header)
     except BadInput as error:
         if given is None and ":" in header.protocol:
-            raise  # it asks for --protocol
+            raise  # the error tells the user to pass --protocol
         return str(error)
     return ""
 
@@ -322,7 +322,7 @@ def _part(begin: str | None, end: str | None) -> "tuple[Bound | None, Bound | No
 def _check_part(
     trace: Path, stop_at: int | None, first: "Bound | None", last: "Bound | None"
 ) -> None:
-    """Refuse a part that begins, or is to end, after the trace or where the replay stops."""
+    """Raise BadInput if `--from`, or a step in `--to`, lies beyond the trace or `--stop-at`."""
     if not first and not last:
         return
     steps, end_ns, _ = _read(trace, stop_at, 0)
@@ -354,7 +354,7 @@ def _check_show(header: "Header", given: "Protocol | None", names: list[str]) ->
 
 
 def _config(header: "Header", given: "Protocol | None") -> "Config":
-    """Who is there in the run of a trace."""
+    """Return the cluster configuration of the traced run."""
     from concur.node import Config
     from concur.simulate.trace import simulation_of
 
@@ -412,7 +412,7 @@ def _clients(header: "Header") -> str:
 
 
 def _compare(trace: Path, against: Path, *, json: bool) -> int:
-    """Two runs that differ, compared to their first divergence."""
+    """Print the first difference between two traces. Return the exit status."""
     from concur.cli.terminal import out, print_json
     from concur.simulate.trace import compare_traces
 
@@ -427,7 +427,7 @@ def _compare(trace: Path, against: Path, *, json: bool) -> int:
 
 
 def _state(done: "Replay", name: str) -> "dict[str, Any] | None":
-    """The fields of a node; None while it is down."""
+    """Return the fields of a node, or None if it is down."""
     node = done.simulation.world_.places[name].node
     if node is None:
         return None

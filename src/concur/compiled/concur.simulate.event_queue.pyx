@@ -1,8 +1,8 @@
 # cython: overflowcheck=False
-"""`concur.simulate.event_queue` as a binary heap, which in C needs no object for an item.
+"""`concur.simulate.event_queue` as a binary heap, which in C needs no object per event.
 
-Actions and arguments stand in two lists, where the collector sees them; an entry says in which
-slot. The entries behind the heap's end hold the slots that are free.
+Actions and arguments are kept in two lists, so that the garbage collector sees them. Each heap
+entry holds its slot in those lists, and the entries beyond the end of the heap hold the free slots.
 """
 
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
@@ -47,7 +47,7 @@ cdef class Agenda:
         cdef Entry first = heap[0], last = heap[end]
         cdef Py_ssize_t at = 0, child = 1
         while child < end:
-            child += before(heap[child + 1], heap[child])  # at `end` stands `last` still
+            child += before(heap[child + 1], heap[child])  # heap[end] still holds `last`
             if not before(heap[child], last):
                 break
             heap[at] = heap[child]

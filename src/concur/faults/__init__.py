@@ -1,1 +1,1 @@
-"""One catalogue of faults, for the simulator, the model checker and real clusters."""
+"""Fault injection: the catalogue of faults, and schedules that are written by hand or generated."""

@@ -1,8 +1,8 @@
-"""What a fault is, and what a driver must be able to do to inflict it.
+"""The `Fault` base class, and the interface that a driver implements to have faults injected.
 
-A fault is a value: what happens to whom, from when, for how long. A schedule
-(`concur.faults.schedule`) is a list of them and the moment at which all of them are healed. Drivers
-implement `Stage`; the catalogue (`concur.faults.catalogue`) knows no driver.
+A fault is an immutable value that states what fails, where, when and for how long. A schedule
+(`concur.faults.schedule`) is a list of faults plus the time at which all of them are healed. Faults
+act only through `Stage`, so the catalogue (`concur.faults.catalogue`) depends on no driver.
 """
 
 import typing
@@ -14,90 +14,91 @@ import msgspec
 from concur.parts.membership import Order
 
 LEADER = "leader"
-"""As the name of a host: whichever was last seen to become leader when the fault begins."""
+"""A symbolic host name: the host most recently observed to become leader when the fault begins."""
 FOLLOWER = "follower-"
-"""With a number from 1, as the name of a host: the servers other than the leader, in order."""
+"""Prefix of the symbolic host names `follower-1`, `follower-2` ...: the other servers, in order."""
 
 
 class Stage(typing.Protocol):
-    """The verbs that faults use. Hosts are named by their first node: r1, c3 ..."""
+    """The operations that faults perform on a cluster. A host is named after its first node."""
 
     leader: str
-    """The host that was last observed to become leader; "" if none was."""
+    """The host that was last observed to become leader, or "" if there has been none."""
     replica_hosts: tuple[str, ...]
-    """The hosts of everything but clients, in order."""
+    """All hosts except those of clients, in order."""
     now: int
     """Virtual time in ns."""
     on_observe: Callable[[Any, Any, int], None] | None
-    """Called with (place, effect, time) when an observation or a decision becomes visible."""
+    """Called with (node slot, effect, time) when an observation or a decision becomes visible."""
 
     def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
         """Schedule `action(argument)` for a virtual time in ns."""
 
     def all_hosts(self) -> tuple[str, ...]:
-        """Replicas' hosts and clients' hosts."""
+        """Return the hosts of replicas and clients."""
 
     def is_up(self, host: str) -> bool: ...
 
     def region_of(self, host: str) -> str: ...
 
     def may_lose(self, host: str, *, disk: bool) -> bool:
-        """Whether what this host remembers, and its disk if `disk`, may be lost now.
+        """Return whether the host may lose its memory now, and its disk too if `disk` is set.
 
-        The bound that keeps committed data recoverable, argued in `concur.faults.schedule`.
+        This enforces the bound that keeps committed data recoverable; `concur.faults.schedule` has
+        the argument.
         """
 
     def crash(self, host: str, *, torn: bool = False, wiped: bool = False) -> bool:
-        """Stop a host; False if it is down.
+        """Stop a host. Return False if it is already down.
 
-        Of what was not synced a prefix survives, after which the next record is half written if
-        `torn`. With `wiped` the disk is lost too, and the host will start as a wiped one.
+        A prefix of the unsynced records survives. With `torn`, the record after that prefix is half
+        written. With `wiped`, the disk is lost too, and the host's next start is of kind `wiped`.
         """
 
     def tear(self, host: str) -> None:
-        """Crash a host in the middle of its next sync, so that its last record is half written."""
+        """Crash a host during its next sync, leaving its last record half written."""
 
     def restart(self, host: str) -> bool:
-        """Start a stopped host. False if it is up."""
+        """Start a stopped host. Return False if it is already up."""
 
     def forget(self, host: str) -> bool:
-        """Let a host lose its memory and its disk, and go on at once. False if it is down."""
+        """Erase a host's memory and disk and restart it immediately. Return False if it is down."""
 
     def pause(self, host: str, for_ns: int) -> None:
-        """Stop the CPU of a host for a while."""
+        """Stop a host's CPU for `for_ns` nanoseconds."""
 
     def order(self, order: Order) -> bool:
-        """Let an operator ask the replicas for something. False if there is no operator now."""
+        """Submit an admin command through the operator node. Return False if none is available."""
 
     def block(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Let nothing pass from the first host of each pair to the second. Calls add up."""
+        """Drop all messages from the first host of each pair to the second. Blocks are counted."""
 
     def unblock(self, pairs: Iterable[tuple[str, str]]) -> None: ...
 
     def add_rates(self, loss: float, duplicate: float, reorder: float, late_ns: int = 0) -> None:
-        """Add to the probabilities with which all links lose, double and delay messages.
+        """Add to the probabilities with which every link loses, duplicates and reorders messages.
 
-        Copies and delayed messages arrive up to `late_ns` later than they otherwise would.
+        Duplicates and reordered messages are delayed by up to `late_ns` more.
         """
 
     def add_delay(self, pairs: Iterable[tuple[str, str]], extra_ns: int) -> None:
-        """Add to the time that messages take from the first host of each pair to the second."""
+        """Add to the delay from the first host of each pair to the second."""
 
     def add_strays(self, host: str, percent: int, late_ns: int) -> None:
-        """Add to the share of a host's messages that go astray, and arrive up to so much later."""
+        """Add to the percentage of a host's messages that are delayed by up to `late_ns`."""
 
     def add_slowness(self, host: str, cpu: int, disk: int) -> None:
-        """Add to the factors by which a host's CPU and disk are slower than they should be."""
+        """Add to the slowdown factors of a host's CPU and disk."""
 
     def shift_clock(self, host: str, offset_ns: int, drift_ppm: int) -> None:
         """Add to the offset and the drift of a host's clock."""
 
 
 class Fault(msgspec.Struct, frozen=True, tag=True, tag_field="fault", kw_only=True):
-    """Begins at `at_s` and ends `for_s` later, in seconds of the run.
+    """A fault that begins `at_s` seconds into the run and ends `for_s` seconds later.
 
-    A `for_s` of 0 lasts until everything is healed. `str(fault)` says what happens, in words,
-    without when. A `momentary` fault is over when it has begun, and nothing takes it back.
+    A `for_s` of 0 lasts until the schedule heals. `str(fault)` describes the fault without its
+    timing. A `momentary` fault has no duration and is never undone.
     """
 
     momentary: typing.ClassVar[bool] = False
@@ -105,11 +106,11 @@ class Fault(msgspec.Struct, frozen=True, tag=True, tag_field="fault", kw_only=Tr
     for_s: float = 0.0
 
     def begin(self, stage: Stage) -> object:
-        """Inflict it. What is returned is handed to `end`; None says that it could not be."""
+        """Inject the fault. Return the state that `end` needs, or None if it was not injected."""
         raise NotImplementedError
 
     def end(self, stage: Stage, begun: object) -> None:
-        """Take it back; called once, at the latest when everything is healed."""
+        """Undo the fault. Called once, at the latest when the schedule heals."""
 
 
 def followers(count: int) -> tuple[str, ...]:
@@ -118,10 +119,10 @@ def followers(count: int) -> tuple[str, ...]:
 
 
 def resolve(stage: Stage, host: str) -> str:
-    """Return the host that a name means now, or "" if there is none.
+    """Return the host that a possibly symbolic name refers to now, or "" if there is none.
 
-    `leader` is the last host that was seen to become leader. If it is down, or none was seen, it is
-    the first replica that is up. `follower-N` is the Nth of the other servers.
+    `leader` is the host last observed to become leader. If that host is down, or there has been no
+    leader, it is the first replica that is up. `follower-N` is the Nth of the other servers.
     """
     if host.startswith(FOLLOWER):
         leader = resolve(stage, LEADER)

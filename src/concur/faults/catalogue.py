@@ -1,9 +1,10 @@
-"""The catalogue of faults: what can go wrong with hosts, disks, clocks and the network.
+"""The faults that can be injected into hosts, disks, clocks and the network.
 
-Each is a value with plain fields, so a schedule can be written by hand, drawn (`concur.faults.
-kinds`), shrunk, and kept as JSON. Hosts are named (`r1`, `c3`), or are `leader` or `follower-N`,
-which are looked up when the fault begins. Overlapping faults add up and each takes back only its
-own part; but a host is up again as soon as one of the faults that stopped it ends.
+Each fault is a value with plain fields, so a schedule can be written by hand, generated
+(`concur.faults.kinds`), shrunk and stored as JSON. Class and field names are part of that format
+(docs/faults.md). A host is given by name (`r1`, `c3`) or as `leader` or `follower-N`, which are
+resolved when the fault begins. Overlapping faults accumulate and each undoes only its own effect,
+except that a host restarts as soon as any fault that stopped it ends.
 """
 
 from collections.abc import Iterable
@@ -40,9 +41,9 @@ class Crash(Fault, frozen=True):
 
 
 class TornWrite(Fault, frozen=True):
-    """A host crashes in the middle of its next sync: what it wrote last is half written.
+    """A host crashes during its next sync, leaving its last record half written.
 
-    Its disk is `factor` times slower than usual meanwhile, as disks that fail tend to be.
+    While the fault lasts the disk is `factor` times slower, as failing disks tend to be.
     """
 
     host: str
@@ -66,9 +67,9 @@ class TornWrite(Fault, frozen=True):
 
 
 class Wipe(Fault, frozen=True):
-    """A host stops and its disk is lost, or found corrupt: it comes back knowing nothing.
+    """A host stops and restarts with an empty disk, as after disk loss or detected corruption.
 
-    Does not happen while `Stage.may_lose` says that committed data could be lost.
+    The fault is withheld if `Stage.may_lose` reports that committed data could be lost.
     """
 
     host: str
@@ -87,10 +88,10 @@ class Wipe(Fault, frozen=True):
 
 
 class Amnesia(Fault, frozen=True):
-    """A host's messages go astray; then it loses its memory and its disk, and goes on at once.
+    """A host's messages are delayed; then it loses its memory and disk and restarts immediately.
 
-    So what it said arrives when it has forgotten that it said it: `percent` of what it sends while
-    the fault lasts comes up to `late_s` late. As a lost disk, it may be withheld.
+    While the fault lasts, `percent` of the host's messages are delayed by up to `late_s`, so they
+    arrive after the host has forgotten sending them. Like `Wipe`, the data loss may be withheld.
     """
 
     host: str
@@ -136,8 +137,8 @@ class Blackout(Fault, frozen=True):
 class RegionDown(Fault, frozen=True):
     """All servers in a region stop, and later restart from their disks.
 
-    The region's clients go on, as users do when their data center fails, so the offered load stays
-    the same. A server whose memory must not be lost now (`Stage.may_lose`) is cut off instead.
+    The region's clients keep running, as users do when their data center fails, so the offered load
+    is unchanged. A server that must not lose its memory now (`Stage.may_lose`) is isolated instead.
     """
 
     region: str
@@ -167,7 +168,7 @@ class RegionDown(Fault, frozen=True):
 
 
 class Pause(Fault, frozen=True):
-    """The CPU of a host stops for a while, as in a long collection of garbage or a migration."""
+    """A host's CPU stops, as during a long garbage collection or a VM migration."""
 
     host: str
 
@@ -223,7 +224,7 @@ class SlowDisk(Fault, frozen=True):
 
 
 class ClientCrash(Fault, frozen=True):
-    """A client stops; nobody will know what came of its open command. A new one replaces it."""
+    """A client stops and a new one replaces it. The outcome of its pending command is unknown."""
 
     host: str
 
@@ -241,7 +242,7 @@ class ClientCrash(Fault, frozen=True):
 
 
 class Partition(Fault, frozen=True):
-    """Hosts of different groups cannot talk to each other; those in no group talk to everyone."""
+    """Hosts in different groups cannot communicate. A host in no group reaches every host."""
 
     groups: tuple[tuple[str, ...], ...]
 
@@ -267,9 +268,9 @@ class Partition(Fault, frozen=True):
 
 
 class Isolation(Fault, frozen=True):
-    """A host is cut off from all other replicas; from the clients too unless `clients` is False.
+    """A host is cut off from all other replicas, and from the clients unless `clients` is False.
 
-    Clients that still reach a leader without followers are how stale reads are found.
+    Letting clients reach a leader that has lost its followers exposes stale reads.
     """
 
     host: str
@@ -291,9 +292,10 @@ class Isolation(Fault, frozen=True):
 
 
 class OneWayPartition(Fault, frozen=True):
-    """Nothing passes from `sources` to `targets`; the other direction works. Empty means the rest.
+    """Messages from `sources` to `targets` are dropped; the opposite direction works.
 
-    `sources=("leader",)` cannot be heard by anyone, `targets=("leader",)` cannot hear anyone.
+    An empty side means all other hosts: `sources=("leader",)` drops everything that the leader
+    sends, and `targets=("leader",)` everything sent to it.
     """
 
     sources: tuple[str, ...] = ()
@@ -317,7 +319,7 @@ class OneWayPartition(Fault, frozen=True):
 
 
 class Loss(Fault, frozen=True):
-    """Every link loses this share of its messages."""
+    """Every link loses the fraction `rate` of its messages."""
 
     rate: float
 
@@ -333,9 +335,9 @@ class Loss(Fault, frozen=True):
 
 
 class Duplication(Fault, frozen=True):
-    """Every link delivers this share of its messages twice, the copy up to `late_s` later.
+    """Every link duplicates the fraction `rate` of its messages; copies are up to `late_s` late.
 
-    Late copies are the strays of an old ballot that meet a node which has forgotten it.
+    Late copies deliver messages of an old ballot to nodes that have since forgotten it.
     """
 
     rate: float
@@ -354,7 +356,10 @@ class Duplication(Fault, frozen=True):
 
 
 class Reordering(Fault, frozen=True):
-    """Every link delays this share of its messages, by a few times its delay and `late_s`."""
+    """Every link delays the fraction `rate` of its messages.
+
+    The extra delay is a few times the link's usual delay, plus up to `late_s`.
+    """
 
     rate: float
     late_s: float = 0.0
@@ -396,7 +401,7 @@ class SlowLink(Fault, frozen=True):
 
 
 class ClockSkew(Fault, frozen=True):
-    """The wall clock of a host is wrong by `offset_s`, until the fault ends."""
+    """A host's wall clock is off by `offset_s` until the fault ends."""
 
     host: str
     offset_s: float
@@ -413,9 +418,9 @@ class ClockSkew(Fault, frozen=True):
 
 
 class ClockDrift(Fault, frozen=True):
-    """All clocks of a host run fast by `drift_ppm` millionths, or slow if it is negative.
+    """All clocks of a host run fast by `drift_ppm` parts per million, or slow if it is negative.
 
-    Timers and `uptime` too: what they have gained or lost when the fault ends stays.
+    This includes timers and `uptime`. Time gained or lost is kept when the fault ends.
     """
 
     host: str
@@ -433,7 +438,7 @@ class ClockDrift(Fault, frozen=True):
 
 
 class ClockJump(Fault, frozen=True):
-    """The wall clock of a host is set, forward or back, by `offset_s`; it is not set back."""
+    """A host's wall clock jumps forward or back by `offset_s`, permanently."""
 
     momentary: ClassVar[bool] = True
     host: str
@@ -451,7 +456,7 @@ class ClockJump(Fault, frozen=True):
 
 
 class MembershipChange(Fault, frozen=True):
-    """An operator asks for other voting members, and learners. It is not taken back."""
+    """An operator requests a new set of voting members and learners. This is never undone."""
 
     momentary: ClassVar[bool] = True
     members: tuple[str, ...]
@@ -459,7 +464,7 @@ class MembershipChange(Fault, frozen=True):
 
     def begin(self, stage: Stage) -> object:
         members, learners = _resolved(stage, self.members), _resolved(stage, self.learners)
-        if len(members) < len(self.members):  # no replica is up, so "leader" names none
+        if len(members) < len(self.members):  # no replica is up, so "leader" did not resolve
             return None
         return stage.order(Order(members=members, learners=learners)) or None
 
@@ -469,7 +474,7 @@ class MembershipChange(Fault, frozen=True):
 
 
 class LeadershipTransfer(Fault, frozen=True):
-    """An operator asks for another leader."""
+    """An operator requests that `host` become the leader."""
 
     momentary: ClassVar[bool] = True
     host: str
@@ -486,11 +491,12 @@ class LeadershipTransfer(Fault, frozen=True):
 
 
 class Triggered(Fault, frozen=True):
-    """Crash, pause or isolate the first server that reports the observation `on`, as in "leader".
+    """Crash, pause or isolate the first server that reports the observation `on`, e.g. "leader".
 
     The fault is armed from `at_s` for `for_s` and fires at most once, `after_s` after the
-    observation. Its effect lasts `hold_s`, or until the fault ends if that is 0 or later. The hosts
-    in `beside` stay on the side of an isolated server; other clients reach both sides.
+    observation. Its effect lasts for `hold_s`, but no longer than the fault; 0 means until the
+    fault ends. The hosts in `beside` stay on the isolated server's side; other clients reach both
+    sides.
     """
 
     on: str
@@ -594,11 +600,11 @@ AnyFault = (
     | LeadershipTransfer
     | Triggered
 )
-"""What a schedule file may hold."""
+"""The fault types that a schedule file may contain."""
 
 
 def hosts_of(fault: Fault) -> tuple[str, ...]:
-    """The hosts that a fault names, `leader` among them."""
+    """Return the hosts that a fault names, including symbolic names such as `leader`."""
     if isinstance(fault, RegionDown):
         return ()
     if isinstance(fault, Triggered):
@@ -615,7 +621,9 @@ def hosts_of(fault: Fault) -> tuple[str, ...]:
 
 
 def without_hosts(fault: Fault, gone: Iterable[str]) -> Fault | None:
-    """The same fault in a world that lacks some hosts; None if it is then about nobody."""
+    """Return the fault adapted to a cluster without the `gone` hosts, or None if it has no
+    target.
+    """
     missing = set(gone)
     if not missing & set(hosts_of(fault)):
         return fault
@@ -631,7 +639,7 @@ def without_hosts(fault: Fault, gone: Iterable[str]) -> Fault | None:
             tuple(h for h in side if h not in missing) for side in (fault.sources, fault.targets)
         )
         if bool(sources) != bool(fault.sources) or bool(targets) != bool(fault.targets):
-            return None  # an empty side means everyone else: that would be another fault
+            return None  # an empty side would mean all other hosts
         return msgspec.structs.replace(fault, sources=sources, targets=targets)
     if isinstance(fault, MembershipChange):
         members, learners = (

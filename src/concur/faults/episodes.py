@@ -1,9 +1,9 @@
-"""Episodes: short sequences of faults that lead a cluster into a rare condition.
+"""Episodes: short sequences of faults that steer a cluster into a rare condition.
 
-Independent random faults seldom leave a client with a deposed leader, or interrupt an election at
-the moment when it is won. An episode arranges such a situation, and leaves its timing and its
-victims to chance. It names hosts by their role (`leader`, `follower-1`), uses `Triggered` faults to
-wait for what nodes observe, and measures time in failovers, so it knows no protocol by name.
+Independent random faults seldom leave a client with a deposed leader, or interrupt an election just
+as it is won. An episode sets up such a situation and randomises its timing and its victims. It
+names hosts by role (`leader`, `follower-1`), waits for observations with `Triggered` faults, and
+measures time in failovers, so it works for any protocol.
 """
 
 from collections.abc import Callable, Iterator
@@ -29,9 +29,9 @@ from concur.faults.catalogue import (
 from concur.faults.kinds import KINDS, Cast
 
 EPISODES_MAX = 50
-"""Episodes in one schedule, however long the run."""
+"""The maximum number of episodes in a schedule, however long the run."""
 CLIENT_RESTARTS_MAX = 12
-"""Restarts of clients in one episode, however many clients there are."""
+"""The maximum number of client restarts in an episode, however many clients there are."""
 RETRIES_IN_A_FAILOVER = 4
 """The length of a failover, in client retries, for a protocol without an election timeout."""
 
@@ -45,7 +45,7 @@ def failover_s(protocol: Protocol) -> float:
 
 
 class _Episode:
-    """What an episode draws from. Its times are in failovers since its start."""
+    """The context in which an episode is generated. Times are in failovers since its start."""
 
     def __init__(self, stream: Stream, cast: Cast, start_s: float, unit_s: float) -> None:
         self.stream, self.cast, self.start_s, self.unit_s = stream, cast, start_s, unit_s
@@ -58,7 +58,7 @@ class _Episode:
         return round(failovers * self.unit_s, 4)
 
     def when(self, at: float, lasts: float | None = None) -> dict[str, Any]:
-        """Return `at_s` and `for_s` of a fault."""
+        """Return `at_s` and `for_s` for a fault that begins `at` and `lasts` so many failovers."""
         for_s = 0.0 if lasts is None else max(self.seconds(lasts), 0.0001)
         return {"at_s": round(self.start_s + at * self.unit_s, 4), "for_s": for_s}
 
@@ -72,7 +72,7 @@ class _Episode:
         return tuple(clients[:cut]), tuple(clients[cut:])
 
     def trigger(self, events: tuple[str, ...], at: float, lasts: float) -> Fault:
-        """Return a fault that hits the first server to report one of `events`, drawn here."""
+        """Return a fault that hits the first server to report an event chosen from `events`."""
         stream = self.stream
         crash = stream.chance(0.35) and self.can("crash")
         return Triggered(
@@ -94,18 +94,18 @@ def _deposed_leader(e: _Episode) -> Iterator[Fault]:
     # A stranded client blocks on its first write. After a restart it reads or writes again.
     for _ in range(min(3 * len(stranded), CLIENT_RESTARTS_MAX)):
         yield ClientCrash(**e.when(stream.uniform(0.6, 1.8), 0), host=stream.choice(stranded))
-    if stream.chance(0.3):  # the next leader is lost soon after the old one is back
+    if stream.chance(0.3):  # isolate the next leader soon after the old one returns
         yield Isolation(**e.when(lasts + stream.uniform(0.0, 0.7), 2), host=LEADER, clients=False)
 
 
 def _conflicting_log(e: _Episode) -> Iterator[Fault]:
-    """Let a deposed leader append more entries than its successor does, and then bring it back."""
+    """Let a deposed leader append more entries than its successor, then reconnect it."""
     stream, lasts = e.stream, e.stream.uniform(1.2, 2.5)
     clients = stream.shuffled(e.cast.clients)
     served = stream.below(min(2, len(clients)))
     groups = (LEADER, *clients[served:]), (*e.followers, *e.spares, *clients[:served])
     yield Partition(**e.when(0, lasts), groups=groups)
-    if clients[served:] and stream.chance(0.7):  # its clients stay away while it catches up
+    if clients[served:] and stream.chance(0.7):  # keep its clients away while it catches up
         groups = (LEADER, *e.followers, *e.spares), tuple(clients[served:])
         yield Partition(**e.when(lasts, 1), groups=groups)
     if stream.chance(0.5):
@@ -139,9 +139,9 @@ def _contested_election(e: _Episode) -> Iterator[Fault]:
 
 
 def _restart_within_lease(e: _Episode) -> Iterator[Fault]:
-    """Restart the followers that a lease rests on, while another follower asks for votes.
+    """Restart the followers that granted a lease while another follower requests votes.
 
-    No client reaches a server until then, so the log of that candidate stays up to date.
+    Until then no client reaches a server, so that candidate's log stays up to date.
     """
     stream, wait = e.stream, e.stream.uniform(1.0, 1.5)
     candidate, *voters = e.followers
@@ -159,12 +159,12 @@ def _restart_within_lease(e: _Episode) -> Iterator[Fault]:
 
 
 def _lagging_follower(e: _Episode) -> Iterator[Fault]:
-    """Let a follower need a snapshot, and disturb the transfer or what follows it."""
+    """Make a follower need a snapshot, then disturb the transfer or the steps after it."""
     stream, lasts = e.stream, e.stream.uniform(0.2, 1.5)
     host, how = e.followers[0], stream.below(4)
     if how == 0 and e.can("wipe"):
         yield Wipe(**e.when(0, lasts / 4), host=host)
-    elif how == 1:  # it has the entries, but the leader does not know
+    elif how == 1:  # the follower gets the entries, but its acknowledgements are lost
         yield OneWayPartition(**e.when(0, lasts), sources=(host,))
     elif how == 2:
         yield SlowLink(**e.when(0, 3), host=host, extra_s=e.seconds(stream.uniform(0.02, 0.3)))
@@ -181,7 +181,7 @@ def _lagging_follower(e: _Episode) -> Iterator[Fault]:
 
 
 def _interrupted_change(e: _Episode) -> Iterator[Fault]:
-    """Order any other set of members, and split the cluster during the change."""
+    """Request an arbitrary set of members, and partition the cluster during the change."""
     stream = e.stream
     order = stream.shuffled((LEADER, *e.followers, *e.spares))
     size = stream.between(1, len(order)) if stream.chance(0.5) else len(e.cast.members)
@@ -195,7 +195,7 @@ def _interrupted_change(e: _Episode) -> Iterator[Fault]:
 
 
 def _inherited_change(e: _Episode) -> Iterator[Fault]:
-    """Let only the new members hear of a change, then cut the next leader off with them."""
+    """Let only the new members learn of a change, then isolate the next leader with them."""
     stream, lasts = e.stream, e.stream.uniform(1.5, 2.5)
     new = (LEADER, *e.spares)
     yield Partition(**e.when(0, lasts), groups=(new, *((host,) for host in e.followers)))
@@ -207,7 +207,7 @@ def _inherited_change(e: _Episode) -> Iterator[Fault]:
 
 
 def _interrupted_transfer(e: _Episode) -> Iterator[Fault]:
-    """Order a leadership transfer, and hit the successor or cut off the old leader."""
+    """Request a leadership transfer, then hit the successor or cut off the old leader."""
     stream = e.stream
     yield LeadershipTransfer(**e.when(0), host=e.followers[0])
     if stream.chance(0.5):
@@ -227,11 +227,11 @@ EPISODES: dict[str, tuple[Callable[[_Episode], Iterator[Fault]], str]] = {
     "inherited-change": (_inherited_change, "membership-change"),
     "interrupted-transfer": (_interrupted_transfer, "leadership-transfer"),
 }
-"""Each episode by its name, with a kind of fault whose requirements it shares."""
+"""For each episode name: its generator, and a fault kind that has the same requirements."""
 
 
 def obstacle(name: str, cast: Cast) -> str:
-    """Return why this cluster cannot have the episode, or "" if it can."""
+    """Return why the episode cannot run on this cluster, or "" if it can."""
     if len(cast.members) < 2:
         return "it needs two replicas or more"
     return KINDS[EPISODES[name][1]].obstacle(cast)
@@ -240,9 +240,9 @@ def obstacle(name: str, cast: Cast) -> str:
 def episodes(seed: int, cast: Cast, unit_s: float, heal_s: float, focus: str = "") -> list[Fault]:
     """Return the faults of successive episodes up to `heal_s`; `unit_s` is one failover.
 
-    A schedule repeats a few kinds of episode, since one that is always present can hide the effect
-    of another. The episode named `focus` is the first, and most of the others. The last episode is
-    often cut short by healing.
+    A schedule repeats only a few kinds of episode, because an episode that is always present can
+    mask another. The episode named `focus` comes first and makes up most of the rest. Healing often
+    cuts the last episode short.
     """
     possible = [name for name in EPISODES if not obstacle(name, cast)]
     if not possible:

@@ -1,8 +1,8 @@
-"""The kinds of fault that can be asked for by name, and how each is drawn.
+"""The fault kinds that `--faults` accepts by name, and a random generator for each.
 
-A drawer turns a stream of chance, a cast (who is there) and a window (when) into one fault: it
-chooses whom it hits and how hard. It takes nothing else, so that a fault stays what it is when
-others are taken away.
+A generator takes a random stream, the cluster's topology and a time window, and returns one fault
+with a randomly chosen victim and severity. It has no other input, so removing other faults from a
+schedule does not change it.
 """
 
 from collections.abc import Callable
@@ -38,33 +38,36 @@ from concur.faults.catalogue import (
 )
 
 DRIFTS = 3
-"""How many drifts a random schedule has at most; on one host they add up."""
+"""The maximum number of clock drifts in a random schedule. Drifts on one host add up."""
 DRIFT_PPM_MAX = 200 // DRIFTS
-"""Bound of one drift, so that all together stay within 200 millionths, which leases rely on."""
+"""The bound on one drift. All drifts together stay within the 200 ppm that leases assume."""
 LOSS_RATES = (0.01, 0.05, 0.1, 0.3)
 DUPLICATION_RATES = (0.01, 0.1, 0.5)
 REORDERING_RATES = (0.05, 0.2, 0.5)
 LATE_S = (0.0, 0.0, 0.2, 1.0)
-"""How late a copy or a reordered message is beyond the link's own delays, at most."""
+"""Upper bounds on the delay of a duplicate or reordered message, beyond the link's own."""
 SLOW_NODES = (2, 5, 20)
 SLOW_DISKS = (5, 50, 500)
 TEARING = (1, 100, 5000)
-"""By how much a disk that is about to fail is slower: up to half a second for a sync."""
+"""Slowdown factors of a disk that is about to fail: a sync takes up to half a second."""
 STRAYS = (30, 60, 100)
-"""Percent of a host's messages that go astray before it forgets them."""
+"""Percentages of a host's messages that are delayed before an `Amnesia` erases its state."""
 STRAY_S = (0.5, 2.0, 8.0)
 LEARNER_CHANCE = 0.2
 MEMBERS_MIN = 3
-"""Voters that a drawn change leaves, or as many as there were: fewer tolerate nothing."""
+"""A generated membership change leaves at least this many voters, unless the cluster started with
+fewer. Smaller clusters tolerate no failure.
+"""
 SLOW_LINKS_S = (0.01, 0.05, 0.2)
 CLOCK_OFFSETS_S = (0.001, 0.05, 1.0, 60.0)
 
 
 class Cast(msgspec.Struct, frozen=True):
-    """Who is there for faults to hit, and what the protocol says that it can take.
+    """The hosts that faults can hit, and the faults that the protocol claims to tolerate.
 
-    `members` are the hosts of replicas that vote at the start, `spares` those of replicas that may
-    become members, `others` are in the network or beside them.
+    `members` are the hosts of the initial voters, `spares` those of replicas that may become
+    members, and `others` the remaining servers, such as switches. `tolerance` is the number of
+    members that may fail.
     """
 
     members: tuple[str, ...]
@@ -76,7 +79,7 @@ class Cast(msgspec.Struct, frozen=True):
     """The members that may lose their disk; empty means all (see `concur.faults.schedule`)."""
     spares: tuple[str, ...] = ()
     switches: tuple[str, ...] = ()
-    """Those of the others that are in the network: sequencers and the like."""
+    """The `others` that are part of the network, such as sequencers."""
 
     @property
     def servers(self) -> tuple[str, ...]:
@@ -84,16 +87,18 @@ class Cast(msgspec.Struct, frozen=True):
 
     @property
     def universe(self) -> tuple[str, ...]:
-        """All who may ever vote."""
+        """The hosts of all replicas that may ever vote."""
         return (*self.members, *self.spares)
 
     @property
     def voters_min(self) -> int:
-        """The smallest set of members that a drawn change leaves."""
+        """The smallest number of members that a generated change leaves."""
         return max(min(MEMBERS_MIN, len(self.members)), len(self.members) - 1)
 
 
 class Window(msgspec.Struct, frozen=True):
+    """The start and the duration of a fault, in seconds."""
+
     at_s: float
     for_s: float
 
@@ -101,8 +106,9 @@ class Window(msgspec.Struct, frozen=True):
 class Kind(msgspec.Struct, frozen=True):
     """A kind of fault.
 
-    `most` is how many of it a random schedule has at most. `key` is what the coverage of a run
-    counts when one had an effect. `obstacle` says why a cast cannot have it, "" if it can.
+    `most` is the maximum number of such faults in a random schedule. `key` is the coverage counter
+    that shows that one took effect. `obstacle` returns why the kind does not apply to a topology,
+    or "" if it does. `draw` is the generator.
     """
 
     name: str
@@ -113,7 +119,7 @@ class Kind(msgspec.Struct, frozen=True):
     draw: Callable[[Stream, Cast, Window], Fault]
 
 
-# --- whom -----------------------------------------------------------------------------------------
+# --- choosing victims -----------------------------------------------------------------------------
 
 
 def _leader(cast: Cast) -> str:
@@ -121,15 +127,15 @@ def _leader(cast: Cast) -> str:
 
 
 def _server(stream: Stream, cast: Cast) -> str:
-    """Any server; the leader, where there is one, half of the time."""
+    """Return the leader half of the time, if the protocol has one; otherwise a random server."""
     lead, host = stream.chance(0.5), stream.choice(cast.servers)
     return LEADER if lead and cast.tags.leader else host
 
 
 def _split(stream: Stream, cast: Cast) -> tuple[tuple[str, ...], ...]:
-    """Two or three groups of servers; sometimes one server is in none and reaches all, as a bridge.
+    """Return two or three groups of servers. Sometimes one server is left out, to act as a bridge.
 
-    Clients are in no group either, or each in one.
+    Either every client joins a group, or none does.
     """
     servers = stream.shuffled(cast.servers)
     in_three, with_clients = stream.chance(0.2), stream.chance(0.5)
@@ -153,7 +159,7 @@ def _natural(name: str) -> tuple[str, int]:
     return letters, int(name[len(letters) :] or 0)
 
 
-# --- drawers, in the order of the table -----------------------------------------------------------
+# --- generators, in the order of KINDS ------------------------------------------------------------
 
 
 def _crash(stream: Stream, cast: Cast, window: Window) -> Fault:
@@ -286,7 +292,7 @@ def _client_crash(stream: Stream, cast: Cast, window: Window) -> Fault:
     return ClientCrash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(cast.clients))
 
 
-# --- what a cast cannot have ----------------------------------------------------------------------
+# --- requirements: each returns why a kind does not apply, or "" ----------------------------------
 
 
 def _always(cast: Cast) -> str:
@@ -328,8 +334,10 @@ def _if_tolerated(what: str) -> Callable[[Cast], str]:
 
 
 def _if_clocks_are_not_trusted(cast: Cast) -> str:
-    """A clock that is wrong breaks the bound which `interval()` promises, so it may only be wrong
-    for those who do not rely on that (protocols whose speed alone rests on clocks do not)."""
+    """Exclude protocols whose safety relies on the error bound of `interval()`.
+
+    A wrong clock violates that bound. Protocols that use clocks only for speed are not excluded.
+    """
     trusts = "bounded_clock" in cast.tags.needs
     return "it relies on the error bound of its clocks" if trusts else ""
 
@@ -384,7 +392,7 @@ KINDS: dict[str, Kind] = {
              "leadership transfers", _if_led_and_operated, _leadership_transfer),
     )
 }  # fmt: skip
-"""Every kind by its name."""
+"""The fault kinds by name."""
 
 REGION_DOWN = "region-down"
 

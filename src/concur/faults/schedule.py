@@ -1,29 +1,35 @@
-"""Schedules of faults: drawn from a seed, asked for by kind, or written by hand.
+"""Fault schedules: generate one from a seed or a list of kinds, or read one from a file.
 
-`none`; `all`, a random schedule; `steered` or `steered:EPISODE`, a random schedule that aims at
-rare conditions (`concur.faults.episodes`); `kind[=count],...`, spread over the middle of the run;
-or a `.json` file that holds a schedule (docs/faults.md).
+A schedule specification is one of the following (docs/faults.md):
 
-**What may be lost.** Crashes may hit any number of replicas at once: the disks survive, so nothing
-that was promised or accepted is forgotten. A *lost disk* (for protocols that keep nothing on disk,
-any crash) is bounded: at any moment at most t = `Protocol.crash_tolerance` members have lost theirs
-and not yet announced, with `observe("recovered")`, that they know again what they must. Why that
-keeps committed data recoverable: a command is committed when a write quorum of q2 members holds it,
-and read back from any q1, with q1 + q2 > n and q1 <= n - t. When w <= t members know nothing, at
-least q2 - w of the others hold the command, and there are n - w >= q1 others to ask; any q1 of them
-meet those holders, since q1 + (q2 - w) > n - w. How long recovery takes, and what else breaks
-meanwhile, does not matter: the next disk is lost only after it, or not at all. So the bound cannot
-be drawn ahead; faults ask `Stage.may_lose` when they begin, and one that would go past it is left
-out ("withheld" in the coverage).
+* `none`;
+* `all`, a random schedule;
+* `steered` or `steered:EPISODE`, a random schedule that aims at rare conditions
+  (`concur.faults.episodes`);
+* `kind[=count],...`, the named faults spread over the middle of the run;
+* the path of a `.json` schedule file.
 
-**The core.** In some random schedules not everything is healed: only a core of members comes back
-that is large enough for the protocol to go on, and the rest stays down for ever. In those, disks
-are lost only outside the core, so that the core needs nothing from members that never return. A
-protocol without disks gets no such schedule: its core might be waiting for one of the others.
+**Bound on data loss.** Any number of replicas may crash at once: their disks survive, so no promise
+or accepted value is forgotten. Disk loss is bounded (for a diskless protocol, every crash counts as
+one): at any time, at most t = `Protocol.crash_tolerance` members have lost their disk and not yet
+reported `observe("recovered")`.
 
-**Other members.** A schedule in which operators ask for other members may leave any set of voters
-that it names. So t is then the tolerance of the smallest of these sets, both for disks that are
-lost, counted among all replicas, and for those that stay down for ever.
+This keeps committed data recoverable. A command is committed once a write quorum of q2 members
+holds it, and is read back from any q1 members, where q1 + q2 > n and q1 <= n - t. If w <= t members
+have lost their state, at least q2 - w of the others hold the command, and n - w >= q1 others can be
+asked. Any q1 of them include a holder, because q1 + (q2 - w) > n - w. The duration of recovery, and
+other failures during it, do not matter: the next disk is lost only afterwards, or never. The bound
+therefore cannot be enforced when the schedule is generated. Each fault calls `Stage.may_lose` when
+it begins and is skipped if it would exceed the bound; the coverage counts it as "withheld".
+
+**The core.** Some random schedules heal only a core of members, just large enough for the protocol
+to make progress, and the other members stay down permanently. Such schedules lose disks only
+outside the core, so the core needs nothing from members that never return. A diskless protocol gets
+no such schedule, because its core might be waiting for one of those members.
+
+**Membership changes.** A schedule with membership changes may end with any of the voter sets that
+it names. t is then the tolerance of the smallest of these sets. It bounds both the lost disks,
+counted over all replicas, and the replicas that stay down permanently.
 """
 
 import math
@@ -51,29 +57,30 @@ from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
 from concur.faults.kinds import KINDS, REGION_DOWN, Cast, Kind, Window, kind_named
 
 RANDOM = ("all", "steered", *(f"steered:{name}" for name in EPISODES))
-"""Schedules that are drawn from every kind of fault that a protocol can have."""
+"""The specifications that draw from every fault kind that applies to the protocol."""
 COUNT_MAX = 100
-"""Faults of one kind that can be asked for."""
+"""The maximum count in `kind=count`."""
 FAULTS_MAX = 10_000
-"""Faults in a schedule file."""
+"""The maximum number of faults in a schedule file."""
 FILE_BYTES_MAX = 16 << 20
 FIRST, LAST, HEAL = 0.2, 0.7, 0.75
-"""Faults that are asked for by kind begin and end in this part of the run, then all is healed."""
+"""Fractions of the run: faults requested by kind lie between FIRST and LAST, and heal at HEAL."""
 HEAL_FROM, HEAL_TO = 0.6, 0.7
-"""A random schedule is healed after a share of the run drawn from here."""
+"""A random schedule heals at a fraction of the run drawn from this range."""
 CORE_CHANCE = 0.3
 CHANGE = "membership-change"
 SPARES = 2
-"""Replicas that are no members at first, where members are to change."""
+"""The default number of spare replicas (initially non-members) if the membership is to change."""
 TOUR_CHANCE = 0.4
 TOUR_KINDS = ("wipe", "torn-write", "torn-write", "crash")
 
 
 class Schedule(msgspec.Struct, frozen=True):
-    """Faults, and when all are over: at `heal_at_s` a connected core works again.
+    """A list of faults and the time at which they are all healed.
 
-    `core` names the replicas' hosts of that core; the others stay down for ever. Empty means all.
-    `left_out` says which kinds were asked for that the protocol cannot have, and why.
+    From `heal_at_s` on, the replica hosts in `core` are up and connected, and the others stay down
+    permanently. An empty `core` means all hosts. `left_out` lists the requested kinds that do not
+    apply to the protocol, each with the reason.
     """
 
     faults: tuple[Fault, ...] = ()
@@ -82,7 +89,7 @@ class Schedule(msgspec.Struct, frozen=True):
     left_out: tuple[str, ...] = ()
 
     def tolerance(self, protocol: Protocol, members: int) -> int:
-        """How many replicas may be without their memory at a time, of `members` at the start."""
+        """Return how many replicas may be without state at once, given the initial `members`."""
         sizes = [len(f.members) for f in self.faults if isinstance(f, MembershipChange)]
         return min(map(protocol.crash_tolerance, (members, *sizes)))
 
@@ -94,7 +101,7 @@ class Schedule(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, faults=faults, heal_at_s=self.heal_at_s + by_s)
 
     def lines(self) -> list[str]:
-        """The schedule for people: one line a fault, in order of time."""
+        """Return the schedule as readable text: one line per fault, in time order."""
         text = []
         for fault in sorted(self.faults, key=lambda fault: fault.at_s):
             lasts = f", for {fault.for_s:g} s" if fault.for_s else ", until healed"
@@ -105,7 +112,7 @@ class Schedule(msgspec.Struct, frozen=True):
         return text
 
     def to_json(self) -> str:
-        """The text of a schedule file, one fault a line."""
+        """Return the contents of a schedule file, with one fault per line."""
         faults = ",\n".join(f"    {msgspec.json.encode(fault).decode()}" for fault in self.faults)
         core = msgspec.json.encode(self.core).decode()
         opened = f"[\n{faults}\n  ]" if faults else "[]"
@@ -120,7 +127,7 @@ class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Scene(typing.Protocol):
-    """What drawing needs to know of a world."""
+    """The attributes of a simulated world that schedule generation needs."""
 
     protocol: Protocol
     replica_hosts: tuple[str, ...]
@@ -138,10 +145,10 @@ def schedule(
     tags: Tags,
     region: Callable[[str], str] = str,
 ) -> Schedule:
-    """The schedule that `spec` asks for, in a world and for a run of so many seconds.
+    """Return the schedule that `spec` specifies for `world` and a run of `seconds`.
 
-    `spec` is as the module says; a Schedule is only checked. `region` returns the network's
-    spelling of a region. Raises BadInput.
+    The module docstring lists the forms of `spec`; a `Schedule` is only validated. `region` maps a
+    region name to the network's spelling of it. Raises BadInput.
     """
     found = _schedule(spec, seed, world, seconds, tags)
     faults = tuple(
@@ -177,7 +184,7 @@ def _schedule(
 
 
 def cast_of(world: Scene, tags: Tags) -> Cast:
-    """Who is there in a world, for faults to hit."""
+    """Return the topology of a world, as fault generators see it."""
     servers = world.replica_hosts
     members = tuple(h for h in servers if h in world.config.members) or servers
     spares = tuple(h for h in servers if h in world.config.universe and h not in members)
@@ -195,7 +202,7 @@ def cast_of(world: Scene, tags: Tags) -> Cast:
 
 
 def spares_for(spec: "str | Schedule", tags: Tags) -> int:
-    """How many spare replicas a run has if nobody says: some, if its members are to change."""
+    """Return the default number of spare replicas: `SPARES` if the membership may change, or 0."""
     if not tags.membership:
         return 0
     text = spec.strip() if isinstance(spec, str) else ""
@@ -209,7 +216,7 @@ def spares_for(spec: "str | Schedule", tags: Tags) -> int:
 
 
 def _changing(cast: Cast, world: Scene) -> Cast:
-    """The same cast when its members are going to change, if they can."""
+    """Return the topology with its tolerance lowered to allow for membership changes, if any."""
     if KINDS[CHANGE].obstacle(cast):
         return cast
     tolerance = world.protocol.crash_tolerance(cast.voters_min)
@@ -217,7 +224,7 @@ def _changing(cast: Cast, world: Scene) -> Cast:
 
 
 def parse(spec: str) -> dict[str, int]:
-    """Read `kind[=count],...` into counts by kind. Raises BadInput."""
+    """Parse `kind[=count],...` into counts by kind. Raises BadInput."""
     counts: dict[str, int] = {}
     for part in spec.split(","):
         name, equals, number = part.strip().partition("=")
@@ -247,9 +254,9 @@ _EXPECTED = "none, all, steered, a .json file or kind[=count],..."
 
 
 def obstacles(spec: "str | Schedule", cast: Cast) -> dict[str, str]:
-    """The kinds that `spec` asks for by name and this cast cannot have, each with the reason.
+    """Return the kinds that `spec` names and that do not apply to the topology, with the reasons.
 
-    `all` asks for what there can be, and a schedule for its faults; neither names a kind.
+    `all`, a file and a `Schedule` name no kinds, so their result is empty.
     """
     text = spec.strip() if isinstance(spec, str) else "none"
     focus = text.partition(":")[2] if text in RANDOM else ""
@@ -270,7 +277,9 @@ def read_schedule(path: str | os.PathLike[str]) -> Schedule:
 
 
 def _checked(found: Schedule, cast: Cast, where: str) -> Schedule:
-    """Refuse what cannot be: unknown hosts, times that are no times, too many faults."""
+    """Return the schedule. Raises BadInput for unknown hosts, invalid numbers or too many
+    faults.
+    """
     known = {*cast.servers, *cast.clients, LEADER, *followers(len(cast.servers) - 1)}
     if len(found.faults) > FAULTS_MAX:
         raise BadInput(f"{where}: {len(found.faults)} faults, expected at most {FAULTS_MAX}")
@@ -308,14 +317,14 @@ def _check_hosts(where: str, names: Iterable[str], known: "set[str]") -> None:
             raise BadInput(f"{where}: no host {name!r}, expected {', '.join(sorted(known))}")
 
 
-# --- drawing --------------------------------------------------------------------------------------
+# --- generating schedules -------------------------------------------------------------------------
 
 
 def spread_schedule(counts: dict[str, int], seed: int, cast: Cast, seconds: float) -> Schedule:
-    """Exactly so many of each kind, one after the other in the middle of the run.
+    """Return exactly the requested number of each kind, in sequence in the middle of the run.
 
-    Each has a slot of its own, in the order asked for; several of a kind take turns with the
-    others. A slot's fault is over before the next begins, so that a timeline tells a story.
+    Each fault gets its own time slot, in the order requested; repeated kinds alternate with the
+    others. A fault ends before the next begins, so a timeline shows the effect of each separately.
     """
     kinds = {name: kind_named(name) for name in counts}
     left_out = tuple(f"{name}: {why}" for name in counts if (why := kinds[name].obstacle(cast)))
@@ -337,13 +346,14 @@ def spread_schedule(counts: dict[str, int], seed: int, cast: Cast, seconds: floa
 
 
 def random_schedule(seed: int, cast: Cast, changing: Cast, seconds: float) -> Schedule:
-    """A swarm: which kinds are on, how many, how strong and when, all drawn from the seed.
+    """Return a schedule whose kinds, counts, severities and times are all drawn from the seed.
 
-    `changing` is the cast of schedules in which members change.
+    `changing` is the topology to use if the schedule includes membership changes.
 
-    Half of the kinds are on in a schedule, because a kind that is always on hides what only
-    happens without it. In half of the schedules faults crowd around a few moments, because most
-    bugs need several at once; many have a tour too. Each fault has a stream of its own.
+    As in swarm testing, each schedule enables about half of the kinds, because a kind that is
+    always on masks the bugs that appear only without it. Many schedules cluster their faults around
+    a few moments, because most bugs need several at once, and many include a quorum tour (`_tour`).
+    Each fault has its own random stream.
     """
     whole = Stream(seed, "fault", "schedule")
     heal = whole.uniform(HEAL_FROM, HEAL_TO) * seconds
@@ -374,7 +384,7 @@ def random_schedule(seed: int, cast: Cast, changing: Cast, seconds: float) -> Sc
 def steered_schedule(
     seed: int, cast: Cast, protocol: Protocol, seconds: float, focus: str = ""
 ) -> Schedule:
-    """Return a schedule of episodes that aim at rare conditions, among a few random faults."""
+    """Return a schedule of episodes that aim at rare conditions, plus a few random faults."""
     whole = Stream(seed, "fault", "steered")
     heal = _ms(whole.uniform(0.7, 0.9) * seconds, least=0.001)
     faults = episodes(seed, cast, min(failover_s(protocol), heal / 5), heal, focus)
@@ -412,12 +422,13 @@ def _random(
 
 
 def _tour(seed: int, cast: Cast, seconds: float, heal: float) -> list[Fault]:
-    """A tour of the quorums: few members can talk to each other, and then others can.
+    """Return a quorum tour: a series of minimal quorums, each overlapping the previous one.
 
-    Consensus stands on one member of any two quorums who remembers. Independent faults seldom make
-    it just one, and hardly ever hit that one. So in each stage only as many members as the protocol
-    needs are connected; the next stage has those who were cut off, and one who was not, the
-    pivot, who crashes meanwhile. Or the pivot alone reaches both sides, and their leaders compete.
+    Consensus relies on any two quorums sharing a member that has kept its state. Independent faults
+    seldom reduce that overlap to one member, and hardly ever hit that member. So each stage of the
+    tour connects only as many members as the protocol needs. The next stage connects those that
+    were cut off and one that was not, the pivot, which crashes around the change. Alternatively
+    only the pivot reaches both sides, and their leaders compete.
     """
     plan = Stream(seed, "fault", "tour")
     wanted, stages, length = plan.chance(TOUR_CHANCE), 2 + plan.below(4), plan.uniform(1.0, 4.0)
@@ -440,11 +451,11 @@ def _tour(seed: int, cast: Cast, seconds: float, heal: float) -> list[Fault]:
             faults.append(Partition(at_s=_ms(at), for_s=_ms(length, least=0.001), groups=groups))
         kind, late = KINDS[stream.choice(TOUR_KINDS)], stream.chance(0.7)
         before, after = stream.uniform(0.0, 0.2 * length), stream.uniform(0.0, 0.2 * length)
-        if bridge:  # while leaders compete, at any moment
+        if bridge:  # at any time while the leaders compete
             at, lasts = at + 4 * before, 2.5 * after
-        elif late:  # when the quorum changes
+        elif late:  # during the change of quorum
             at, lasts = at + length - before, before + after
-        else:  # when it has changed
+        else:  # just after the change
             at, lasts = at + before, 2 * after
         window = Window(_ms(at), _ms(lasts, least=0.001))
         if pivot in (cast.expendable or cast.universe) and not kind.obstacle(cast):
@@ -464,18 +475,20 @@ def _tour(seed: int, cast: Cast, seconds: float, heal: float) -> list[Fault]:
 
 
 def _leaderless(tags: Tags) -> Tags:
-    """So that a drawer takes one of the members that it is given."""
+    """Return the tags without a leader, so that a generator picks one of the given members."""
     return msgspec.structs.replace(tags, leader=False)
 
 
 def _length(stream: Stream, seconds: float) -> float:
-    """From 1/256 to 1/4 of the run, each octave equally likely; no logarithm, which differs
-    between platforms."""
+    """Return a duration from 1/256 to 1/4 of the run, with each octave equally likely.
+
+    This avoids logarithms, whose results differ between platforms.
+    """
     return seconds / 256 * (1 << stream.below(6)) * stream.uniform(1.0, 2.0)
 
 
 def _core(stream: Stream, cast: Cast) -> tuple[str, ...]:
-    """Sometimes as few members as the protocol can do with; else (), which is everyone."""
+    """Return a minimal core for some seeds, and otherwise (), which means all hosts."""
     wanted, order = stream.chance(CORE_CHANCE), stream.shuffled(cast.universe)
     if not wanted or not cast.tolerance or not cast.tags.durable:
         return ()

@@ -1,1 +1,1 @@
-"""Figures: charts as SVG, and the HTML report of a comparison (`concur.score.report.page`)."""
+"""Space-time diagrams of traces, and the matplotlib style of the charts in reports."""

@@ -73,7 +73,7 @@ def require_matplotlib() -> None:
 
 @contextmanager
 def canvas(width: float, height: float) -> "Iterator[tuple[Figure, float]]":
-    """Yield a figure of that many inches, and its height."""
+    """Yield a figure of the given size in inches, and its height."""
     import matplotlib
     from matplotlib.figure import Figure
 
@@ -93,7 +93,7 @@ def few_ticks() -> Any:
 
 
 def plain_numbers(axis: Any) -> None:
-    """10, 20, 50, 100 along a logarithmic axis, not powers of ten."""
+    """Label a logarithmic axis 10, 20, 50, 100 instead of with powers of ten."""
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
     low, high = axis.get_view_interval()
@@ -109,6 +109,7 @@ def plain_numbers(axis: Any) -> None:
 
 
 def short(name: str, most: int) -> str:
+    """Return `name` truncated to `most` characters, with an ellipsis."""
     return name if len(name) <= most else name[: most - 1] + "…"
 
 

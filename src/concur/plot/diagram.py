@@ -1,12 +1,12 @@
-"""Space-time diagrams as SVG: nodes are lines, time runs down them, messages are arrows.
+"""Render a space-time diagram as SVG: a lifeline per node, time downwards, messages as arrows.
 
-One file that needs nothing else, brings its own background for light and dark pages, and holds the
-same bytes for the same trace. What rests under the mouse says more: every arrow and mark has its
-whole content and the step at which `concur replay --stop-at` shows the state around it.
+The file is self-contained, has its own background for light and dark pages, and is byte-identical
+for the same trace. The tooltip of each arrow and mark gives its full content and the step to pass
+to `concur replay --stop-at`.
 
-Time keeps its order and not its measure. A millisecond takes as much room as the delay of a message
-suggests, what happens on one line keeps a distance in which it can be read, and a quiet stretch is
-cut short, which the dotted lines show.
+The time axis preserves order but is not to scale. The base scale follows the median message delay,
+events on one lifeline are spaced far enough apart to be read, and idle periods are compressed and
+drawn as dotted lines.
 """
 
 import math
@@ -22,20 +22,20 @@ from concur.faults.timeline import FaultSpan
 from concur.plot.recorder import DECIDED, NEVER, Arrow, Mark, Span, Told
 
 LEFT, TOP = 92.0, 104.0
-"""Room for the times on the left, and for the title and the names at the top."""
+"""Margins in pixels: for the times on the left, and for the title and node names at the top."""
 FAULTS = 190
-"""Room for the faults on the right, if there are any."""
+"""The width of the fault legend on the right, if there are faults."""
 PAGE = 860.0
-"""The width that is used if the names leave it free."""
+"""The width to which a diagram with few nodes is stretched."""
 COLUMN_LEAST, COLUMN_MOST = 104.0, 190.0
 CAUSES = ("timer", "asked", "started")
-"""Marks that come before what is sent at the same moment."""
+"""Kinds of mark that are drawn before the messages sent at the same time."""
 BAND = 11.0
-"""The width of the band of a leader."""
+"""The width of a leader's band."""
 STUB = 22.0
-"""How far a message is drawn that plays no part."""
+"""The length of the stub drawn for a message that is irrelevant to a counterexample."""
 BROKEN = "broken"
-"""The kind of mark where a property breaks."""
+"""The kind of mark that shows where a property is violated."""
 STORY_STYLE = """
 .late .way { stroke-dasharray: 1 3; opacity: .7; }
 .broken .edge { stroke: var(--bad); stroke-width: 1.6; fill: none; }
@@ -44,12 +44,12 @@ STORY_STYLE = """
 
 
 def draw(told: Told, *, title: str, note: str = "") -> str:
-    """The diagram of what was told, as the text of an SVG file."""
+    """Return the diagram as the text of an SVG file."""
     return _Drawing(told).text(title, note)
 
 
 def write_diagram(text: str, path: str | Path) -> None:
-    """Write a diagram, which appears under its name only once it is whole."""
+    """Write a diagram to a file atomically."""
     write_whole("diagram", path, text)
 
 
@@ -83,12 +83,11 @@ class _Drawing:
         return LEFT + 34 + self.gap * column
 
     def _is_last(self, mark: Mark) -> bool:
-        """Whether a mark has its text to the right of all lines."""
+        """Return whether a mark's label lies to the right of the last lifeline."""
         return mark.kind != DECIDED and self.column.get(mark.node) == len(self.names) - 1
 
     def _words(self, arrow: Arrow) -> str:
-        """What is written on an arrow: its name, the flags that are set in it, and whoever of those
-        on a shared line it is."""
+        """Return an arrow's label: message name, true flags, and ends that share a lifeline."""
         message = arrow.message
         fields = getattr(message, "__struct_fields__", ())  # a trace file has no field names
         flags = [f for f in fields if getattr(message, f) is True]
@@ -136,12 +135,12 @@ class _Drawing:
         self.bottom = self.heights.bottom
         self.lowest = 0.0
 
-    # --- the parts --------------------------------------------------------------------------------
+    # --- elements ---------------------------------------------------------------------------------
 
     def text(self, title: str, note: str) -> str:
         faults = self._faults()
         times, lives, leading, marks = self._times(), self._lives(), self._leading(), self._marks()
-        ways, names = self._arrows()  # last, for what is written by lines matters more
+        ways, names = self._arrows()  # last, so that labels beside lifelines take priority
         style = style_of("diagram.css") + (STORY_STYLE if self.told.event_ns else "")
         body = [*times, *lives, *leading, *ways, *marks, *names]
         below = max(self.bottom + 58, self.lowest + 30)
@@ -172,7 +171,7 @@ class _Drawing:
         return "; ".join([*said, *elected, *stopped, *(f.what for f in told.faults)]) + "."
 
     def _times(self) -> list[str]:
-        """When things happen, on the left, as often as there is room."""
+        """Return the time labels on the left, as many as fit."""
         chosen: list[tuple[int, float]] = []
         event_ns = self.told.event_ns
         least = 12 if event_ns else 30
@@ -202,7 +201,7 @@ class _Drawing:
         return f"event {ns // event_ns}" if event_ns else f"{ns / 1e9:.6f}"
 
     def _lives(self) -> list[str]:
-        """The lines of the nodes with their names, dotted where time is cut short."""
+        """Return the lifelines with their names, dotted where time is compressed."""
         found = []
         quiet = [(a, b) for a, b, _ in self.heights.breaks]
         for column, name in enumerate(self.names):
@@ -233,7 +232,7 @@ class _Drawing:
         return low, high
 
     def _leading(self) -> list[str]:
-        """A band on the line of who leads; each ballot, term or view has a colour."""
+        """Return a band on each leader's lifeline, coloured by ballot, term or view."""
         found = []
         numbers = list(dict.fromkeys(span.label for span in self.told.leading))
         for span, point in zip(self.told.leading, self.led, strict=True):
@@ -302,7 +301,7 @@ class _Drawing:
         return f'<g class="{mark.kind}"><title>{_escaped(title)}</title>{shape}{words}</g>'
 
     def _arrows(self) -> tuple[list[str], list[str]]:
-        """The arrows, and what is written on them, which no arrow may cover."""
+        """Return the arrows and, separately, their labels, which are drawn on top."""
         ways, names = [], []
         for arrow, (start, end) in zip(self.arrows, self.ends, strict=True):
             way, name = self._arrow(arrow, start, end)
@@ -351,7 +350,7 @@ class _Drawing:
         )
 
     def _late(self, arrow: Arrow, tail: tuple[float, float], x: float) -> str:
-        """The beginning of a message that plays no part."""
+        """Return the stub of a message that is irrelevant to a counterexample."""
         x1, y1 = tail
         far = math.copysign(STUB, x - x1)
         return (
@@ -360,7 +359,7 @@ class _Drawing:
         )
 
     def _name(self, arrow: Arrow, tail: tuple[float, float], tip: tuple[float, float]) -> str:
-        """The name of a message along its arrow: near the head if there is room, then elsewhere."""
+        """Return an arrow's label, near its head if there is room, or "" if it fits nowhere."""
         words = self._words(arrow)
         (x1, y1), (x2, y2) = tail, tip
         long = math.hypot(x2 - x1, y2 - y1)
@@ -391,7 +390,7 @@ class _Drawing:
         )
 
     def _faults(self) -> list[str]:
-        """Bars on the right from when to when a fault lasts, with what it is."""
+        """Return a bar on the right for the duration of each fault, with its description."""
         told = self.told.faults
         found: list[str] = []
         left = self.right + 13 * (max(self.lanes, default=0) + 1)
@@ -428,7 +427,7 @@ class _Drawing:
         return low, max(high, low + 6)
 
     def _legend(self, y: float) -> tuple[list[str], float]:
-        """What the signs mean, of those that are there; and how high that is."""
+        """Return the legend of the symbols in use, and its height."""
         kinds = {mark.kind for mark in self.told.marks}
         entries = []
         if any(arrow.lost for arrow in self.arrows):
@@ -474,12 +473,12 @@ class _Drawing:
 
 
 def n(number: float) -> str:
-    """A coordinate, to a tenth of a pixel and no longer than it has to be."""
+    """Format a coordinate to a tenth of a pixel, without a trailing ".0"."""
     return f"{number:.1f}".removesuffix(".0")
 
 
 def _escaped(text: str) -> str:
-    """Text as XML takes it; what it cannot hold at all is left out."""
+    """Escape text for XML, dropping the control characters that XML forbids."""
     return escape("".join(c for c in text if c >= " " or c in "\n\t"))
 
 
@@ -489,7 +488,7 @@ def _cut(text: str, room: float) -> str:
 
 
 def _wrapped(text: str, room: float, lines: int = 9) -> list[str]:
-    """Words in lines of that width; of more than so many, the last one ends in dots."""
+    """Wrap text to `room` pixels. Beyond `lines` lines, truncate it with an ellipsis."""
     found: list[str] = []
     for word in text.split():
         if found and width(f"{found[-1]} {word}") <= room:
@@ -500,7 +499,7 @@ def _wrapped(text: str, room: float, lines: int = 9) -> list[str]:
 
 
 def _lanes(faults: list[FaultSpan]) -> list[int]:
-    """Which of the bars on the right each fault has, so that none covers another."""
+    """Assign each fault a lane, so that bars do not overlap."""
     ends: list[float] = []
     found = []
     for fault in faults:
@@ -513,7 +512,7 @@ def _lanes(faults: list[FaultSpan]) -> list[int]:
 def _without(
     spans: Sequence[tuple[float, float]], holes: Sequence[tuple[float, float]]
 ) -> list[tuple[float, float]]:
-    """What is left of `spans` when `holes` are cut out."""
+    """Return the intervals in `spans` minus those in `holes`."""
     left = list(spans)
     for a, b in holes:
         left = [

@@ -48,7 +48,7 @@ def parse_step(path: Path, number: int, line: bytes) -> Step:
 
 
 class FileWitness(Witness):
-    """A witness that reads a trace file instead of listening to a run."""
+    """Collects a diagram's contents from a trace file instead of from a running simulation."""
 
     def read(self, path: Path, header: Header, stop_at: int | None = None) -> None:
         """Collect the steps up to `stop_at`. Raises BadInput for a damaged file or unknown node."""
@@ -146,7 +146,7 @@ class FileWitness(Witness):
             self._add(self._arrows, arrow, arrow.name, step.t)
 
     def _arrow(self, source: str, to: str, message: list[Any], at: int, step: int) -> Arrow:
-        """Return a new arrow, and add it to the diagram if it starts in the chosen part."""
+        """Return a new arrow, and add it to the diagram if it starts within the time range."""
         arrow = Arrow(message[0], source.partition("/")[0], to.partition("/")[0], at, step)
         if self._is_selected(arrow) and at <= self.to_ns:
             arrow.message = _tuples(message)

@@ -1,10 +1,9 @@
-"""What happens in one part of a run, as a space-time diagram shows it.
+"""Record the events of part of a simulated run for a space-time diagram.
 
-A `Witness` is a recorder: it takes down the lines of a trace as every recorder does, and listens to
-the verbs of that one world besides (what leaves a node, what arrives, who stops and starts, what
-becomes visible). Nothing listens in a run that is not drawn. A message is known by its identity:
-the object that was sent is the object that arrives, and of equal ones on one link the first sent is
-taken for the first to arrive.
+`Witness` is a trace recorder that also wraps methods of one simulated world, to see messages leave
+and arrive, hosts crash and restart, and effects become visible. Runs that are not drawn pay nothing
+for this. Messages are matched by object identity, because the object sent is the object delivered.
+If one object is sent several times on a link, the first sent is assumed to arrive first.
 """
 
 from collections import Counter, deque
@@ -40,19 +39,21 @@ if TYPE_CHECKING:
 
 NEVER = 1 << 62
 ITEMS_MAX = 400
-"""Arrows and marks that one diagram holds; with more, nobody could read it."""
+"""The maximum number of arrows and marks in a diagram; more would be unreadable."""
 LINES_MAX = 16
-"""Lines of nodes that fit side by side."""
+"""The maximum number of lifelines."""
 TITLE_MAX = 2000
-"""Characters of a message that are shown when the mouse rests on it."""
+"""The maximum number of characters of a message in a tooltip."""
 DECIDED = "decided"
 CLIENTS = "clients"
 CLIENTS_MAX = 2
-"""So many clients have a line each; more share one."""
+"""Up to this many clients get a lifeline each; more share one."""
 
 
 class Bound(msgspec.Struct, frozen=True):
-    """An end of the part: a step, as `concur replay --stop-at` counts them, or a time."""
+    """The start or end of a diagram: a step, as `concur replay --stop-at` counts them, or a
+    time.
+    """
 
     step: int | None = None
     ns: int | None = None
@@ -62,9 +63,9 @@ class Bound(msgspec.Struct, frozen=True):
 
 
 class Arrow(msgspec.Struct, gc=False):
-    """A message on its way. `lost` says why it never arrives; it is a `copy` if it comes twice.
+    """A message. `lost` is the reason it never arrives, and `copy` marks a duplicate.
 
-    One that is `late` need not arrive for what is told, and only its beginning is drawn.
+    A `late` message need not arrive for a counterexample to hold, and is drawn as a stub.
     """
 
     name: str
@@ -82,7 +83,7 @@ class Arrow(msgspec.Struct, gc=False):
 
 
 class Mark(msgspec.Struct, gc=False):
-    """Something that happens at one node. `slots` are the first and the last that it decides."""
+    """An event at one node. For a decision, `slots` are the first and last slot decided."""
 
     kind: str
     node: str
@@ -94,7 +95,9 @@ class Mark(msgspec.Struct, gc=False):
 
 
 class Span(msgspec.Struct, gc=False):
-    """A time that a node spends leading, or down; `label` is its ballot, term or view, or why."""
+    """A period in which a node leads or is down. `label` is its ballot, term or view, or the
+    cause.
+    """
 
     node: str
     from_ns: int
@@ -103,9 +106,10 @@ class Span(msgspec.Struct, gc=False):
 
 
 class Told(msgspec.Struct, frozen=True):
-    """All that one diagram shows, in the order in which it happened.
+    """The contents of a diagram, in chronological order.
 
-    `event_ns` is 0 if times are times; else events are so far apart, and only their order is known.
+    `event_ns` is 0 if the timestamps are simulated times. Otherwise only the order of events is
+    known, and they are spaced `event_ns` apart.
     """
 
     nodes: tuple[tuple[str, str], ...]
@@ -122,7 +126,7 @@ class Told(msgspec.Struct, frozen=True):
 
 
 def refuse_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> NoReturn:
-    """Raise the BadInput for a node that does not exist."""
+    """Raise BadInput for an unknown name in `--nodes`."""
     known = [id for id in nodes if id not in clients]
     known += [f"{clients[0]} to {clients[-1]}"] if len(clients) > 1 else clients
     raise BadInput(
@@ -132,10 +136,10 @@ def refuse_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> No
 
 
 class Witness(Recorder):
-    """Takes down what happens between two bounds at some nodes, but for what is hidden.
+    """Records the events at selected nodes between `begin` and `end`.
 
-    `nodes` are ids, or `clients` for all of those; none means all. `hide` names messages, timers,
-    observations, or `decided`.
+    `nodes` holds node ids, or `clients` for all clients; empty means all nodes. `hide` names the
+    messages, timers and observations to omit, or `decided` for decisions.
     """
 
     def __init__(
@@ -173,11 +177,11 @@ class Witness(Recorder):
         self._ended = False
 
     def attend(self, take: Callable[[bytes], None]) -> "Witness":
-        """This witness, as the recorder whose lines `take` gets."""
+        """Return this recorder, set up to pass its trace lines to `take`."""
         self._take = take
         return self
 
-    # --- listening --------------------------------------------------------------------------------
+    # --- recorder hooks ---------------------------------------------------------------------------
 
     def begin(self, simulation: Any, *given: Any) -> None:
         super().begin(simulation, *given)
@@ -212,7 +216,7 @@ class Witness(Recorder):
 
     def step(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
         self._notes(world, place, event, effects)
-        super().step(world, place, event, effects)  # where a replay stops, this does not return
+        super().step(world, place, event, effects)  # raises at the step where a replay stops
 
     def _reach(self, number: int, at: int) -> None:
         """Advance to a step, and resolve the bounds that name it."""
@@ -297,7 +301,7 @@ class Witness(Recorder):
     def _arrived(self, envelope: "Envelope") -> None:
         place, message, _, source, path = envelope
         if not source:
-            return  # another event
+            return  # not a message
         host = place.host
         to = f"{place.id}/{path}" if path else place.id
         key = (id(message), source, to)
@@ -316,7 +320,7 @@ class Witness(Recorder):
             self._add(self._arrows, arrow, arrow.name, at)
 
     def _stream_broke(self, link: Any) -> None:
-        """What was on its way on a stream is gone."""
+        """Mark the messages in flight on a broken stream as lost."""
         places = self._world.places
         ends = link.source, link.target
         for key, flying in list(self._on_way.items()):
@@ -326,7 +330,7 @@ class Witness(Recorder):
                 for broken, _ in self._on_way.pop(key):
                     broken.lost = "the stream broke"
 
-    # --- what nodes do ----------------------------------------------------------------------------
+    # --- node events ------------------------------------------------------------------------------
 
     def _observed(self, place: "Place", effect: Any, at: int) -> None:
         self._visible(place.id, effect, at)
@@ -409,7 +413,7 @@ class Witness(Recorder):
                 end_ns = begin_ns
             self._faults.append(FaultSpan(begin_ns / 1e9, end_ns / 1e9, what))
 
-    # --- keeping ----------------------------------------------------------------------------------
+    # --- filtering and storing --------------------------------------------------------------------
 
     def _mark(
         self,
@@ -439,13 +443,13 @@ class Witness(Recorder):
         self._items += 1
         if self._items <= ITEMS_MAX:
             items.append(item)
-        if self._items <= ITEMS_MAX * 3 // 4:  # what is sent by then has still to arrive
+        if self._items <= ITEMS_MAX * 3 // 4:  # leave room for messages still in flight
             self._fits = (self._step, at)
 
-    # --- telling ----------------------------------------------------------------------------------
+    # --- the result -------------------------------------------------------------------------------
 
     def told(self) -> Told:
-        """What was seen. Raises BadInput if that is nothing, or more than anybody could read."""
+        """Return the diagram's contents. Raises BadInput if they are empty or too large to read."""
         begin, end = self._first, self._last
         ran = f"the run, as far as it was replayed, ends at step {self.steps}, {_s(self._time)} s"
         if begin and (self.from_ns == NEVER or self.from_ns > self._time):
@@ -496,7 +500,7 @@ class Witness(Recorder):
         )
 
     def _finish(self, arrow: Arrow) -> None:
-        """Say what a message was and what became of it."""
+        """Set an arrow's tooltip to the message's content and outcome."""
         if arrow.lost:
             fate = arrow.lost
         elif arrow.arrived_ns == NEVER:
@@ -515,9 +519,9 @@ class Witness(Recorder):
         )
 
     def _columns(self, arrows: list[Arrow]) -> tuple[tuple[str, str], ...]:
-        """Which nodes are shown, each with the name of its line: clients first.
+        """Return (node id, lifeline name) for each node to draw, clients first.
 
-        All servers are; clients and operators if they take part.
+        Selected servers are always drawn; clients and operators only if they take part.
         """
         active = {end for arrow in arrows for end in (arrow.source, arrow.target)}
         active |= {mark.node for mark in self._marks}
@@ -535,7 +539,7 @@ class Witness(Recorder):
         )
 
     def _inside(self, spans: list[Span], to_ns: int) -> list[Span]:
-        """The spans of nodes that are shown, as far as they reach into the part."""
+        """Return the spans of selected nodes that overlap the diagram's time range."""
         inside = [s for s in spans if s.from_ns <= to_ns and s.to_ns >= self.from_ns]
         return [span for span in inside if span.node in self._nodes]
 
@@ -559,7 +563,7 @@ class Witness(Recorder):
 
 
 def _nowhere(line: bytes) -> None:
-    """Where lines go that nobody asked for."""
+    """Discard a trace line."""
 
 
 def _s(ns: int) -> str:
@@ -573,7 +577,7 @@ def _listen(
     *,
     before: bool = False,
 ) -> None:
-    """Call `heard` with the arguments of a verb each time this one object is told to do it."""
+    """Wrap a method of one object so that every call is also passed to `heard`."""
     do = getattr(owner, verb)
 
     def listened(*arguments: Any, **named: Any) -> Any:

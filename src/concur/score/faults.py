@@ -1,9 +1,10 @@
-"""One story of faults for all protocols of a comparison.
+"""Build the one fault schedule that all protocols in a comparison share.
 
-For each seed the schedule is drawn once, for as many replicas and clients as were asked for, and
-every protocol goes through it: otherwise a protocol could look better by having had it easier. What
-hits "the leader" is resolved when it happens. A protocol that lacks a host (the unreplicated server
-has one only) is spared what would have hit that host; one that cannot lose a disk keeps its disk.
+For each seed the schedule is generated once, for the requested numbers of replicas and clients, and
+every protocol runs under it. Otherwise a protocol could score better just by drawing milder faults.
+"The leader" is resolved when a fault begins. A protocol that lacks a host (the unreplicated server
+has only one) is spared the faults on that host, and one that cannot recover from disk loss keeps
+its disks.
 """
 
 import re
@@ -22,7 +23,7 @@ from concur.simulate.networks import Network
 
 
 class _Scene:
-    """What drawing a schedule needs to know: who takes part."""
+    """The hosts of a run, as `schedule` needs them, without building a simulated world."""
 
     def __init__(self, protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> None:
         self.protocol = protocol
@@ -45,10 +46,10 @@ def story(
     spares: int | None = None,
     network: Network | None = None,
 ) -> Schedule:
-    """The schedule that all of `protocols` go through. Raises BadInput.
+    """Return the schedule shared by `protocols`. Raises BadInput.
 
-    Only what every protocol that survives crashes can have is drawn (see `withheld`). Spares of
-    some protocols only are hit by nothing.
+    It contains only faults that apply to every crash-tolerant protocol (see `withheld`). Spares
+    that only some of the protocols have are never hit.
     """
     able = _able(protocols)
     tags = _common(able)
@@ -74,13 +75,13 @@ def _scene(
 
 
 def _spares(faults: "str | Schedule", tags: Tags, given: int | None) -> int:
-    """How many spares there are where `given` were asked for: only members that change have any."""
+    """Return the number of spares: `given` or the default, but 0 if the membership is fixed."""
     if given is None:
         return spares_for(faults, tags)
     return given if tags.membership else 0
 
 
-# --- what cannot be inflicted ---------------------------------------------------------------------
+# --- faults that do not apply ---------------------------------------------------------------------
 
 
 def impossible(
@@ -91,7 +92,7 @@ def impossible(
     clients: int,
     spares: int | None = None,
 ) -> dict[str, str]:
-    """The kinds of fault asked for by name that a protocol cannot have, each with the reason."""
+    """Return the requested fault kinds that do not apply to a protocol, with the reasons."""
     tags = protocol.tags
     found = obstacles(faults, _cast(protocol, replicas, clients, _spares(faults, tags, spares)))
     with_spares = obstacles(faults, _cast(protocol, replicas, clients, SPARES)) if found else {}
@@ -102,7 +103,7 @@ def impossible(
 
 
 def _cast(protocol: Protocol, replicas: int, clients: int, spares: int) -> Cast:
-    """Who is there in a world of this protocol, as far as obstacles go."""
+    """Return the protocol's topology, in as much detail as `obstacles` needs."""
     config = Config.of(protocol.roles(), replicas, clients, spares)
     return Cast(
         members=config.members,
@@ -122,10 +123,10 @@ def withheld(
     clients: int,
     spares: int | None = None,
 ) -> tuple[str, ...]:
-    """What is asked for by name and not inflicted: on whom not, and why. A line for each.
+    """Return a line for each requested kind that is not injected: on which protocols, and why.
 
-    What one protocol that survives crashes cannot have, none of them gets. A baseline, which is no
-    competitor, is alone in being spared.
+    A kind that does not apply to one crash-tolerant protocol is withheld from all. A kind that does
+    not apply to a baseline is withheld from that baseline only, since it is not ranked.
     """
     able = _able(protocols)
     tags = _common(able)
@@ -152,11 +153,11 @@ def _and(names: list[str]) -> str:
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
-# --- the same story for each ----------------------------------------------------------------------
+# --- adapting the schedule to each protocol -------------------------------------------------------
 
 
 def _common(protocols: Sequence[Protocol]) -> Tags:
-    """What all of them can take."""
+    """Return tags that claim only what all the protocols tolerate."""
     tags = [p.tags for p in protocols]
     return Tags(
         leader=True,
@@ -174,7 +175,7 @@ def _common(protocols: Sequence[Protocol]) -> Tags:
 def fitted(
     told: Schedule, protocol: Protocol, *, replicas: int, clients: int, spares: int | None = None
 ) -> Schedule:
-    """The same story for the hosts that a protocol has."""
+    """Return the schedule restricted to the hosts that a protocol has."""
     everyone = _spares(told, Tags(membership=True), spares)
     told_of = _Scene(protocol, replicas, clients, everyone)
     own = _spares(told, protocol.tags, spares)
@@ -184,12 +185,12 @@ def fitted(
     kept = [found for fault in told.faults if (found := without_hosts(fault, gone)) is not None]
     core = tuple(host for host in told.core if host not in gone)
     if told.core and set(told_of.replica_hosts) - gone - set(core):
-        core = ()  # it has no replica to spare for ever
+        core = ()  # this protocol cannot afford to lose a replica permanently
     return msgspec.structs.replace(told, faults=tuple(kept), core=core)
 
 
 def hosts(protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> set[str]:
-    """The names of a protocol's hosts: those of the first node on each."""
+    """Return the names of a protocol's hosts. A host is named after its first node."""
     roles = protocol.roles()
     config = Config.of(roles, replicas, clients, spares)
     return {id for role in roles if not role.beside for id in config.role(role.name)}
@@ -200,9 +201,10 @@ def shown(
     region_of: Callable[[str], str] | None = None,
     leaders: Sequence[str | None] = (),
 ) -> list[FaultSpan]:
-    """Return the faults of a schedule as a timeline draws them, in order of time.
+    """Return the faults of a schedule for a timeline, in time order.
 
-    `region_of` names a replica's region, and `leaders` the leader's when each fault began.
+    `region_of` maps a replica to its region. `leaders` gives the leader's region when each fault
+    began.
     """
     faults = []
     for fault, leader in zip_longest(sorted(told.faults, key=lambda f: f.at_s), leaders):

@@ -1,19 +1,19 @@
-"""What a synchronised clock is wrong by, while nothing is wrong with it.
+"""Model the residual error of a synchronised wall clock in the absence of faults.
 
-A protocol such as NTP or PTP leaves two errors. One stays: the ways there and back take different
-times, and it cannot tell. The other is a sawtooth: between two corrections the clock runs a little
-fast or slow. `Network.clock_skew_ns` bounds by how much two clocks differ then. Faults come on top:
-a clock that is wrong, drifts or jumps.
+A protocol such as NTP or PTP leaves two errors: a constant offset, because it cannot detect
+asymmetric path delays, and a sawtooth, because the clock drifts between corrections.
+`Network.clock_skew_ns` bounds the resulting difference between any two clocks. Injected skew, drift
+and jumps are added on top.
 """
 
 from concur._internal.rng import Stream
 
 CORRECTED_EVERY_NS = 1_000_000_000
-"""Between two corrections, as PTP does by default; each host has its own moment."""
+"""The interval between corrections, as in PTP by default. Each host has its own phase."""
 
 
 class Synchronised:
-    """The error of one host's wall clock, a function of the true time."""
+    """The error of one host's wall clock, as a function of the true time."""
 
     __slots__ = ("base_ns", "phase_ns", "swing_ns")
 

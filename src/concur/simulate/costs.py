@@ -1,9 +1,9 @@
-"""What work costs in the simulated world: CPU for each message, disk for each sync.
+"""The simulator's cost model: CPU time per message and disk time per sync.
 
-A node handles one message at a time, so that a hot leader saturates; without that, none of the
-results that set protocols apart can appear. The defaults give an unreplicated server that handles
-two messages a command about 250,000 commands a second, near the 260,000 that FrankenPaxos recorded
-for its own (`benchmarks/` prints ours).
+A node handles one message at a time, so a busy leader saturates. Without that, the throughput
+differences between protocols would not appear. With the defaults, an unreplicated server that
+handles two messages per command reaches about 250,000 commands per simulated second, close to the
+260,000 that FrankenPaxos recorded for its own (`benchmarks/` prints the simulated figure).
 """
 
 import msgspec
@@ -30,7 +30,7 @@ class Cpu(msgspec.Struct, frozen=True):
 
 
 class Disk(msgspec.Struct, frozen=True):
-    """A sync takes `sync_ns` and the bytes since the last one `byte_ps` each."""
+    """A sync takes `sync_ns`, plus `byte_ps` picoseconds per byte written since the last one."""
 
     sync_ns: int = 100_000
     byte_ps: int = 2_000
@@ -40,10 +40,10 @@ class Disk(msgspec.Struct, frozen=True):
 
 
 class Costs(msgspec.Struct, frozen=True):
-    """The cost model: CPU by cost class of a role, disks, and the bounds of queues.
+    """CPU costs for each cost class of a role, disk costs, and queue limits.
 
-    Clients are free: they stand for many machines. Switches work at line rate, and memory that is
-    read and written by network cards costs those only.
+    Clients cost nothing, because they stand for many machines. Switches work at line rate. Remote
+    memory costs only the time of the network card that reads and writes it.
     """
 
     server: Cpu = Cpu()
@@ -65,4 +65,4 @@ class Costs(msgspec.Struct, frozen=True):
 
 
 FREE = Costs(Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Cpu(0, 0, 0), Disk(0, 0))
-"""No work costs anything: for tests that are about order, not speed."""
+"""A model in which nothing takes time, for tests of ordering rather than speed."""

@@ -1,8 +1,8 @@
-"""What is to happen, by periods: sorted only when its period begins.
+"""The simulator's event queue: a calendar queue that sorts each time bucket when it is reached.
 
-A heap of all that is under way would compare each item with several others when it enters and with
-twice as many when it leaves. Sorting the few items of a short period costs half a comparison each
-of these, and appending to a list none at all. In C it is the other way round: `concur.compiled`.
+A single heap would compare each event with several others on insertion and twice as many on
+removal. Appending to a bucket needs no comparison, and sorting a small bucket far fewer than the
+heap. In C a heap is faster, so the compiled version of this module (`concur.compiled`) uses one.
 """
 
 from bisect import insort
@@ -11,19 +11,19 @@ from heapq import heappop, heappush
 from typing import Any
 
 Item = tuple[int, int, Callable[[Any], None], Any]
-"""(time, order among what happens at that time, action, its argument)"""
+"""(time, tie-breaker among events at that time, action, argument of the action)"""
 
 PERIOD_NS_LOG2 = 16
-"""Periods of 66 us: some 30 items where a LAN is busy."""
+"""Buckets span 66 us, which is about 30 events on a busy LAN."""
 
 
 class Agenda:
-    """A priority queue of items. `time` and `argument` are of the one that was taken last."""
+    """A priority queue of events. `time` and `argument` belong to the event last taken."""
 
     def __init__(self) -> None:
         self.time = 0
         self.argument: Any = None
-        self._period = -1  # the one under way, and what happens in it, in order
+        self._period = -1  # the current bucket; `_now` holds its events, sorted
         self._now: list[Item] = []
         self._taken = 0
         self._later: dict[int, list[Item]] = {}
@@ -40,7 +40,7 @@ class Agenda:
             insort(self._now, item, self._taken)
 
     def take(self) -> Callable[[Any], None]:
-        """The action of the first item. Raises IndexError if there is none."""
+        """Remove the earliest event and return its action. Raises IndexError if empty."""
         if self._taken == len(self._now):
             self._period = heappop(self._periods)
             self._now, self._taken = sorted(self._later.pop(self._period)), 0

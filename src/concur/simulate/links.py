@@ -1,8 +1,8 @@
-"""Links between hosts: datagrams that may be lost, doubled and reordered, and streams.
+"""Simulated links between hosts, which carry either datagrams or a stream.
 
-A stream delivers a first-in first-out prefix of what was sent; what would be lost on the wire is
-sent again after a while, and a blocked or broken stream loses everything that is on its way and
-tells both ends.
+Datagrams may be lost, duplicated and reordered. A stream delivers a FIFO prefix of what was sent
+and retransmits lost packets after a delay. When a stream is blocked or breaks, all messages in
+flight are lost and both ends are notified.
 """
 
 from collections.abc import Iterable
@@ -15,13 +15,17 @@ if TYPE_CHECKING:
     from concur.simulate.world import World
 
 RESEND_NS = 200_000_000
-"""How long a stream takes to notice that a packet was lost: the usual minimum of TCP."""
+"""A stream's retransmission timeout: the usual minimum in TCP."""
 REORDER_DELAYS = 8
-"""A reordered message is late by up to this many more draws of the link's delay."""
+"""A reordered message is delayed by up to this many times a sample of the link's delay."""
 
 
 class Link:
-    """One direction between two hosts. Draws are made for each message, whatever the rates."""
+    """One direction between two hosts.
+
+    `arrivals` draws the same random numbers whatever the fault rates, so changing a rate does not
+    change the delays of other messages.
+    """
 
     __slots__ = (
         "blocked",
@@ -77,13 +81,13 @@ class Link:
         )
 
     def queue(self, at: int, size: int) -> int:
-        """How long a message of `size` bytes waits for and takes up the link's bandwidth, ns."""
+        """Reserve bandwidth for `size` bytes. Return the queueing plus transmission time in ns."""
         start = self.free_at if self.free_at > at else at
         self.free_at = start + size * self.byte_ps // 1000
         return self.free_at - at
 
     def arrivals(self, world: "World", at: int, size: int) -> Iterable[int]:
-        """When the message arrives: never, once, or twice."""
+        """Return the arrival times of a message sent at `at`: none, one or two."""
         delay = self.table[next(self.draws) & 1023] + self.extra_ns
         lost, doubled, late = next(self.faults), next(self.faults), next(self.faults)
         if self.blocked:

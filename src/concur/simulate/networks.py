@@ -1,12 +1,12 @@
-"""Networks: regions, how long a message takes between them, and what may happen to it on the way.
+"""Network models: regions, delays between them, bandwidth, and rates of loss and reordering.
 
-A `Network` is a frozen description; the simulated world draws from it. Every delay distribution is
-a table of 1,024 integer nanoseconds, one for each quantile, and a draw is
+A `Network` is an immutable description from which the simulator samples. Each delay distribution is
+a table of 1,024 quantiles in integer nanoseconds, and a sample is
 
     table[next(stream) & 1023]
 
-so a run depends on no platform's libm and a draw costs one index. `network("wan-5")` gives a
-preset, and `network("rtt.csv")` reads a file; docs/networks.md describes the formats.
+so a run does not depend on the platform's libm, and a sample costs one lookup. `network("wan-5")`
+returns a preset and `network("rtt.csv")` reads a file; docs/networks.md describes the formats.
 """
 
 import re
@@ -35,7 +35,7 @@ from concur.tables.cells import one_line, shown
 from concur.tables.text import warn
 
 TABLE_SIZE = 1024
-"""Entries of a delay table: quantiles (i + 1/2) / 1024, so beyond 99.9 % a tail has one entry."""
+"""Entries in a delay table, at the quantiles (i + 1/2) / 1024. One entry lies beyond 99.9 %."""
 
 PRESETS = ("rack", "lan", "datacenter", "wan-3", "wan-5", "aws-15")
 
@@ -45,13 +45,13 @@ SPREAD_MAX = 10.0
 """Largest standard deviation relative to the mean; measured networks stay below 2."""
 
 UNDER_ONE_ROOF = ("sequencer", "programmable_switch", "one_sided_memory")
-"""What a protocol may need of its network (`Tags.needs`) that ends where the building does."""
+"""The network features in `Tags.needs` that are available only within a single region."""
 
 WAN_JITTER = 0.05
 """An assumption: the source of the AWS matrix publishes means only."""
 
 WAN_CLOCK_SKEW_NS = 1_000_000
-"""Between two clocks of a cloud's regions, each with time servers of its own: an assumption."""
+"""Assumed clock skew between cloud regions that each have their own time servers."""
 
 WAN_BANDWIDTH_BYTES_PER_S = 125_000_000
 """1 Gbit/s for each pair of nodes: an assumption, about what a tuned TCP flow keeps on a WAN."""
@@ -71,13 +71,15 @@ class Constant(msgspec.Struct, frozen=True):
         number("constant delay: mean_ms", self.mean_ms, 0, DELAY_MS_MAX)
 
     def table(self) -> tuple[int, ...]:
-        """1,024 one-way delays in nanoseconds, ascending."""
+        """Return 1,024 one-way delays in nanoseconds, ascending."""
         return _delay_table("constant", to_ns(self.mean_ms), 0)
 
 
 class Normal(msgspec.Struct, frozen=True):
-    """A normal distribution, truncated at zero: its negative part is cut off, not piled up there.
-    `mean_ms` is the mean before truncation."""
+    """A normal distribution, truncated at zero rather than clamped to it.
+
+    `mean_ms` is the mean before truncation.
+    """
 
     mean_ms: float
     std_ms: float
@@ -87,13 +89,16 @@ class Normal(msgspec.Struct, frozen=True):
         number("normal delay: std_ms", self.std_ms, 0, DELAY_MS_MAX)
 
     def table(self) -> tuple[int, ...]:
-        """1,024 one-way delays in nanoseconds, ascending."""
+        """Return 1,024 one-way delays in nanoseconds, ascending."""
         return _delay_table("normal", to_ns(self.mean_ms), to_ns(self.std_ms))
 
 
 class LogNormal(msgspec.Struct, frozen=True):
-    """A log-normal distribution, with the long right tail of queues, given by its own mean and
-    standard deviation (not those of the logarithm); std_ms / mean_ms counts in steps of 0.0001."""
+    """A log-normal distribution, which has the long right tail of queueing delays.
+
+    `mean_ms` and `std_ms` describe the delay itself, not its logarithm. Their ratio is rounded to a
+    multiple of 0.0001.
+    """
 
     mean_ms: float
     std_ms: float
@@ -103,19 +108,20 @@ class LogNormal(msgspec.Struct, frozen=True):
         number("log-normal delay: std_ms", self.std_ms, 0, SPREAD_MAX * self.mean_ms)
 
     def table(self) -> tuple[int, ...]:
-        """1,024 one-way delays in nanoseconds, ascending."""
+        """Return 1,024 one-way delays in nanoseconds, ascending."""
         return _delay_table("log-normal", to_ns(self.mean_ms), to_ns(self.std_ms))
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True):
-    """What messages meet between regions. Raises BadInput, naming the field, if it makes no sense.
+    """A network of regions. An invalid field raises BadInput with the field's name.
 
     `one_way_ns[i][j]` is the mean delay from `regions[i]` to `regions[j]`; the diagonal is the
-    delay between two nodes of one region. `loss`, `duplicate` and `reorder` are base rates for
-    datagrams, before any fault: a reordered one is held back for a few more delays.
-    Each link carries `bandwidth_bytes_per_s`. `clock_skew_ns` is what a protocol that synchronises
-    clocks over this network leaves between two of them (`concur.simulate.clocks`). Empty
-    `replica_regions` or `client_regions` mean all regions.
+    delay between two nodes in one region. `jitter` is a delay's standard deviation relative to its
+    mean. `loss`, `duplicate` and `reorder` are base probabilities per datagram, before any fault; a
+    reordered datagram is held back for a few more delays. Each link carries
+    `bandwidth_bytes_per_s`. `clock_skew_ns` is the largest difference between two clocks
+    synchronised over this network (`concur.simulate.clocks`). An empty `replica_regions` or
+    `client_regions` means all regions.
     """
 
     name: str
@@ -135,9 +141,10 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         _check(self)
 
     def delays(self, source: str, target: str, *, halfway: bool = False) -> tuple[int, ...]:
-        """The table of 1,024 delays in nanoseconds from region to region; equal ones are shared.
+        """Return the 1,024 one-way delays between two regions, in ns. Equal tables are shared.
 
-        `halfway`: between a node and a switch that its messages pass anyway, within a region.
+        `halfway` halves the delay within a region, for the hop between a node and an on-path
+        switch.
         """
         mean_ns = self.one_way_ns[self._index(source)][self._index(target)]
         if halfway and source == target:
@@ -145,17 +152,17 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         return _delay_table(self.distribution, mean_ns, round(mean_ns * self.jitter))
 
     def lacks(self, needs: tuple[str, ...]) -> tuple[str, ...]:
-        """Which of a protocol's needs it does not meet: regions have no switch in common."""
+        """Return the `needs` that this network does not meet: separate regions share no switch."""
         return tuple(need for need in needs if need in UNDER_ONE_ROOF and len(self.regions) > 1)
 
     def place_replicas(self, n: int) -> tuple[str, ...]:
-        """The region of each of n replicas, round robin. Raises BadInput unless n > 0."""
+        """Return the regions of n replicas, assigned round robin. Raises BadInput if n < 1."""
         if n < 1:
             raise BadInput(f"network {self.name}: cannot place {n} replicas, expected at least 1")
         return _round_robin(self.replica_regions or self.regions, n)
 
     def place_clients(self, n: int) -> tuple[str, ...]:
-        """The region of each of n clients, round robin. Raises BadInput if n is negative."""
+        """Return the regions of n clients, assigned round robin. Raises BadInput if n < 0."""
         if n < 0:
             raise BadInput(f"network {self.name}: cannot place {n} clients, expected 0 or more")
         return _round_robin(self.client_regions or self.regions, n)
@@ -163,13 +170,13 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
     def region(self, name: str) -> str:
         """Return this network's spelling of a region: "São Paulo" finds `sao_paulo`.
 
-        Letter case and accents do not count, and spaces match `_` and `-`. Raises BadInput that
-        lists the regions if none matches, or several do.
+        Letter case and accents are ignored, and spaces match `_` and `-`. Raises BadInput, listing
+        the regions, unless exactly one matches.
         """
         return self.regions[self._index(find_region(name, self.regions) or name)]
 
     def within(self, regions: tuple[str, ...], name: str) -> "Network":
-        """The same network with some of its regions only, in the given order."""
+        """Return this network restricted to `regions`, in that order, under a new name."""
         order = [self._index(region) for region in regions]
         return msgspec.structs.replace(
             self,
@@ -181,7 +188,7 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def describe(self) -> str:
-        """The network as text: conditions, placement, and mean one-way delays in milliseconds."""
+        """Return a summary of the network: conditions, placement and mean one-way delays in ms."""
         spread = "" if self.distribution == "constant" else f", jitter {self.jitter:.0%}"
         rates = {"loss": self.loss, "duplicate": self.duplicate, "reorder": self.reorder}
         chances = ", ".join(f"{rate} {share:.2%}" for rate, share in rates.items() if share)
@@ -247,9 +254,9 @@ def network(name_or_path: "str | Path | Network") -> Network:
 
 @lru_cache(maxsize=1024)
 def _delay_table(distribution: str, mean_ns: int, std_ns: int) -> tuple[int, ...]:
-    """The delays of a distribution at its 1,024 quantiles, in nanoseconds, ascending.
+    """Return a distribution's 1,024 quantiles in nanoseconds, ascending.
 
-    In integers and correctly rounded decimals only, so that every platform gives the same table.
+    Uses only integers and correctly rounded decimals, so every platform computes the same table.
     """
     if std_ns == 0 or mean_ns == 0 or distribution == "constant":
         return (mean_ns,) * TABLE_SIZE
@@ -261,15 +268,15 @@ def _delay_table(distribution: str, mean_ns: int, std_ns: int) -> tuple[int, ...
         )
     factors = _log_normal_factors((2 * std_ns * 10_000 + mean_ns) // (2 * mean_ns))
     total = sum(factors)
-    # Dividing by the sum gives the table the mean asked for; the bare quantiles lose a bit of tail.
+    # Normalise to the requested mean, which the raw quantiles miss by cutting off the tail.
     return tuple(mean_ns * factor * TABLE_SIZE // total for factor in factors)
 
 
 @lru_cache(maxsize=64)
 def _log_normal_factors(spread: int) -> tuple[int, ...]:
-    """Quantiles of a log-normal, up to a common factor; `spread` is std / mean in 1/10,000.
+    """Return a log-normal's quantiles, up to a common factor. `spread` is 10,000 * std / mean.
 
-    sigma^2 = ln(1 + spread^2). Decimal's ln, sqrt and exp are correctly rounded by specification.
+    sigma^2 = ln(1 + (std / mean)^2). Decimal's ln, sqrt and exp are specified to round correctly.
     """
     context = Context(prec=24, rounding=ROUND_HALF_EVEN)
     relative = context.divide(Decimal(spread), Decimal(10_000))
@@ -284,8 +291,7 @@ def _log_normal_factors(spread: int) -> tuple[int, ...]:
 @lru_cache
 def _preset(name: str) -> Network:
     if name == "rack":
-        # Cards that user programs drive themselves, and one switch: what a round trip of about two
-        # microseconds with RDMA leaves for each way.
+        # Kernel-bypass NICs and one switch: half of an RDMA round trip of about 2 microseconds.
         return Network(
             name="rack",
             regions=("rack",),
@@ -293,7 +299,7 @@ def _preset(name: str) -> Network:
             distribution="normal",
             jitter=0.1,
             bandwidth_bytes_per_s=5_000_000_000,  # 40 Gbit/s
-            clock_skew_ns=100,  # PTP with time stamps by the cards
+            clock_skew_ns=100,  # PTP with hardware timestamps
         )
     if name == "lan":
         # One switch and two kernel network stacks: a ping of about 0.2 ms, with little queueing.
@@ -320,7 +326,7 @@ def _single(name: str, one_way_ns: int, jitter: float) -> Network:
         one_way_ns=((one_way_ns,),),
         jitter=jitter,
         bandwidth_bytes_per_s=1_250_000_000,  # 10 Gbit/s, the common port of a server today
-        clock_skew_ns=one_way_ns // 10,  # an assumption: a time server nearby, asked by software
+        clock_skew_ns=one_way_ns // 10,  # assumes a nearby server and software timestamps
     )
 
 

@@ -1,9 +1,8 @@
 """Quantiles of the standard normal distribution, as integer literals.
 
-`statistics.NormalDist.inv_cdf` goes through the platform's log and sqrt, which differ in their last
-bits between systems; a delay that differs by a nanosecond makes another trace. So the figures were
-computed once and rounded to a millionth, far coarser than any such difference. A test recomputes
-them.
+`statistics.NormalDist.inv_cdf` uses the platform's log and sqrt, whose last bits differ between
+systems, and a delay that differs by one nanosecond changes the trace. So the values were computed
+once and rounded to millionths, far coarser than any such difference. A test recomputes them.
 """
 
 # fmt: off

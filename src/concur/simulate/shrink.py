@@ -1,10 +1,10 @@
-"""Shrinking: from a run that fails to the smallest one found that fails with the same property.
+"""Shrink a failing simulation to a smaller one that violates the same property.
 
-In turn, for as long as something helps: end the run right after the failure, leave out faults
-(Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002), bring everyone
-back at the end, make faults shorter, take away clients and replicas. A change is kept if the run
-still breaks the same property. Every draw of chance is keyed by what it is for, so what was not
-changed stays as it was, except for what follows from the change.
+These passes repeat until none makes progress: end the run right after the failure, remove faults by
+delta debugging (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002),
+heal all hosts instead of only a core, shorten faults, remove clients, and remove replicas. A change
+is kept if the run still violates the same property. Every random stream is keyed by its purpose, so
+a change affects only what causally depends on it.
 """
 
 import time
@@ -23,13 +23,15 @@ from concur.simulate.case import Case, failures
 RUNS_MAX = 300
 TIME_S_MAX = 120.0
 SHORTER = (16, 4, 2)
-"""Faults are tried at these fractions of their length, the boldest first."""
+"""Divisors tried on the duration of each fault, largest first."""
 
 _replace = msgspec.structs.replace
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """How a run fails; `time_ns` is virtual, 0 for a history, of which no moment is wrong."""
+    """A property violation. `time_ns` is virtual time, or 0 if the history as a whole is
+    invalid.
+    """
 
     property: str
     reason: str
@@ -38,14 +40,26 @@ class Failure(msgspec.Struct, frozen=True):
 
 
 class Shrunk(msgspec.Struct, frozen=True):
-    """The smallest failing case that was found, out of how many runs, and what it came from."""
+    """The result of `shrink`. `str()` gives a readable summary with the schedule.
+
+    Attributes
+    ----------
+    case : Case
+        The smallest failing case found.
+    failure : Failure
+        The violation in that case.
+    original : Case
+        The case that was shrunk, with its faults as an explicit schedule.
+    runs : int
+        The number of simulations run.
+    """
 
     case: Case
     failure: Failure
     original: Case
     runs: int
     exhausted: bool
-    """Nothing smaller fails, as far as single changes go; False if a budget ran out."""
+    """True if no single further reduction fails; False if a budget ran out first."""
 
     @property
     def schedule(self) -> Schedule:
@@ -53,7 +67,10 @@ class Shrunk(msgspec.Struct, frozen=True):
         return self.case.faults
 
     def write(self, path: str | Path) -> str:
-        """Write the schedule to a `.json` file; returns the shell line that replays the case."""
+        """Write the schedule as JSON and return the shell command that replays the case.
+
+        Raises BadInput if `path` is not writable.
+        """
         try:
             Path(path).write_text(self.schedule.to_json())
         except OSError as error:
@@ -88,11 +105,38 @@ def shrink(
     time_s_max: float = TIME_S_MAX,
     progress: Callable[[int, Case], None] | None = None,
 ) -> Shrunk:
-    """The smallest failing case that `runs_max` runs and `time_s_max` seconds find.
+    """Search for the smallest variant of a failing case that violates the same property.
 
-    The same case gives the same result, unless it is the time that runs out. `progress` is called
-    after each run with how many there were and the smallest case so far. Raises ConcurError if
-    `case` does not fail at all.
+    The result is deterministic unless the time limit is reached.
+
+    Parameters
+    ----------
+    case : Case
+        A simulation that fails.
+    runs_max : int
+        The maximum number of simulations, including the first run of `case`.
+    time_s_max : float
+        The wall-clock time in seconds after which no further simulation is started.
+    progress : callable, optional
+        Called after each attempt with the number of runs and the smallest failing case so far.
+
+    Returns
+    -------
+    Shrunk
+        The smallest failing case found, its violation and its fault schedule.
+
+    Raises
+    ------
+    ConcurError
+        If `case` does not fail.
+
+    Examples
+    --------
+    Shrink a failure of your own protocol, and print the command that reproduces it::
+
+        small = shrink(Case(protocol=MyProtocol(), faults="all", seed=7))
+        print(small)
+        print(small.write("faults.json"))
     """
     return _Shrinker(case, runs_max, time_s_max, progress).result()
 
@@ -113,7 +157,7 @@ class _Shrinker:
         found = _failure_of(first)
         if found is None:
             raise ConcurError(f"this run does not fail, so there is nothing to shrink: {case}")
-        # The faults are drawn already, so it must be said that there are spares among their hosts.
+        # The explicit schedule may name spares, so their number must be explicit too.
         spares = spares_for(case.faults, case.protocol.tags) or None
         self.original = self.best = _replace(
             case, faults=first.schedule_, spares=spares if case.spares is None else case.spares
@@ -145,7 +189,7 @@ class _Shrinker:
     # --- one run ----------------------------------------------------------------------------------
 
     def _fails(self, case: Case) -> bool:
-        """Whether `case` fails in the same way; if so it is the best from now on."""
+        """Return whether `case` violates the same property, and if so make it the new best."""
         key = msgspec.json.encode(
             (case.replicas, case.clients, case.seconds, self._faults(case).to_json())
         )
@@ -157,7 +201,7 @@ class _Shrinker:
         self.runs += 1
         try:
             found = _failure_of(case.run(), self.failure.property)
-        except BadInput:  # a world that cannot be, with too few replicas for instance
+        except BadInput:  # an invalid configuration, such as too few replicas
             found = None
         if found is not None:
             self.best, self.failure = case, found
@@ -176,7 +220,7 @@ class _Shrinker:
     # --- passes -----------------------------------------------------------------------------------
 
     def _end_sooner(self) -> None:
-        """Stop asking when the failure happens; if it is only seen later, at half of the time."""
+        """End the run at the failure. If it is detected only afterwards, keep halving the run."""
         end = -(-self.failure.time_ns // 1_000_000) / 1000
         if 0 < end <= self.best.seconds:
             if end < self.best.seconds:
@@ -187,7 +231,7 @@ class _Shrinker:
                 return
 
     def _fewer_faults(self) -> None:
-        """Minimising delta debugging: no fault can be left out of the result."""
+        """Remove faults by delta debugging (ddmin), until no single fault can be removed."""
         faults = list(self._faults(self.best).faults)
         if faults and self._fails(self._with(())):
             return
@@ -255,7 +299,7 @@ class _Shrinker:
 
 
 def _failure_of(simulation: object, wanted: str = "") -> Failure | None:
-    """The first failure of a run, or the first of the wanted property."""
+    """Return the first failure of a run, or the first violation of the `wanted` property."""
     from concur.simulate.simulation import Simulation
 
     assert isinstance(simulation, Simulation)
@@ -269,7 +313,7 @@ def _failure_of(simulation: object, wanted: str = "") -> Failure | None:
 
 
 def _smaller(count: int) -> list[int]:
-    """1, 2, 3, and then half of it: small numbers of clients are what people can follow."""
+    """Return the client counts to try: 1, 2 and 3, which are easy to follow, then half."""
     return [n for n in (1, 2, 3, count // 2) if n < count and n > 0]
 
 

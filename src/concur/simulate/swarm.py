@@ -1,10 +1,10 @@
 """Draw the settings of a run from its seed, so that a campaign is a swarm of different short runs.
 
-Fixed settings hide bugs: with a snapshot every 1,000 commands a short run transfers none, and under
-constant writes no replica recovers while idle. The method is swarm testing (Groce and others, ISSTA
-2012). The result is an ordinary `Case`, whose replay line names every value that was drawn.
+Fixed settings hide bugs: with a snapshot every 1,000 commands a short run never transfers one, and
+under constant writes no replica recovers while idle. The method is swarm testing (Groce et al.,
+ISSTA 2012). The result is an ordinary `Case`, whose replay command lists every value drawn.
 
-Protocol parameters are drawn by their shared names. A value that the protocol rejects is not used.
+Protocol parameters are matched by name. A value that the protocol rejects is not used.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -100,7 +100,7 @@ FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
         "retry": (0.1,),
     },
 }
-"""Narrower choices for the runs that aim at one condition: those under which it can arise."""
+"""Narrower choices for runs that aim at one rare condition: the settings under which it arises."""
 FAULTS = (
     "all",
     "steered:deposed-leader",
@@ -113,15 +113,15 @@ FAULTS = (
     "steered:contested-election",
     "steered:slow-quorum",
 )
-"""Consecutive seeds take these in turn, so that even a short campaign has its share of each."""
+"""Consecutive seeds cycle through these, so that even a short campaign includes each."""
 
 
 def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
     """Return `case` with settings drawn from its seed.
 
     `fixed` names the fields of `Case` and the protocol parameters to keep. A parameter that differs
-    from its default is kept too, and so are all faults but "all". Each setting has its own random
-    stream, so fixing one changes only those that are measured against it.
+    from its default is kept too, as is any `faults` other than "all". Each setting has its own
+    random stream, so fixing one changes only the settings derived from it.
     """
     protocol = case.protocol.clone()
     declared = type(protocol).parameters
@@ -206,7 +206,7 @@ def _round_trip(where: Any) -> float:
 
 
 def _workloads(case: Case) -> tuple[str, ...]:
-    """Return the workloads for the case's machine, each up to where its think time goes."""
+    """Return the workload specifications for the case's machine, ready for a think time suffix."""
     if case.machine == "kv":
         return KV_WORKLOADS
     if isinstance(case.machine, str) and ":" not in case.machine:

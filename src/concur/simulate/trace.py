@@ -1,9 +1,10 @@
-"""Traces: a run written down, step by step, so that it can be run again, compared and looked into.
+"""Record a simulated run as a trace file, and replay or compare traces.
 
-A trace file is JSON lines. The first is the header: everything the run follows from (version,
-protocol, parameters, network, load, faults, seed). Then one line a step: its number, the time, the
-node, the event and the effects. The last line counts the steps and holds their digest. Running the
-header again gives the same bytes; `replay` does so, line by line, and stops where they differ.
+A trace is a JSON Lines file. The first line is the header, which holds every input of the run:
+version, protocol, parameters, network, workload, faults and seed. Each following line is one step:
+its number, time, node, event and effects. The last line holds the number of steps and their digest.
+Running the header again produces the same bytes; `replay` checks this line by line and stops at the
+first difference.
 """
 
 import hashlib
@@ -57,13 +58,13 @@ if TYPE_CHECKING:
 
 FORMAT = 1
 LINE_BYTES_MAX = 64 << 20
-"""No line of a trace is longer; a file with a longer one is none of ours."""
+"""The maximum length of a line. A file with a longer line is rejected."""
 
 _encoder = msgspec.json.Encoder(enc_hook=encode_collection)
 
 
 class Faults(msgspec.Struct, frozen=True):
-    """A schedule as it stands in a trace."""
+    """A fault schedule as stored in a trace header."""
 
     faults: tuple[AnyFault, ...] = ()
     heal_at_s: float = 0.0
@@ -71,7 +72,7 @@ class Faults(msgspec.Struct, frozen=True):
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):
-    """The first line of a trace: what the run follows from."""
+    """The first line of a trace: every input that determines the run."""
 
     concur: str
     trace: int
@@ -94,7 +95,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Footer(msgspec.Struct, frozen=True):
-    """The last line: without it, the file is not whole."""
+    """The last line of a trace. A file without it is truncated."""
 
     end: int
     digest: str
@@ -111,7 +112,7 @@ class Diverged(Exception):
 
 
 class Recorder:
-    """Takes down every step of a run; `take` gets each line, header and footer included."""
+    """Encodes each step of a run as a line and passes it to `take`, with a header and footer."""
 
     def __init__(self, take: Callable[[bytes], None]) -> None:
         self._take = take
@@ -147,7 +148,7 @@ class Recorder:
 
 
 class FileRecorder(Recorder):
-    """Writes a trace file, which appears under its name only once it is whole."""
+    """Writes a trace to a temporary file, and renames it to `path` when the run ends."""
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)
@@ -168,7 +169,7 @@ class FileRecorder(Recorder):
         self._scratch.replace(self.path)
 
     def discard(self) -> None:
-        """Leave nothing behind; does nothing once the trace is whole."""
+        """Delete the incomplete file. Does nothing after the trace is complete."""
         self._file.close()
         self._scratch.unlink(missing_ok=True)
 
@@ -176,7 +177,7 @@ class FileRecorder(Recorder):
 def header(
     simulation: "Simulation", workload: Workload, schedule: Any, seconds: float, warmup_s: float
 ) -> Header:
-    """What a run follows from. Raises BadInput if a file could not say it."""
+    """Return the header of a run. Raises BadInput if its workload cannot be stored."""
     world = simulation.world_
     protocol = simulation.protocol
     return Header(
@@ -202,7 +203,7 @@ def header(
 
 
 def address(protocol: Protocol) -> str:
-    """How the command line names a protocol: its name, or `package.module:Class`."""
+    """Return a protocol's name on the command line: built-in, or `package.module:Class`."""
     kind = type(protocol)
     if kind.__module__.startswith("concur.protocols."):
         return kind.name
@@ -210,7 +211,7 @@ def address(protocol: Protocol) -> str:
 
 
 def parameters_of(protocol: Protocol) -> dict[str, Any]:
-    """Parameters as JSON takes them; a protocol among them with parameters of its own."""
+    """Return a protocol's parameters as JSON values, including those of nested protocols."""
     return {
         name: {"protocol": address(value), "parameters": parameters_of(value)}
         if isinstance(value, Protocol)
@@ -220,8 +221,11 @@ def parameters_of(protocol: Protocol) -> dict[str, Any]:
 
 
 def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | None) -> Protocol:
-    """The inverse. A file does not decide which module is imported, so what is not one of Concur's
-    must be `given`, or be a parameter of what is."""
+    """Rebuild a protocol from the results of `address` and `parameters_of`. Raises BadInput.
+
+    A file must never choose a module to import, so a protocol that is not built in must be `given`,
+    or be a parameter of the given one.
+    """
     if given is None:
         if ":" in where:
             raise BadInput(
@@ -269,7 +273,7 @@ def _workload_as_plain(workload: Workload) -> dict[str, Any]:
 
 
 def workload_of(found: Header) -> Workload:
-    """The workload that a header describes. Raises BadInput if it is none."""
+    """Return the workload that a header describes. Raises BadInput if it is invalid."""
     fields = dict(found.workload)
     kind = _WORKLOADS.get(str(fields.pop("kind", "")))
     if kind is None:
@@ -286,7 +290,7 @@ def workload_of(found: Header) -> Workload:
 
 
 def plain(item: Any) -> Any:
-    """An event or effect as JSON takes it; snapshots by their index, for they are large."""
+    """Return an event or effect in its JSON form. Snapshots are reduced to their index."""
     kind = type(item)
     if kind is Deliver:
         return ["Deliver", item.source, item.path, item.message]
@@ -311,7 +315,7 @@ def plain(item: Any) -> Any:
 
 
 def read_header(path: str | Path) -> Header:
-    """The header of a trace file. Raises BadInput if it is not one."""
+    """Return the header of a trace file. Raises BadInput if the file is not a trace."""
     with _open(path) as file:
         return _header(path, _line(path, file, 1))
 
@@ -341,7 +345,7 @@ def _header(path: str | Path, line: bytes) -> Header:
 
 
 def lines(path: str | Path) -> Iterator[bytes]:
-    """The step lines of a whole trace. Raises BadInput where it is cut off or damaged."""
+    """Yield the step lines of a trace. Raises BadInput on reaching truncation or damage."""
     digest = hashlib.blake2b(digest_size=16)
     with _open(path) as file:
         _header(path, _line(path, file, 1))
@@ -361,10 +365,10 @@ def lines(path: str | Path) -> Iterator[bytes]:
 
 
 def simulation_of(found: Header, protocol: Protocol | str | None = None) -> "Simulation":
-    """The simulation that a header describes.
+    """Return the simulation that a header describes. Raises BadInput.
 
-    A protocol that is not one of Concur's must be given as `protocol`: a file does not decide which
-    module is imported.
+    A protocol that is not built in must be passed as `protocol`, because a file must never choose a
+    module to import.
     """
     from concur.simulate.simulation import Simulation
 
@@ -388,7 +392,7 @@ def simulation_of(found: Header, protocol: Protocol | str | None = None) -> "Sim
 
 
 class Replay(msgspec.Struct, frozen=True):
-    """What came of running a trace again: how far it agreed, and the world where it stopped."""
+    """The result of a replay: how many steps matched, and the simulation where it stopped."""
 
     header: Header
     steps: int
@@ -409,17 +413,18 @@ def replay(
     on_step: Callable[[bytes], None] | None = None,
     recorder: Callable[[Callable[[bytes], None]], Recorder] = Recorder,
 ) -> Replay:
-    """Run a trace again and compare, line by line, up to step `stop_at` or the first difference.
+    """Rerun a trace and compare it line by line, up to step `stop_at` or the first difference.
 
-    `recorder` makes the recorder of the run, which may note more than lines. The simulation's
-    `world_` is left as it was after the last step, for a look at any node.
+    `on_step` is called with each line that matches. `recorder` is the factory of the run's
+    recorder, which may collect more than lines. The simulation's `world_` is left in its state
+    after the last step, so any node can be inspected.
     """
     from concur.faults.schedule import Schedule
 
     found = read_header(path)
     simulation = simulation_of(found, protocol)
     for _ in lines(path):
-        pass  # a damaged trace is refused before anything runs
+        pass  # reject a damaged trace before anything runs
     recorded = lines(path)
     steps = 0
     divergence = ""
@@ -462,7 +467,7 @@ def replay(
 
 
 def compare_traces(first: str | Path, second: str | Path) -> str | None:
-    """The first difference between two traces' steps, as text; None if there is none."""
+    """Describe the first step at which two traces differ, or return None if none does."""
     ours, theirs = lines(first), lines(second)
     step = 0
     while True:

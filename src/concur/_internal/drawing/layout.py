@@ -1,8 +1,8 @@
-"""Where things go in a space-time diagram: heights that keep the order of time, and free spots.
+"""Lay out a space-time diagram: map times to y coordinates, and place labels without overlap.
 
-A diagram that is true to scale is either empty or black: messages of a tenth of a millisecond, then
-nothing for a hundred. So heights follow time as far as it can be read, and never turn two moments
-around.
+A diagram drawn to scale is unreadable, because bursts of messages that take 0.1 ms alternate with
+100 ms of silence. The y coordinate therefore follows time only as far as legibility allows, but
+always preserves the order of events. Lengths are in pixels.
 """
 
 import math
@@ -12,17 +12,21 @@ import msgspec
 
 FONT = 11.0
 WIDE = 0.56
-"""The width of a letter for each unit of its height."""
+"""The average width of a character, relative to the font size."""
 DELAY = 38.0
-"""The height that the usual delay of a message takes up."""
+"""The height that represents the median message delay."""
 QUIET = 46.0
-"""The greatest height of a stretch in which nothing happens."""
+"""The maximum height of an idle period."""
 ROW = 13.5
-"""The distance of what is written beside one line."""
+"""The minimum vertical distance between labels on the same side of a lifeline."""
 
 
 class Point(msgspec.Struct):
-    """A moment on one line that wants a place. `side` is where its text goes, 0 if it has none."""
+    """An event on a lifeline, to which `Heights` assigns `y`.
+
+    `side` is the side of its label (-1 left, 1 right, 0 none). `leaves` is True if it sends a
+    message. The point must lie at least `least` below the point `above`.
+    """
 
     ns: int
     order: int
@@ -35,7 +39,7 @@ class Point(msgspec.Struct):
 
 
 class Heights:
-    """Gives each moment its height, without turning any two around."""
+    """Assigns a y coordinate to each point, preserving their order in time."""
 
     def __init__(
         self, points: list[Point], from_ns: int, to_ns: int, delay_ns: float, top: float
@@ -80,7 +84,7 @@ class Heights:
         return least
 
     def at(self, ns: float) -> float:
-        """The height of any moment, between those that are known."""
+        """Return the y coordinate of any time, interpolating between the points."""
         below, y = self._known[0]
         if ns <= below:
             return y
@@ -95,7 +99,7 @@ class Heights:
 
 
 class Labels:
-    """Where something is written already, so that nothing is written over it."""
+    """A grid of the cells that labels already cover, used to keep new labels clear of them."""
 
     CELL = 6.0
 
@@ -105,7 +109,7 @@ class Labels:
     def place(
         self, choices: Iterable[tuple[float, float, float]], text: str, size: float = FONT
     ) -> tuple[float, float, float] | None:
-        """The first (x, y, degrees) whose text, centred there, covers no other; None if all do."""
+        """Claim and return the first (x, y, degrees) at which the centred text fits, or None."""
         for x, y, degrees in choices:
             cells = self._cells(x, y, degrees, width(text, size), size)
             if not cells & self._taken:
@@ -128,12 +132,12 @@ class Labels:
 
 
 def width(text: str, size: float = FONT) -> float:
-    """About how wide a text is, in pixels."""
+    """Return the approximate width of a text, in pixels."""
     return len(text) * size * WIDE
 
 
 def letters(count: int) -> list[str]:
-    """A, B ... Z, AA, AB ...: the tags of faults."""
+    """Return `count` fault tags, at most 702: A, B ... Z, AA, AB ..."""
     alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
     return [
         (alphabet[i // 26 - 1] if i >= 26 else "") + alphabet[i % 26]

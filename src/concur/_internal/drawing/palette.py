@@ -1,9 +1,10 @@
-"""Colours that stay apart for colour-blind readers, on light and on dark paper.
+"""A palette that colour-blind readers can distinguish, on light and dark backgrounds.
 
-Charts are drawn in the light theme's colours. In the report these become CSS variables, so one SVG
-serves both themes. The six hues maximise the smallest distance (CIE76: 29 on light, 24 on dark)
-with normal vision, protanopia, deuteranopia and tritanopia (Machado et al. 2009), at a contrast of
-at least 3.3 to the paper. After six protocols, hues come again with another dash.
+Charts are drawn in the light theme's colours. The report replaces these with CSS variables, so one
+SVG serves both themes. The six hues maximise the smallest pairwise distance (CIE76: 29 on light, 24
+on dark) under normal vision, protanopia, deuteranopia and tritanopia (Machado et al. 2009), with a
+contrast of at least 3.3 against the background. Beyond six protocols, the hues repeat with another
+dash pattern.
 """
 
 from importlib.resources import files
@@ -24,17 +25,17 @@ VARIABLES = {
     BASELINE: "--baseline",
     **{hue: f"--hue{i}" for i, hue in enumerate(HUES)},
 }
-"""The variable for each colour; `palette.css` gives the values for both themes."""
+"""The CSS variable for each colour. `palette.css` defines the values for both themes."""
 
 
 def style_of(name: str) -> str:
-    """A style sheet of ours, with the colours of both themes before it."""
+    """Return the named style sheet, preceded by the colour definitions of both themes."""
     folder = files("concur._internal.drawing")
     return "".join((folder / file).read_text("utf-8") for file in ("palette.css", name))
 
 
 class Look:
-    """How one protocol looks in every chart."""
+    """The colour, dash pattern and marker of one protocol, the same in every chart."""
 
     def __init__(self, place: int | None) -> None:
         if place is None:
@@ -51,12 +52,12 @@ class Look:
 
     @property
     def line(self) -> "Literal['-'] | tuple[float, tuple[float, ...]]":
-        """The dash as matplotlib takes it."""
+        """The dash pattern as a matplotlib line style."""
         return (0, self.dash) if self.dash else "-"
 
 
 def looks(baselines: "list[bool]") -> "list[Look]":
-    """One look for each protocol, in order: what is only a baseline is grey."""
+    """Return a style for each protocol, in order. Baselines are grey."""
     found, place = [], 0
     for baseline in baselines:
         found.append(Look(None if baseline else place))

@@ -15,7 +15,7 @@ from concur.simulate.network_files.toml import read_fields
 from concur.tables.text import open_text
 
 FILE_BYTES_MAX = BYTES_MAX
-"""A list of all pairs of 64 regions, with long names and a few more columns, takes half of it."""
+"""Twice the size of a list of all pairs of 64 regions, with long names and a few extra columns."""
 
 _TOML = re.compile(r"\s*(regions|rtt_ms)\s*=")
 

@@ -6,7 +6,7 @@ from concur.errors import BadInput
 from concur.tables.cells import shown
 
 DELAY_MS_MAX = 3_600_000.0
-"""An hour: Mars is 45 minutes away and back. Anything longer is a slip of the unit."""
+"""One hour. A round trip to Mars takes up to 45 minutes; anything longer is a wrong unit."""
 
 REGIONS_MAX = 64
 NAME_LENGTH_MAX = 64

@@ -24,7 +24,7 @@ _NAMING = "files named FROM-to-TO.txt or FROM/TO.txt"
 
 class _Ping(NamedTuple):
     where: str
-    folder: str  # empty for the top one
+    folder: str  # empty at the top level
     name: str  # of the file, without its extension
     host: str
     rtt_ms: float
@@ -110,7 +110,7 @@ def _ends(pings: list[_Ping]) -> list[tuple[str, str]]:
 
 
 def _split_names(pings: list[_Ping], separator: re.Pattern[str]) -> list[tuple[str, str]]:
-    """Return the two halves of every file name, or nothing if one has no two."""
+    """Split every file name in two. Return [] unless all have exactly two parts."""
     halves = [separator.split(ping.name) for ping in pings]
     return [(a, b) for a, b in halves] if all(len(two) == 2 for two in halves) else []
 

@@ -14,11 +14,11 @@ from concur.simulate.network_files.checks import (
 from concur.tables.cells import fold, listed
 
 INTRA_REGION_RTT_MS = 0.5
-"""The round trip within a region, where a file gives none: that of the `datacenter` preset."""
+"""The default round trip within a region, equal to that of the `datacenter` preset."""
 
 
 def find_region(name: str, regions: Sequence[str]) -> str | None:
-    """Return the region that is `name`, or else the only one that folds alike; None without."""
+    """Return the region equal to `name`, else the only one equal after `fold`, else None."""
     if name in regions:
         return name
     alike = [region for region in regions if fold(region) == fold(name)]
@@ -51,7 +51,7 @@ class RoundTrips:
         return known
 
     def add(self, where: str, source: str, target: str, rtt_ms: object) -> None:
-        """Record a round trip; None, or 0 within a region, leaves it open. Raises BadInput."""
+        """Record a round trip. None, or 0 within a region, means unknown. Raises BadInput."""
         if rtt_ms is None or (source == target and rtt_ms == 0 and rtt_ms is not False):
             return
         delay_ns = one_way_ns(where, rtt_ms)
@@ -71,7 +71,7 @@ class RoundTrips:
         for a, b in mirrored:
             if (b, a) not in known:
                 reject(where, f"nothing between {a!r} and {b!r}", "a round trip for every pair")
-        if 0 < len(mirrored) < len(pairs) // 2:  # a whole triangle is no surprise
+        if 0 < len(mirrored) < len(pairs) // 2:  # a missing triangle needs no note
             names = listed([f"{a} to {b}" for a, b in mirrored])
             note(f"no round trip for {names}; using the opposite direction")
         if intra_ns is None:

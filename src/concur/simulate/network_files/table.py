@@ -45,10 +45,10 @@ _UNIT_IN_TITLE = re.compile(r"(?:\bin |[(\[])(\w+)(?![\w-])")
 _UNIT_AFTER_REGION = re.compile(r"(.+?) *[(\[]([mµμn]s|us|s)[)\]]")
 
 _UNLABELLED, _UNNAMED_PAIRS, _MATRIX, _PAIRS = 100, 200, 300, 2000
-"""Ratings of a header. A row that could only start a malformed matrix gets less."""
+"""Scores of a candidate header row. A row that could only start a malformed matrix scores less."""
 
 Row = tuple[str, list[str]]
-"""Where a row is, for errors, and its cells."""
+"""A row's location, for error messages, and its cells."""
 
 
 def read_table(text: Text) -> dict[str, Any]:
@@ -78,7 +78,7 @@ def _score(header: list[str], below: Sequence[list[str]]) -> int:
 
 
 def _label_column(header: list[str], rows: Sequence[list[str]]) -> tuple[int, int]:
-    """Return the column that names the most headings, and how many it names."""
+    """Return the index of the column whose cells match the most headings, and that count."""
     names = {fold(_without_unit(cell)[0]) for cell in header if cell}
     counts = {}
     for at in (0, 1, len(header) - 1):  # first, after an index, or last
@@ -150,7 +150,7 @@ class _Reader:
     def _prepare(self, title: str, cells: Iterable[str]) -> None:
         """Take the unit from the heading of the delays, and the decimal mark from their cells."""
         name, unit_ns = heading(title)
-        # A corner such as "US" or "from us" is no unit.
+        # A corner cell such as "US" or "from us" does not mean microseconds.
         meant = re.search(_DELAY + "|time|value|avg|mean|med|p50|aver", name) or title[-1:] in ")]"
         if unit_ns and (meant or (not name and title != "US")):
             self.unit_ns = unit_ns
@@ -258,7 +258,7 @@ class _Reader:
         return label
 
     def _region_columns(self, label: int, labels: list[str]) -> dict[str, int]:
-        """Return the position of each region's column. Other columns are noted."""
+        """Return the position of each region's column, and note the columns that are ignored."""
         named = {fold(name) for name in labels if name}
         regions, positions, ignored = [], [], []
         for at, title in enumerate(self.header):
