@@ -62,7 +62,7 @@ def test_none_is_an_empty_schedule() -> None:
 
 
 @pytest.mark.parametrize(
-    ("spec", "says"),
+    ("spec", "message"),
     [
         ("", "unknown kind ''"),
         ("earthquake", "unknown kind 'earthquake'"),
@@ -79,10 +79,10 @@ def test_none_is_an_empty_schedule() -> None:
         ("crash,crash=2", "crash is named twice"),
     ],
 )
-def test_a_wrong_spec_is_refused_in_one_line(spec: str, says: str) -> None:
+def test_a_wrong_spec_is_refused_in_one_line(spec: str, message: str) -> None:
     with pytest.raises(BadInput) as refused:
         draw(spec)
-    assert says in str(refused.value)
+    assert message in str(refused.value)
     assert "\n" not in str(refused.value)
 
 
@@ -264,7 +264,7 @@ GOOD = '{"heal_at_s": 9, "faults": [{"fault": "Crash", "at_s": 1, "for_s": 2, "h
 
 
 @pytest.mark.parametrize(
-    ("was", "becomes", "says"),
+    ("was", "becomes", "message"),
     [
         ("Crash", "Flood", "Flood"),
         ('"r1"', '"r7"', "no host 'r7'"),
@@ -279,7 +279,7 @@ GOOD = '{"heal_at_s": 9, "faults": [{"fault": "Crash", "at_s": 1, "for_s": 2, "h
     ],
 )
 def test_a_wrong_file_is_refused_in_one_line(
-    tmp_path: Path, was: str, becomes: str, says: str
+    tmp_path: Path, was: str, becomes: str, message: str
 ) -> None:
     path = tmp_path / "faults.json"
     path.write_text(GOOD)
@@ -287,7 +287,7 @@ def test_a_wrong_file_is_refused_in_one_line(
     path.write_text(GOOD.replace(was, becomes))
     with pytest.raises(BadInput) as refused:
         draw(str(path))
-    assert says in str(refused.value)
+    assert message in str(refused.value)
     assert str(path) in str(refused.value)
     assert "\n" not in str(refused.value)
 
@@ -305,7 +305,7 @@ def test_a_schedule_written_by_hand_is_checked_too() -> None:
 
 
 def test_lines_tell_the_story_in_order_of_time() -> None:
-    told = Schedule(
+    given = Schedule(
         (
             Loss(at_s=5, for_s=1, rate=0.1),
             Crash(at_s=2, host="leader"),
@@ -315,7 +315,7 @@ def test_lines_tell_the_story_in_order_of_time() -> None:
         heal_at_s=8.0,
         core=("r1", "r2"),
     )
-    assert told.lines() == [
+    assert given.lines() == [
         "    2.000 s  crash of the leader, until healed",
         "    2.500 s  clock of c1 jumps by -1 s",
         "    3.000 s  partition r1 | r2 r3, for 0.5 s",

@@ -89,13 +89,13 @@ def test_an_episode_that_is_unknown_or_impossible_is_rejected():
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [('{"faults": ' + "[" * 100_000, "nested too deeply"), (" " * (17 << 20), "too large")],
     ids=["deep", "large"],
 )
-def test_a_schedule_file_is_read_within_limits(text, says, tmp_path):
+def test_a_schedule_file_is_read_within_limits(text, message, tmp_path):
     (tmp_path / "s.json").write_text(text)
-    with pytest.raises(BadInput, match=says):
+    with pytest.raises(BadInput, match=message):
         read_schedule(tmp_path / "s.json")
 
 

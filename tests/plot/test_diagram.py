@@ -34,7 +34,7 @@ def arrow(source: str, target: str, sent_us: int, took_us: int, **more: object) 
     )  # type: ignore[arg-type] # fmt: skip
 
 
-def told(arrows: list[Arrow], marks: list[Mark] | None = None, **more: object) -> Told:
+def contents(arrows: list[Arrow], marks: list[Mark] | None = None, **more: object) -> Told:
     nodes = tuple((f"r{i}", f"r{i}") for i in range(1, 6))
     fields: dict[str, object] = {
         "nodes": nodes, "from_ns": 0, "to_ns": 2_000_000, "steps": (1, 99), "arrows": arrows,
@@ -63,7 +63,7 @@ def ways(svg: str) -> list[tuple[float, float, float, float]]:
 
 def test_heights_keep_the_order_of_time() -> None:
     arrows = crowd(120)
-    drawn = ways(draw(told(arrows), title="crowd"))
+    drawn = ways(draw(contents(arrows), title="crowd"))
     assert len(drawn) == len(arrows)
     moments = [(a.sent_ns, y) for a, (_, y, _, _) in zip(arrows, drawn, strict=True)]
     moments += [(a.arrived_ns, y) for a, (_, _, _, y) in zip(arrows, drawn, strict=True)]
@@ -72,7 +72,7 @@ def test_heights_keep_the_order_of_time() -> None:
 
 
 def test_what_is_written_covers_nothing_else_that_is_written() -> None:
-    svg = draw(told(crowd(120)), title="crowd")
+    svg = draw(contents(crowd(120)), title="crowd")
     texts = re.findall(
         r'<text x="([-\d.]+)" y="([-\d.]+)" text-anchor="middle" '
         r'transform="rotate\(([-\d.]+) [-\d. ]+\)">([^<]+)<',
@@ -98,7 +98,7 @@ def test_what_is_written_covers_nothing_else_that_is_written() -> None:
 
 def test_a_quiet_stretch_is_cut_short_and_says_so() -> None:
     early, late = arrow("r1", "r2", 0, 100), arrow("r2", "r1", 900_000, 100)
-    svg = draw(told([early, late], to_ns=901_000_000), title="quiet")
+    svg = draw(contents([early, late], to_ns=901_000_000), title="quiet")
     (_, _, _, below), (_, above, _, _) = ways(svg)
     assert 20 < above - below < 60
     assert '<path class="quiet"' in svg
@@ -113,7 +113,7 @@ def test_lost_copied_and_unfinished_messages_look_different() -> None:
         arrow("r1", "r2", 1900, 300),
         arrow("r1", "r1", 500, 50),
     ]
-    svg = draw(told(arrows), title="kinds")
+    svg = draw(contents(arrows), title="kinds")
     kinds = re.findall(r'<g class="([\w ]+)"><title>what it was</title><path', svg)
     assert kinds == ["arrow", "lost", "copy", "arrow beyond", "arrow"]
     heads = svg.count('class="head"')
@@ -122,7 +122,7 @@ def test_lost_copied_and_unfinished_messages_look_different() -> None:
 
 def test_many_faults_at_a_time_stand_side_by_side_and_inside_the_picture() -> None:
     faults = [FaultSpan(0.0001 * i, 0.002, f"fault number {i} of many") for i in range(15)]
-    svg = draw(told([arrow("r1", "r2", 0, 100)], faults=faults), title="faults")
+    svg = draw(contents([arrow("r1", "r2", 0, 100)], faults=faults), title="faults")
     bars = re.findall(r'class="fault" x="([\d.]+)"', svg)
     assert len(set(bars)) == 15
     high = float(re.findall(r' height="([\d.]+)"', svg)[0])
@@ -135,7 +135,7 @@ def test_many_faults_at_a_time_stand_side_by_side_and_inside_the_picture() -> No
 def test_everything_from_outside_is_escaped() -> None:
     mark = Mark("seen", "r1", 1000, 1, NASTY, NASTY)
     svg = draw(
-        told(
+        contents(
             [arrow("r1", "r2", 0, 100)],
             [mark],
             leading=[Span("r1", 0, NEVER, NASTY)],
@@ -151,7 +151,7 @@ def test_everything_from_outside_is_escaped() -> None:
 def test_every_colour_of_a_diagram_is_given_for_both_themes() -> None:
     style = style_of("diagram.css")
     light, dark = style.partition("\ntext {")[0].split("@media (prefers-color-scheme: dark)")
-    svg = draw(told(crowd(5)), title="colours")
+    svg = draw(contents(crowd(5)), title="colours")
     used = set(re.findall(r"var\((--\w+)\)", svg + style))
     for variable in used:
         assert f"{variable}: #" in light

@@ -39,7 +39,7 @@ from concur.simulate.world import World
 from tests.faults.solo import NEAR, Claims, Solo
 
 
-class Careless(Claims):
+class Diskless(Claims):
     """Keeps nothing on disk, and says so."""
 
     tags = Tags(durable=False, leader=True)
@@ -61,12 +61,12 @@ def world(protocol: Solo | None = None, replicas: int = 3) -> World:
     return made
 
 
-def inflict(stage: World, fault: Fault, heal_at_s: float = 100.0) -> None:
-    stage.apply(Schedule((fault,), heal_at_s))
+def inject(cluster: World, fault: Fault, heal_at_s: float = 100.0) -> None:
+    cluster.apply(Schedule((fault,), heal_at_s))
 
 
-def until(stage: World, time_s: float) -> None:
-    stage.run(round(time_s * SECOND))
+def until(cluster: World, time_s: float) -> None:
+    cluster.run(round(time_s * SECOND))
 
 
 def run(*faults: Fault, protocol: Solo | None = None, **options: Any) -> Simulation:
@@ -89,67 +89,67 @@ def run(*faults: Fault, protocol: Solo | None = None, **options: Any) -> Simulat
 
 
 def test_a_crashed_host_is_down_until_the_fault_ends() -> None:
-    stage = world()
-    inflict(stage, Crash(at_s=1, for_s=2, host="r2"))
-    until(stage, 0.9)
-    assert stage.is_up("r2")
-    until(stage, 2.9)
-    assert not stage.is_up("r2")
-    until(stage, 3.1)
-    assert stage.is_up("r2")
-    assert stage.places["r2"].incarnation == 2
+    cluster = world()
+    inject(cluster, Crash(at_s=1, for_s=2, host="r2"))
+    until(cluster, 0.9)
+    assert cluster.is_up("r2")
+    until(cluster, 2.9)
+    assert not cluster.is_up("r2")
+    until(cluster, 3.1)
+    assert cluster.is_up("r2")
+    assert cluster.places["r2"].incarnation == 2
 
 
 def test_a_crash_without_an_end_lasts_until_the_healing() -> None:
-    stage = world()
-    inflict(stage, Crash(at_s=1, host="r2"), heal_at_s=50)
-    until(stage, 49)
-    assert not stage.is_up("r2")
-    until(stage, 51)
-    assert stage.is_up("r2")
+    cluster = world()
+    inject(cluster, Crash(at_s=1, host="r2"), heal_at_s=50)
+    until(cluster, 49)
+    assert not cluster.is_up("r2")
+    until(cluster, 51)
+    assert cluster.is_up("r2")
 
 
 def test_faults_after_the_healing_do_not_happen() -> None:
-    stage = world()
-    stage.apply(Schedule((Crash(at_s=6, for_s=1, host="r2"),), 5.0))
-    until(stage, 6.5)
-    assert stage.is_up("r2")
+    cluster = world()
+    cluster.apply(Schedule((Crash(at_s=6, for_s=1, host="r2"),), 5.0))
+    until(cluster, 6.5)
+    assert cluster.is_up("r2")
 
 
 def test_the_leader_is_whoever_was_last_seen_to_become_one() -> None:
-    stage = world()
-    stage.leader = "r3"
-    assert Crash(at_s=0, host="leader").begin(stage) == "r3"
-    assert Crash(at_s=0, host="leader").begin(stage) == "r1", "r3 is down, r1 is the first up"
+    cluster = world()
+    cluster.leader = "r3"
+    assert Crash(at_s=0, host="leader").begin(cluster) == "r3"
+    assert Crash(at_s=0, host="leader").begin(cluster) == "r1", "r3 is down, r1 is the first up"
 
 
 def test_a_crash_of_who_is_down_leaves_the_restart_to_the_first() -> None:
-    stage = world()
-    stage.apply(
+    cluster = world()
+    cluster.apply(
         Schedule((Crash(at_s=1, for_s=5, host="r2"), Crash(at_s=2, for_s=1, host="r2")), 50.0)
     )
-    until(stage, 5.5)
-    assert not stage.is_up("r2")
-    assert stage.count["withheld: Crash"] == 1
-    until(stage, 6.5)
-    assert stage.is_up("r2")
+    until(cluster, 5.5)
+    assert not cluster.is_up("r2")
+    assert cluster.count["withheld: Crash"] == 1
+    until(cluster, 6.5)
+    assert cluster.is_up("r2")
 
 
 def test_a_blackout_stops_all_replicas_and_no_client() -> None:
-    stage = world()
-    inflict(stage, Blackout(at_s=1, for_s=1))
-    until(stage, 1.5)
-    assert [host for host in stage.all_hosts() if stage.is_up(host)] == ["c1", "c2"]
-    until(stage, 2.5)
-    assert all(stage.is_up(host) for host in stage.all_hosts())
+    cluster = world()
+    inject(cluster, Blackout(at_s=1, for_s=1))
+    until(cluster, 1.5)
+    assert [host for host in cluster.all_hosts() if cluster.is_up(host)] == ["c1", "c2"]
+    until(cluster, 2.5)
+    assert all(cluster.is_up(host) for host in cluster.all_hosts())
 
 
 def test_only_a_core_comes_back_if_there_is_one() -> None:
-    stage = world()
-    crashes = tuple(Crash(at_s=1, host=host) for host in stage.replica_hosts)
-    stage.apply(Schedule(crashes, 5.0, ("r1", "r3")))
-    until(stage, 20)
-    assert [host for host in stage.replica_hosts if stage.is_up(host)] == ["r1", "r3"]
+    cluster = world()
+    crashes = tuple(Crash(at_s=1, host=host) for host in cluster.replica_hosts)
+    cluster.apply(Schedule(crashes, 5.0, ("r1", "r3")))
+    until(cluster, 20)
+    assert [host for host in cluster.replica_hosts if cluster.is_up(host)] == ["r1", "r3"]
 
 
 def test_what_was_answered_survives_crashes_blackouts_and_torn_writes() -> None:
@@ -166,25 +166,25 @@ def test_what_was_answered_survives_crashes_blackouts_and_torn_writes() -> None:
 
 
 def test_a_torn_write_waits_for_a_sync_and_a_restart_takes_it_back() -> None:
-    stage = world()
-    inflict(stage, TornWrite(at_s=1, for_s=1, host="r1"))
-    until(stage, 1.5)
-    assert stage.is_up("r1"), "nothing was written, so no write was torn"
-    assert stage.hosts["r1"].tear
-    until(stage, 2.5)
-    assert not stage.hosts["r1"].tear
+    cluster = world()
+    inject(cluster, TornWrite(at_s=1, for_s=1, host="r1"))
+    until(cluster, 1.5)
+    assert cluster.is_up("r1"), "nothing was written, so no write was torn"
+    assert cluster.hosts["r1"].tear
+    until(cluster, 2.5)
+    assert not cluster.hosts["r1"].tear
 
 
 def test_a_pause_ends_by_itself_or_at_the_healing() -> None:
-    stage = world()
-    inflict(stage, Pause(at_s=1, for_s=2, host="r1"), heal_at_s=2)
-    until(stage, 1.5)
-    assert stage.hosts["r1"].free_at == pytest.approx(2 * SECOND, abs=10)
+    cluster = world()
+    inject(cluster, Pause(at_s=1, for_s=2, host="r1"), heal_at_s=2)
+    until(cluster, 1.5)
+    assert cluster.hosts["r1"].free_at == pytest.approx(2 * SECOND, abs=10)
 
 
 def test_slowness_adds_up_and_is_taken_back() -> None:
-    stage = world()
-    stage.apply(
+    cluster = world()
+    cluster.apply(
         Schedule(
             (
                 SlowNode(at_s=1, for_s=3, host="r1", factor=10),
@@ -196,8 +196,8 @@ def test_slowness_adds_up_and_is_taken_back() -> None:
     )
     seen = []
     for time_s in (0.5, 1.5, 2.5, 3.5, 4.5):
-        until(stage, time_s)
-        seen.append((stage.hosts["r1"].slow, stage.hosts["r1"].disk_slow))
+        until(cluster, time_s)
+        seen.append((cluster.hosts["r1"].slow, cluster.hosts["r1"].disk_slow))
     assert seen == [(1, 1), (10, 50), (14, 1), (10, 1), (1, 1)]
 
 
@@ -215,65 +215,67 @@ def test_nobody_knows_what_came_of_a_crashed_clients_command() -> None:
 
 
 def test_a_wiped_host_starts_as_such_and_again_until_something_is_durable() -> None:
-    stage = world()
-    inflict(stage, Wipe(at_s=1, for_s=1, host="r2"))
-    until(stage, 3)
-    assert (stage.count["wiped"], stage.count["restarts"]) == (1, 0)
-    stage.crash("r2")
-    stage.restart("r2")
-    assert (stage.count["wiped"], stage.count["restarts"]) == (2, 0)
-    stage.crash("r3")
-    stage.restart("r3")
-    assert (stage.count["wiped"], stage.count["restarts"]) == (2, 1)
+    cluster = world()
+    inject(cluster, Wipe(at_s=1, for_s=1, host="r2"))
+    until(cluster, 3)
+    assert (cluster.count["wiped"], cluster.count["restarts"]) == (1, 0)
+    cluster.crash("r2")
+    cluster.restart("r2")
+    assert (cluster.count["wiped"], cluster.count["restarts"]) == (2, 0)
+    cluster.crash("r3")
+    cluster.restart("r3")
+    assert (cluster.count["wiped"], cluster.count["restarts"]) == (2, 1)
 
 
 def test_a_wipe_that_healing_ends_is_a_wipe() -> None:
-    stage = world()
-    inflict(stage, Wipe(at_s=1, host="r2"), heal_at_s=3)
-    until(stage, 4)
-    assert (stage.count["wiped"], stage.count["restarts"]) == (1, 0)
+    cluster = world()
+    inject(cluster, Wipe(at_s=1, host="r2"), heal_at_s=3)
+    until(cluster, 4)
+    assert (cluster.count["wiped"], cluster.count["restarts"]) == (1, 0)
 
 
 def test_a_wipe_takes_disk_and_snapshot() -> None:
     simulation = run(protocol=Solo())
-    stage = simulation.world_
-    place = stage.places["r1"]
+    cluster = simulation.world_
+    place = cluster.places["r1"]
     place.settle()
     assert place.image
-    stage.crash("r1", wiped=True)
+    cluster.crash("r1", wiped=True)
     assert not place.image
     assert not place.saved
 
 
 def test_no_more_disks_are_lost_than_the_protocol_can_recover_from() -> None:
-    stage = world(replicas=5)
-    assert [stage.may_lose(host, disk=True) for host in ("r1", "r2", "r3")] == [True] * 3
-    stage.crash("r1", wiped=True)
-    stage.restart("r1")
-    stage.crash("r2", wiped=True)
-    assert not stage.may_lose("r3", disk=True)
-    assert stage.may_lose("r3", disk=False)
-    assert stage.may_lose("r1", disk=True), "it has lost its disk already"
-    stage.observe(stage.places["r1"], Observe("recovered", ()), stage.now)
-    assert stage.count["wiped replicas recovered"] == 1
-    assert stage.may_lose("r3", disk=True)
+    cluster = world(replicas=5)
+    assert [cluster.may_lose(host, disk=True) for host in ("r1", "r2", "r3")] == [True] * 3
+    cluster.crash("r1", wiped=True)
+    cluster.restart("r1")
+    cluster.crash("r2", wiped=True)
+    assert not cluster.may_lose("r3", disk=True)
+    assert cluster.may_lose("r3", disk=False)
+    assert cluster.may_lose("r1", disk=True), "it has lost its disk already"
+    cluster.observe(cluster.places["r1"], Observe("recovered", ()), cluster.now)
+    assert cluster.count["wiped replicas recovered"] == 1
+    assert cluster.may_lose("r3", disk=True)
 
 
 def test_a_wipe_that_could_lose_what_is_committed_is_withheld() -> None:
-    stage = world()
-    stage.apply(Schedule((Wipe(at_s=1, for_s=1, host="r1"), Wipe(at_s=3, for_s=1, host="r2")), 9.0))
-    until(stage, 5)
-    assert stage.count["fault: Wipe"] == 1
-    assert stage.count["withheld: Wipe"] == 1
-    assert stage.count["restarts"] == 0
+    cluster = world()
+    cluster.apply(
+        Schedule((Wipe(at_s=1, for_s=1, host="r1"), Wipe(at_s=3, for_s=1, host="r2")), 9.0)
+    )
+    until(cluster, 5)
+    assert cluster.count["fault: Wipe"] == 1
+    assert cluster.count["withheld: Wipe"] == 1
+    assert cluster.count["restarts"] == 0
 
 
 def test_the_crash_of_a_replica_without_a_disk_counts_as_a_lost_disk() -> None:
-    stage = world(Careless())
-    assert Crash(at_s=0, host="r1").begin(stage) == "r1"
-    assert Crash(at_s=0, host="r2").begin(stage) is None
-    assert Blackout(at_s=0).begin(stage) is None
-    assert Crash(at_s=0, host="c1").begin(stage) == "c1"
+    cluster = world(Diskless())
+    assert Crash(at_s=0, host="r1").begin(cluster) == "r1"
+    assert Crash(at_s=0, host="r2").begin(cluster) is None
+    assert Blackout(at_s=0).begin(cluster) is None
+    assert Crash(at_s=0, host="c1").begin(cluster) == "c1"
 
 
 def test_who_cannot_recover_loses_no_disk_even_if_a_schedule_says_so() -> None:
@@ -284,9 +286,9 @@ def test_who_cannot_recover_loses_no_disk_even_if_a_schedule_says_so() -> None:
 # --- the network ------------------------------------------------------------------------------
 
 
-def blocked(stage: World) -> set[tuple[str, str]]:
-    hosts = stage.all_hosts()
-    return {(a, b) for a in hosts for b in hosts if a != b and stage.link(a, b, False).blocked}
+def blocked(cluster: World) -> set[tuple[str, str]]:
+    hosts = cluster.all_hosts()
+    return {(a, b) for a in hosts for b in hosts if a != b and cluster.link(a, b, False).blocked}
 
 
 def both(*pairs: tuple[str, str]) -> set[tuple[str, str]]:
@@ -325,29 +327,29 @@ def both(*pairs: tuple[str, str]) -> set[tuple[str, str]]:
     ids=lambda value: "" if isinstance(value, set | frozenset) else str(value),
 )
 def test_what_a_partition_cuts_it_restores(fault: Fault, expected: set[tuple[str, str]]) -> None:
-    stage = world()
-    stage.leader = "r3"
-    begun = fault.begin(stage)
-    assert blocked(stage) == expected
-    stage.leader = "r2"
-    fault.end(stage, begun)
-    assert blocked(stage) == set()
+    cluster = world()
+    cluster.leader = "r3"
+    state = fault.begin(cluster)
+    assert blocked(cluster) == expected
+    cluster.leader = "r2"
+    fault.end(cluster, state)
+    assert blocked(cluster) == set()
 
 
 def test_partitions_that_overlap_end_one_by_one() -> None:
-    stage = world()
+    cluster = world()
     first = Partition(at_s=0, groups=(("r1",), ("r2",)))
     second = Isolation(at_s=0, host="r1", clients=False)
-    a, b = first.begin(stage), second.begin(stage)
-    first.end(stage, a)
-    assert blocked(stage) == both(("r1", "r2"), ("r1", "r3"))
-    second.end(stage, b)
-    assert blocked(stage) == set()
+    a, b = first.begin(cluster), second.begin(cluster)
+    first.end(cluster, a)
+    assert blocked(cluster) == both(("r1", "r2"), ("r1", "r3"))
+    second.end(cluster, b)
+    assert blocked(cluster) == set()
 
 
 def test_rates_add_up_and_vanish_to_the_last_bit() -> None:
-    stage = world()
-    link = stage.link("r1", "r2", False)
+    cluster = world()
+    link = cluster.link("r1", "r2", False)
     noise = (
         Loss(at_s=0, rate=0.1),
         Loss(at_s=0, rate=0.3),
@@ -356,12 +358,12 @@ def test_rates_add_up_and_vanish_to_the_last_bit() -> None:
         Loss(at_s=0, rate=0.05),
     )
     for fault in noise:
-        fault.begin(stage)
+        fault.begin(cluster)
     assert not link.plain
-    assert stage.loss == pytest.approx(0.45)
+    assert cluster.loss == pytest.approx(0.45)
     for fault in (noise[2], noise[0], noise[4], noise[1], noise[3]):
-        fault.end(stage, True)
-    assert (stage.loss, stage.duplicate, stage.reorder, stage.late_ns) == (0, 0, 0, 0)
+        fault.end(cluster, True)
+    assert (cluster.loss, cluster.duplicate, cluster.reorder, cluster.late_ns) == (0, 0, 0, 0)
     assert link.plain
 
 
@@ -387,25 +389,25 @@ def test_a_fault_is_counted_when_it_has_an_effect(fault: Fault, key: str) -> Non
 
 
 def test_copies_come_up_to_late_s_late() -> None:
-    stage = world()
-    Duplication(at_s=0, rate=1.0, late_s=5.0).begin(stage)
-    link = stage.link("r1", "r2", False)
+    cluster = world()
+    Duplication(at_s=0, rate=1.0, late_s=5.0).begin(cluster)
+    link = cluster.link("r1", "r2", False)
     gaps = []
     for _ in range(200):
-        first, second = link.arrivals(stage, 0, 100)
+        first, second = link.arrivals(cluster, 0, 100)
         gaps.append(second - first)
     assert 0 < min(gaps) < SECOND
     assert 4 * SECOND < max(gaps) < 5.5 * SECOND
 
 
 def test_a_slow_link_is_slower_by_what_it_says() -> None:
-    stage = world()
-    link = stage.link("r1", "c1", False)
+    cluster = world()
+    link = cluster.link("r1", "c1", False)
     fault = SlowLink(at_s=0, host="c1", extra_s=3.0)
-    begun = fault.begin(stage)
-    assert min(link.arrivals(stage, 0, 0)) > 3 * SECOND
-    assert stage.link("c1", "r2", False).extra_ns == 3 * SECOND
-    fault.end(stage, begun)
+    state = fault.begin(cluster)
+    assert min(link.arrivals(cluster, 0, 0)) > 3 * SECOND
+    assert cluster.link("c1", "r2", False).extra_ns == 3 * SECOND
+    fault.end(cluster, state)
     assert link.plain
 
 
@@ -426,8 +428,8 @@ def test_a_fault_taken_away_leaves_the_delays_of_the_others() -> None:
 
 
 def test_skew_is_taken_back_and_a_jump_is_not() -> None:
-    stage = world()
-    stage.apply(
+    cluster = world()
+    cluster.apply(
         Schedule(
             (
                 ClockSkew(at_s=1, for_s=1, host="r1", offset_s=60),
@@ -438,19 +440,19 @@ def test_skew_is_taken_back_and_a_jump_is_not() -> None:
     )
     offsets = []
     for time_s in (0.5, 1.5, 2.5, 3.5, 20):
-        until(stage, time_s)
-        offsets.append(stage.hosts["r1"].offset_ns / SECOND)
+        until(cluster, time_s)
+        offsets.append(cluster.hosts["r1"].offset_ns / SECOND)
     assert offsets == [0, 60, 0, -0.5, -0.5]
 
 
 def test_drift_moves_all_clocks_steadily_and_what_it_gained_stays() -> None:
-    stage = world()
-    host, place = stage.hosts["r1"], stage.places["r1"]
-    inflict(stage, ClockDrift(at_s=10, for_s=10, host="r1", drift_ppm=200))
+    cluster = world()
+    host, place = cluster.hosts["r1"], cluster.places["r1"]
+    inject(cluster, ClockDrift(at_s=10, for_s=10, host="r1", drift_ppm=200))
     seen = []
     for tenth in range(0, 300):
-        until(stage, tenth / 10)
-        host.clock = stage.now
+        until(cluster, tenth / 10)
+        host.clock = cluster.now
         seen.append((place.uptime(), place.now()))
     assert seen == sorted(seen)
     assert seen[100] == (10 * SECOND, 10 * SECOND)
@@ -460,16 +462,16 @@ def test_drift_moves_all_clocks_steadily_and_what_it_gained_stays() -> None:
 
 
 def test_uptime_never_runs_back_whatever_the_drift() -> None:
-    stage = world()
-    host, place = stage.hosts["r1"], stage.places["r1"]
+    cluster = world()
+    host, place = cluster.hosts["r1"], cluster.places["r1"]
     draws = Stream(3, "drift test")
     last = 0
     for step in range(500):
-        until(stage, step / 10)
-        host.clock = max(host.clock, stage.now + draws.below(1_000_000))
+        until(cluster, step / 10)
+        host.clock = max(host.clock, cluster.now + draws.below(1_000_000))
         assert place.uptime() >= last
         last = place.uptime()
-        stage.shift_clock("r1", draws.between(-SECOND, SECOND), draws.between(-100, 100))
+        cluster.shift_clock("r1", draws.between(-SECOND, SECOND), draws.between(-100, 100))
 
 
 # --- faults as values --------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from concur.errors import BadInput
 if TYPE_CHECKING:
     from concur.base import Protocol
     from concur.node import Config
-    from concur.plot.recorder import Bound, Witness
+    from concur.plot.recorder import Bound
     from concur.simulate.trace import Header, Replay
 
 EXAMPLES = """Examples:
@@ -157,8 +157,8 @@ def replay(
     Exit status 1 if the run differs from its trace, unless a diagram was drawn from the file.
     """
     from concur.cli.terminal import err, print_json
-    from concur.plot.recorded import FileWitness
-    from concur.plot.recorder import Witness
+    from concur.plot.recorded import TraceFileRecorder
+    from concur.plot.recorder import DiagramRecorder
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
     from concur.verify.counterexamples.files import is_story
@@ -190,37 +190,37 @@ def replay(
     given = _protocol(protocol)
     last: deque[bytes] = deque(maxlen=steps)
     reads_file = diagram is not None or steps > 0 or stop_at is not None
-    obstacle = _obstacle(header, given) if reads_file else ""
+    obstacle = _why_not_runnable(header, given) if reads_file else ""
     if not obstacle:
         _check_show(header, given, show or [])
-    first, until = _part(begin, end)
+    first, until = _range(begin, end)
     chosen, hidden = _names("--nodes", nodes), _names("--hide", hide)
-    witness = Witness(begin=first, end=until, nodes=chosen, hide=hidden)
+    collector = DiagramRecorder(begin=first, end=until, nodes=chosen, hide=hidden)
     if diagram is not None:
         _check_diagram(diagram, trace)
         if not obstacle:
             _check_nodes(header, given, chosen)
-        _check_part(trace, stop_at, first, until)
+        _check_range(trace, stop_at, first, until)
     if obstacle:
         done = Replay(header, 0, False, f"from the start, it cannot be run: {obstacle}", None)
     else:
-        recorder = Recorder if diagram is None else witness.attend
+        recorder = Recorder if diagram is None else collector.with_sink
         done = run(trace, stop_at=stop_at, protocol=given, on_step=last.append, recorder=recorder)
     from_file = _read(trace, stop_at, steps) if reads_file and not done.same else None
     shown = from_file.last if from_file else list(last)
     states = {name: _state(done, name) for name in show or () if done.same}
     if diagram is not None:
         if not done.same:
-            witness = FileWitness(begin=first, end=until, nodes=chosen, hide=hidden)
-            witness.read(trace, header, stop_at)
-        _draw(done, witness, diagram)
+            collector = TraceFileRecorder(begin=first, end=until, nodes=chosen, hide=hidden)
+            collector.read(trace, header, stop_at)
+        _draw(done, collector, diagram)
     if json:
         found = _as_json(done, states, shown, from_file)
         print_json(found if diagram is None else found | {"diagram": str(diagram)})
     else:
         _print(done, states, shown, stop_at, from_file)
     if show and not done.same:
-        err().print(f"concur: {_no_state(done)}", soft_wrap=True)
+        err().print(f"concur: {_no_state_message(done)}", soft_wrap=True)
     if diagram is not None and not json:
         source = "" if done.same else ", drawn from the trace file"
         err().print(f"wrote {diagram}{source}", soft_wrap=True)
@@ -245,7 +245,7 @@ def _protocol(name: str | None) -> "Protocol | None":
 # --- a run that has changed -----------------------------------------------------------------------
 
 
-def _obstacle(header: "Header", given: "Protocol | None") -> str:
+def _why_not_runnable(header: "Header", given: "Protocol | None") -> str:
     """Return why the header can no longer be run, such as a renamed parameter; "" if it can."""
     from concur.simulate.trace import simulation_of, workload_of
 
@@ -274,7 +274,7 @@ def _read(trace: Path, stop_at: int | None, keep: int) -> FromFile:
     return FromFile(steps, times[-1] if times else 0, list(last) if keep else [])
 
 
-def _no_state(done: "Replay") -> str:
+def _no_state_message(done: "Replay") -> str:
     what = "--show: a trace does not hold the state of nodes, and this run differs from it"
     if not done.steps:
         return f"{what} from the start"
@@ -306,7 +306,7 @@ def _check_diagram(diagram: Path, trace: Path) -> None:
         raise BadInput(f"--diagram {diagram}: expected the name of an SVG file, as in run.svg")
 
 
-def _part(begin: str | None, end: str | None) -> "tuple[Bound | None, Bound | None]":
+def _range(begin: str | None, end: str | None) -> "tuple[Bound | None, Bound | None]":
     first, last = _bound("--from", begin), _bound("--to", end)
     if first and last:
         backwards = (
@@ -319,7 +319,7 @@ def _part(begin: str | None, end: str | None) -> "tuple[Bound | None, Bound | No
     return first, last
 
 
-def _check_part(
+def _check_range(
     trace: Path, stop_at: int | None, first: "Bound | None", last: "Bound | None"
 ) -> None:
     """Raise BadInput if `--from`, or a step in `--to`, lies beyond the trace or `--stop-at`."""
@@ -337,13 +337,13 @@ def _check_part(
 
 
 def _check_nodes(header: "Header", given: "Protocol | None", names: tuple[str, ...]) -> None:
-    from concur.plot.recorder import CLIENTS, refuse_node
+    from concur.plot.recorder import CLIENTS, reject_node
 
     config = _config(header, given)
     known = [id for _, ids in config.roles for id in ids]
     for name in names:
         if name != CLIENTS and name not in known:
-            refuse_node(name, known, config.role("client"))
+            reject_node(name, known, config.role("client"))
 
 
 def _check_show(header: "Header", given: "Protocol | None", names: list[str]) -> None:
@@ -388,23 +388,23 @@ def _names(option: str, lists: list[str] | None) -> tuple[str, ...]:
     return names
 
 
-def _draw(done: "Replay", witness: "Witness", path: Path) -> None:
+def _draw(done: "Replay", collector: "DiagramRecorder", path: Path) -> None:
     from concur.plot.diagram import draw, write_diagram
 
-    told = witness.told()
+    data = collector.contents()
     header = done.header
     title = (
-        f"{header.protocol}, seed {header.seed}: {told.from_ns / 1e9:.6f} to "
-        f"{told.to_ns / 1e9:.6f} s, steps {told.steps[0]} to {told.steps[1]}"
+        f"{header.protocol}, seed {header.seed}: {data.from_ns / 1e9:.6f} to "
+        f"{data.to_ns / 1e9:.6f} s, steps {data.steps[0]} to {data.steps[1]}"
     )
     facts = [f"{header.replicas} replicas and {_clients(header)} on {header.network.name}"]
     if not done.same:
         facts.append("drawn from the trace file, because the run has changed")
-    if told.hidden:
-        hidden = ", ".join(f"{count} {name}" for name, count in sorted(told.hidden.items()))
+    if data.hidden:
+        hidden = ", ".join(f"{count} {name}" for name, count in sorted(data.hidden.items()))
         facts.append(f"not shown: {hidden}")
     facts.append("time runs down, and not to scale")
-    write_diagram(draw(told, title=title, note="; ".join(facts) + "."), path)
+    write_diagram(draw(data, title=title, note="; ".join(facts) + "."), path)
 
 
 def _clients(header: "Header") -> str:

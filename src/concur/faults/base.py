@@ -2,7 +2,7 @@
 
 A fault is an immutable value that states what fails, where, when and for how long. A schedule
 (`concur.faults.schedule`) is a list of faults plus the time at which all of them are healed. Faults
-act only through `Stage`, so the catalogue (`concur.faults.catalogue`) depends on no driver.
+act only through `FaultTarget`, so the catalogue (`concur.faults.catalogue`) depends on no driver.
 """
 
 import typing
@@ -19,7 +19,7 @@ FOLLOWER = "follower-"
 """Prefix of the symbolic host names `follower-1`, `follower-2` ...: the other servers, in order."""
 
 
-class Stage(typing.Protocol):
+class FaultTarget(typing.Protocol):
     """The operations that faults perform on a cluster. A host is named after its first node."""
 
     leader: str
@@ -105,11 +105,11 @@ class Fault(msgspec.Struct, frozen=True, tag=True, tag_field="fault", kw_only=Tr
     at_s: float
     for_s: float = 0.0
 
-    def begin(self, stage: Stage) -> object:
+    def begin(self, cluster: FaultTarget) -> object:
         """Inject the fault. Return the state that `end` needs, or None if it was not injected."""
         raise NotImplementedError
 
-    def end(self, stage: Stage, begun: object) -> None:
+    def end(self, cluster: FaultTarget, state: object) -> None:
         """Undo the fault. Called once, at the latest when the schedule heals."""
 
 
@@ -118,18 +118,18 @@ def followers(count: int) -> tuple[str, ...]:
     return tuple(f"{FOLLOWER}{number}" for number in range(1, count + 1))
 
 
-def resolve(stage: Stage, host: str) -> str:
+def resolve(cluster: FaultTarget, host: str) -> str:
     """Return the host that a possibly symbolic name refers to now, or "" if there is none.
 
     `leader` is the host last observed to become leader. If that host is down, or there has been no
     leader, it is the first replica that is up. `follower-N` is the Nth of the other servers.
     """
     if host.startswith(FOLLOWER):
-        leader = resolve(stage, LEADER)
-        others = [name for name in stage.replica_hosts if name != leader]
+        leader = resolve(cluster, LEADER)
+        others = [name for name in cluster.replica_hosts if name != leader]
         return dict(zip(followers(len(others)), others, strict=True)).get(host, "")
     if host != LEADER:
         return host
-    if stage.leader and stage.is_up(stage.leader):
-        return stage.leader
-    return next((name for name in stage.replica_hosts if stage.is_up(name)), "")
+    if cluster.leader and cluster.is_up(cluster.leader):
+        return cluster.leader
+    return next((name for name in cluster.replica_hosts if cluster.is_up(name)), "")

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Literal
 import msgspec
 
 from concur.effects import Observe
-from concur.faults.base import Fault, Stage, resolve
+from concur.faults.base import Fault, FaultTarget, resolve
 from concur.node import seconds
 from concur.parts.membership import Order
 
@@ -27,17 +27,17 @@ class Crash(Fault, frozen=True):
 
     host: str
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        if not host or not stage.may_lose(host, disk=False):
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        if not host or not cluster.may_lose(host, disk=False):
             return None
-        return host if stage.crash(host) else None
+        return host if cluster.crash(host) else None
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.restart(str(begun))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.restart(str(state))
 
     def __str__(self) -> str:
-        return f"crash of {_the(self.host)}"
+        return f"crash of {_display(self.host)}"
 
 
 class TornWrite(Fault, frozen=True):
@@ -49,42 +49,42 @@ class TornWrite(Fault, frozen=True):
     host: str
     factor: int = 1
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        if not host or not stage.is_up(host) or not stage.may_lose(host, disk=False):
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        if not host or not cluster.is_up(host) or not cluster.may_lose(host, disk=False):
             return None
-        stage.add_slowness(host, 0, self.factor - 1)
-        stage.tear(host)
+        cluster.add_slowness(host, 0, self.factor - 1)
+        cluster.tear(host)
         return host
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.restart(str(begun))
-        stage.add_slowness(str(begun), 0, 1 - self.factor)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.restart(str(state))
+        cluster.add_slowness(str(state), 0, 1 - self.factor)
 
     def __str__(self) -> str:
         slow = f" {self.factor} times slower than usual" if self.factor > 1 else ""
-        return f"crash of {_the(self.host)} in the middle of a sync{slow}"
+        return f"crash of {_display(self.host)} in the middle of a sync{slow}"
 
 
 class Wipe(Fault, frozen=True):
     """A host stops and restarts with an empty disk, as after disk loss or detected corruption.
 
-    The fault is withheld if `Stage.may_lose` reports that committed data could be lost.
+    The fault is withheld if `FaultTarget.may_lose` reports that committed data could be lost.
     """
 
     host: str
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        if not host or not stage.may_lose(host, disk=True):
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        if not host or not cluster.may_lose(host, disk=True):
             return None
-        return host if stage.crash(host, wiped=True) else None
+        return host if cluster.crash(host, wiped=True) else None
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.restart(str(begun))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.restart(str(state))
 
     def __str__(self) -> str:
-        return f"loss of the disk of {_the(self.host)}"
+        return f"loss of the disk of {_display(self.host)}"
 
 
 class Amnesia(Fault, frozen=True):
@@ -98,37 +98,37 @@ class Amnesia(Fault, frozen=True):
     percent: int
     late_s: float
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        if not host or not stage.is_up(host):
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        if not host or not cluster.is_up(host):
             return None
-        stage.add_strays(host, self.percent, seconds(self.late_s))
+        cluster.add_strays(host, self.percent, seconds(self.late_s))
         return host
 
-    def end(self, stage: Stage, begun: object) -> None:
-        host = str(begun)
-        stage.add_strays(host, -self.percent, -seconds(self.late_s))
-        if stage.is_up(host) and stage.may_lose(host, disk=True):
-            stage.forget(host)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        host = str(state)
+        cluster.add_strays(host, -self.percent, -seconds(self.late_s))
+        if cluster.is_up(host) and cluster.may_lose(host, disk=True):
+            cluster.forget(host)
 
     def __str__(self) -> str:
         stray = f"{self.percent} % of its messages up to {self.late_s:g} s late"
-        return f"{stray}, then amnesia of {_the(self.host)}"
+        return f"{stray}, then amnesia of {_display(self.host)}"
 
 
 class Blackout(Fault, frozen=True):
     """All replicas stop at once and restart from their disks."""
 
-    def begin(self, stage: Stage) -> object:
+    def begin(self, cluster: FaultTarget) -> object:
         down = []
-        for host in stage.replica_hosts:
-            if stage.may_lose(host, disk=False) and stage.crash(host):
+        for host in cluster.replica_hosts:
+            if cluster.may_lose(host, disk=False) and cluster.crash(host):
                 down.append(host)
         return tuple(down) or None
 
-    def end(self, stage: Stage, begun: object) -> None:
-        for host in _hosts(begun):
-            stage.restart(host)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        for host in _hosts(state):
+            cluster.restart(host)
 
     def __str__(self) -> str:
         return "blackout of all replicas"
@@ -138,30 +138,31 @@ class RegionDown(Fault, frozen=True):
     """All servers in a region stop, and later restart from their disks.
 
     The region's clients keep running, as users do when their data center fails, so the offered load
-    is unchanged. A server that must not lose its memory now (`Stage.may_lose`) is isolated instead.
+    is unchanged. A server that must not lose its memory now (`FaultTarget.may_lose`) is isolated
+    instead.
     """
 
     region: str
 
-    def begin(self, stage: Stage) -> object:
+    def begin(self, cluster: FaultTarget) -> object:
         crashed: list[str] = []
         cut: Pairs = ()
-        for host in stage.replica_hosts:
-            if stage.region_of(host) != self.region:
+        for host in cluster.replica_hosts:
+            if cluster.region_of(host) != self.region:
                 continue
-            if not stage.may_lose(host, disk=False):
-                cut += _both_ways(host, stage.all_hosts())
-            elif stage.crash(host):
+            if not cluster.may_lose(host, disk=False):
+                cut += _both_ways(host, cluster.all_hosts())
+            elif cluster.crash(host):
                 crashed.append(host)
-        stage.block(cut)
+        cluster.block(cut)
         return (tuple(crashed), cut) if crashed or cut else None
 
-    def end(self, stage: Stage, begun: object) -> None:
-        assert isinstance(begun, tuple)
-        crashed, cut = begun
-        stage.unblock(cut)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        assert isinstance(state, tuple)
+        crashed, cut = state
+        cluster.unblock(cut)
         for host in crashed:
-            stage.restart(host)
+            cluster.restart(host)
 
     def __str__(self) -> str:
         return f"region {self.region} down"
@@ -172,15 +173,15 @@ class Pause(Fault, frozen=True):
 
     host: str
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        if not host or not stage.is_up(host):
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        if not host or not cluster.is_up(host):
             return None
-        stage.pause(host, seconds(self.for_s))
+        cluster.pause(host, seconds(self.for_s))
         return host
 
     def __str__(self) -> str:
-        return f"pause of {_the(self.host)}"
+        return f"pause of {_display(self.host)}"
 
 
 class SlowNode(Fault, frozen=True):
@@ -189,18 +190,18 @@ class SlowNode(Fault, frozen=True):
     host: str
     factor: int
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
         if not host:
             return None
-        stage.add_slowness(host, self.factor - 1, 0)
+        cluster.add_slowness(host, self.factor - 1, 0)
         return host
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.add_slowness(str(begun), 1 - self.factor, 0)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.add_slowness(str(state), 1 - self.factor, 0)
 
     def __str__(self) -> str:
-        return f"{_the(self.host)} {self.factor} times slower"
+        return f"{_display(self.host)} {self.factor} times slower"
 
 
 class SlowDisk(Fault, frozen=True):
@@ -209,18 +210,18 @@ class SlowDisk(Fault, frozen=True):
     host: str
     factor: int
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
         if not host:
             return None
-        stage.add_slowness(host, 0, self.factor - 1)
+        cluster.add_slowness(host, 0, self.factor - 1)
         return host
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.add_slowness(str(begun), 0, 1 - self.factor)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.add_slowness(str(state), 0, 1 - self.factor)
 
     def __str__(self) -> str:
-        return f"disk of {_the(self.host)} {self.factor} times slower"
+        return f"disk of {_display(self.host)} {self.factor} times slower"
 
 
 class ClientCrash(Fault, frozen=True):
@@ -228,11 +229,11 @@ class ClientCrash(Fault, frozen=True):
 
     host: str
 
-    def begin(self, stage: Stage) -> object:
-        return self.host if stage.crash(self.host) else None
+    def begin(self, cluster: FaultTarget) -> object:
+        return self.host if cluster.crash(self.host) else None
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.restart(str(begun))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.restart(str(state))
 
     def __str__(self) -> str:
         return f"crash of client {self.host}"
@@ -246,8 +247,8 @@ class Partition(Fault, frozen=True):
 
     groups: tuple[tuple[str, ...], ...]
 
-    def begin(self, stage: Stage) -> object:
-        groups = [_resolved(stage, group) for group in self.groups]
+    def begin(self, cluster: FaultTarget) -> object:
+        groups = [_resolved(cluster, group) for group in self.groups]
         pairs = tuple(
             (a, b)
             for i, group in enumerate(groups)
@@ -257,10 +258,10 @@ class Partition(Fault, frozen=True):
             for b in other
             if a != b
         )
-        return _block(stage, pairs)
+        return _block(cluster, pairs)
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.unblock(_pairs(begun))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.unblock(_pairs(state))
 
     def __str__(self) -> str:
         sides = " | ".join(" ".join(group) for group in self.groups)
@@ -276,19 +277,19 @@ class Isolation(Fault, frozen=True):
     host: str
     clients: bool = True
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        others = stage.all_hosts() if self.clients else stage.replica_hosts
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        others = cluster.all_hosts() if self.clients else cluster.replica_hosts
         if not host:
             return None
-        return _block(stage, _both_ways(host, others))
+        return _block(cluster, _both_ways(host, others))
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.unblock(_pairs(begun))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.unblock(_pairs(state))
 
     def __str__(self) -> str:
-        whom = "everyone" if self.clients else "the other replicas"
-        return f"{_the(self.host)} cut off from {whom}"
+        others = "everyone" if self.clients else "the other replicas"
+        return f"{_display(self.host)} cut off from {others}"
 
 
 class OneWayPartition(Fault, frozen=True):
@@ -301,21 +302,21 @@ class OneWayPartition(Fault, frozen=True):
     sources: tuple[str, ...] = ()
     targets: tuple[str, ...] = ()
 
-    def begin(self, stage: Stage) -> object:
-        sources, targets = _resolved(stage, self.sources), _resolved(stage, self.targets)
-        everyone = stage.all_hosts()
+    def begin(self, cluster: FaultTarget) -> object:
+        sources, targets = _resolved(cluster, self.sources), _resolved(cluster, self.targets)
+        everyone = cluster.all_hosts()
         sources = sources or tuple(h for h in everyone if h not in targets)
         targets = targets or tuple(h for h in everyone if h not in sources)
-        return _block(stage, tuple((a, b) for a in sources for b in targets if a != b))
+        return _block(cluster, tuple((a, b) for a in sources for b in targets if a != b))
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.unblock(_pairs(begun))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.unblock(_pairs(state))
 
     def __str__(self) -> str:
-        mute, deaf = " ".join(self.sources), " ".join(self.targets)
-        if not deaf:
-            return f"{mute} cannot be heard"
-        return f"{deaf} cannot hear {mute or 'anyone'}"
+        sources, targets = " ".join(self.sources), " ".join(self.targets)
+        if not targets:
+            return f"{sources} cannot be heard"
+        return f"{targets} cannot hear {sources or 'anyone'}"
 
 
 class Loss(Fault, frozen=True):
@@ -323,12 +324,12 @@ class Loss(Fault, frozen=True):
 
     rate: float
 
-    def begin(self, stage: Stage) -> object:
-        stage.add_rates(self.rate, 0.0, 0.0)
+    def begin(self, cluster: FaultTarget) -> object:
+        cluster.add_rates(self.rate, 0.0, 0.0)
         return True
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.add_rates(-self.rate, 0.0, 0.0)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.add_rates(-self.rate, 0.0, 0.0)
 
     def __str__(self) -> str:
         return f"loss of {self.rate:.0%} of the messages"
@@ -343,12 +344,12 @@ class Duplication(Fault, frozen=True):
     rate: float
     late_s: float = 0.0
 
-    def begin(self, stage: Stage) -> object:
-        stage.add_rates(0.0, self.rate, 0.0, seconds(self.late_s))
+    def begin(self, cluster: FaultTarget) -> object:
+        cluster.add_rates(0.0, self.rate, 0.0, seconds(self.late_s))
         return True
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.add_rates(0.0, -self.rate, 0.0, -seconds(self.late_s))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.add_rates(0.0, -self.rate, 0.0, -seconds(self.late_s))
 
     def __str__(self) -> str:
         late = f", copies up to {self.late_s:g} s late" if self.late_s else ""
@@ -364,12 +365,12 @@ class Reordering(Fault, frozen=True):
     rate: float
     late_s: float = 0.0
 
-    def begin(self, stage: Stage) -> object:
-        stage.add_rates(0.0, 0.0, self.rate, seconds(self.late_s))
+    def begin(self, cluster: FaultTarget) -> object:
+        cluster.add_rates(0.0, 0.0, self.rate, seconds(self.late_s))
         return True
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.add_rates(0.0, 0.0, -self.rate, -seconds(self.late_s))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.add_rates(0.0, 0.0, -self.rate, -seconds(self.late_s))
 
     def __str__(self) -> str:
         late = f", up to {self.late_s:g} s late" if self.late_s else ""
@@ -382,19 +383,19 @@ class SlowLink(Fault, frozen=True):
     host: str
     extra_s: float
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
         if not host:
             return None
-        pairs = _both_ways(host, stage.all_hosts())
-        stage.add_delay(pairs, seconds(self.extra_s))
+        pairs = _both_ways(host, cluster.all_hosts())
+        cluster.add_delay(pairs, seconds(self.extra_s))
         return pairs
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.add_delay(_pairs(begun), -seconds(self.extra_s))
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.add_delay(_pairs(state), -seconds(self.extra_s))
 
     def __str__(self) -> str:
-        return f"links of {_the(self.host)} {self.extra_s:g} s slower"
+        return f"links of {_display(self.host)} {self.extra_s:g} s slower"
 
 
 # --- clocks ---------------------------------------------------------------------------------------
@@ -406,12 +407,12 @@ class ClockSkew(Fault, frozen=True):
     host: str
     offset_s: float
 
-    def begin(self, stage: Stage) -> object:
-        stage.shift_clock(self.host, seconds(self.offset_s), 0)
+    def begin(self, cluster: FaultTarget) -> object:
+        cluster.shift_clock(self.host, seconds(self.offset_s), 0)
         return True
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.shift_clock(self.host, -seconds(self.offset_s), 0)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.shift_clock(self.host, -seconds(self.offset_s), 0)
 
     def __str__(self) -> str:
         return f"clock of {self.host} wrong by {self.offset_s:+g} s"
@@ -426,12 +427,12 @@ class ClockDrift(Fault, frozen=True):
     host: str
     drift_ppm: int
 
-    def begin(self, stage: Stage) -> object:
-        stage.shift_clock(self.host, 0, self.drift_ppm)
+    def begin(self, cluster: FaultTarget) -> object:
+        cluster.shift_clock(self.host, 0, self.drift_ppm)
         return True
 
-    def end(self, stage: Stage, begun: object) -> None:
-        stage.shift_clock(self.host, 0, -self.drift_ppm)
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        cluster.shift_clock(self.host, 0, -self.drift_ppm)
 
     def __str__(self) -> str:
         return f"clocks of {self.host} drift by {self.drift_ppm:+d} ppm"
@@ -444,8 +445,8 @@ class ClockJump(Fault, frozen=True):
     host: str
     offset_s: float
 
-    def begin(self, stage: Stage) -> object:
-        stage.shift_clock(self.host, seconds(self.offset_s), 0)
+    def begin(self, cluster: FaultTarget) -> object:
+        cluster.shift_clock(self.host, seconds(self.offset_s), 0)
         return True
 
     def __str__(self) -> str:
@@ -462,11 +463,11 @@ class MembershipChange(Fault, frozen=True):
     members: tuple[str, ...]
     learners: tuple[str, ...] = ()
 
-    def begin(self, stage: Stage) -> object:
-        members, learners = _resolved(stage, self.members), _resolved(stage, self.learners)
+    def begin(self, cluster: FaultTarget) -> object:
+        members, learners = _resolved(cluster, self.members), _resolved(cluster, self.learners)
         if len(members) < len(self.members):  # no replica is up, so "leader" did not resolve
             return None
-        return stage.order(Order(members=members, learners=learners)) or None
+        return cluster.order(Order(members=members, learners=learners)) or None
 
     def __str__(self) -> str:
         learners = f", learners {' '.join(self.learners)}" if self.learners else ""
@@ -479,9 +480,9 @@ class LeadershipTransfer(Fault, frozen=True):
     momentary: ClassVar[bool] = True
     host: str
 
-    def begin(self, stage: Stage) -> object:
-        host = resolve(stage, self.host)
-        return (host and stage.order(Order(leader=host))) or None
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        return (host and cluster.order(Order(leader=host))) or None
 
     def __str__(self) -> str:
         return f"order: {self.host} shall lead"
@@ -505,12 +506,12 @@ class Triggered(Fault, frozen=True):
     hold_s: float = 0.0
     beside: tuple[str, ...] = ()
 
-    def begin(self, stage: Stage) -> object:
-        return _Trigger(self, stage)
+    def begin(self, cluster: FaultTarget) -> object:
+        return _Trigger(self, cluster)
 
-    def end(self, stage: Stage, begun: object) -> None:
-        assert isinstance(begun, _Trigger)
-        begun.release()
+    def end(self, cluster: FaultTarget, state: object) -> None:
+        assert isinstance(state, _Trigger)
+        state.release()
 
     def __str__(self) -> str:
         beside = f" with {' '.join(self.beside)}" if self.beside else ""
@@ -522,34 +523,34 @@ class Triggered(Fault, frozen=True):
 class _Trigger:
     """The state of an armed `Triggered` fault."""
 
-    def __init__(self, fault: Triggered, stage: Stage) -> None:
-        self.fault, self.stage = fault, stage
-        self.until_ns = stage.now + seconds(fault.for_s)
+    def __init__(self, fault: Triggered, cluster: FaultTarget) -> None:
+        self.fault, self.cluster = fault, cluster
+        self.until_ns = cluster.now + seconds(fault.for_s)
         self.armed = True
         self.over = False
         self.effect: tuple[Fault, object] | None = None
-        self.chained = stage.on_observe
-        stage.on_observe = self.observe
+        self.chained = cluster.on_observe
+        cluster.on_observe = self.observe
 
     def observe(self, place: Any, effect: Any, at: int) -> None:
         if self.chained is not None:
             self.chained(place, effect, at)
         if not self.armed or type(effect) is not Observe or effect.name != self.fault.on:
             return
-        host, stage = place.host.name, self.stage
-        if host not in stage.replica_hosts:
+        host, cluster = place.host.name, self.cluster
+        if host not in cluster.replica_hosts:
             return
         self.armed = False
         if self.fault.action == "isolate" and not self.fault.after_s:
             self.fire(host)  # before the messages of the same step leave
         else:  # a host cannot stop in the middle of a step
-            stage.at(stage.now + seconds(self.fault.after_s), self.fire, host)
+            cluster.at(cluster.now + seconds(self.fault.after_s), self.fire, host)
 
     def fire(self, host: str) -> None:
-        fault, stage = self.fault, self.stage
+        fault, cluster = self.fault, self.cluster
         if self.over:
             return
-        left_ns = self.until_ns - stage.now
+        left_ns = self.until_ns - cluster.now
         hold_ns = min(seconds(fault.hold_s) or left_ns, left_ns)
         effect: Fault
         if fault.action == "crash":
@@ -557,22 +558,22 @@ class _Trigger:
         elif fault.action == "pause":
             effect = Pause(at_s=0.0, for_s=hold_ns / 1e9, host=host)
         else:
-            side = (host, *_resolved(stage, fault.beside))
-            rest = tuple(other for other in stage.replica_hosts if other not in side)
+            side = (host, *_resolved(cluster, fault.beside))
+            rest = tuple(other for other in cluster.replica_hosts if other not in side)
             effect = Partition(at_s=0.0, groups=(side, rest))
-        begun = effect.begin(stage)
-        if begun is not None:
-            self.effect = effect, begun
-            stage.at(stage.now + hold_ns, self.release)
+        state = effect.begin(cluster)
+        if state is not None:
+            self.effect = effect, state
+            cluster.at(cluster.now + hold_ns, self.release)
 
     def release(self, _: object = None) -> None:
         """Disarm the fault and undo its effect."""
         self.armed, self.over = False, True
-        if self.stage.on_observe == self.observe:
-            self.stage.on_observe = self.chained
+        if self.cluster.on_observe == self.observe:
+            self.cluster.on_observe = self.chained
         if self.effect is not None:
-            (effect, begun), self.effect = self.effect, None
-            effect.end(self.stage, begun)
+            (effect, state), self.effect = self.effect, None
+            effect.end(self.cluster, state)
 
 
 AnyFault = (
@@ -650,12 +651,12 @@ def without_hosts(fault: Fault, gone: Iterable[str]) -> Fault | None:
     return None
 
 
-def _the(host: str) -> str:
+def _display(host: str) -> str:
     return "the leader" if host == "leader" else host
 
 
-def _resolved(stage: Stage, group: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(host for host in (resolve(stage, name) for name in group) if host)
+def _resolved(cluster: FaultTarget, group: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(host for host in (resolve(cluster, name) for name in group) if host)
 
 
 def _both_ways(host: str, others: Iterable[str]) -> Pairs:
@@ -664,16 +665,16 @@ def _both_ways(host: str, others: Iterable[str]) -> Pairs:
     )
 
 
-def _block(stage: Stage, pairs: Pairs) -> Pairs | None:
-    stage.block(pairs)
+def _block(cluster: FaultTarget, pairs: Pairs) -> Pairs | None:
+    cluster.block(pairs)
     return pairs or None
 
 
-def _pairs(begun: object) -> Pairs:
-    assert isinstance(begun, tuple)
-    return begun
+def _pairs(state: object) -> Pairs:
+    assert isinstance(state, tuple)
+    return state
 
 
-def _hosts(begun: object) -> tuple[str, ...]:
-    assert isinstance(begun, tuple)
-    return begun
+def _hosts(state: object) -> tuple[str, ...]:
+    assert isinstance(state, tuple)
+    return state

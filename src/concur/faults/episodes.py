@@ -47,12 +47,12 @@ def failover_s(protocol: Protocol) -> float:
 class _Episode:
     """The context in which an episode is generated. Times are in failovers since its start."""
 
-    def __init__(self, stream: Stream, cast: Cast, start_s: float, unit_s: float) -> None:
-        self.stream, self.cast, self.start_s, self.unit_s = stream, cast, start_s, unit_s
-        others = followers(len(cast.universe) - 1)
+    def __init__(self, stream: Stream, topology: Cast, start_s: float, unit_s: float) -> None:
+        self.stream, self.topology, self.start_s, self.unit_s = stream, topology, start_s, unit_s
+        others = followers(len(topology.universe) - 1)
         # These are the members and the spares only until the first membership change.
-        self.followers = tuple(stream.shuffled(others[: len(cast.members) - 1]))
-        self.spares = others[len(cast.members) - 1 :]
+        self.followers = tuple(stream.shuffled(others[: len(topology.members) - 1]))
+        self.spares = others[len(topology.members) - 1 :]
 
     def seconds(self, failovers: float) -> float:
         return round(failovers * self.unit_s, 4)
@@ -63,11 +63,11 @@ class _Episode:
         return {"at_s": round(self.start_s + at * self.unit_s, 4), "for_s": for_s}
 
     def can(self, kind: str) -> bool:
-        return not KINDS[kind].obstacle(self.cast)
+        return not KINDS[kind].obstacle(self.topology)
 
     def split_clients(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return two groups of clients; neither is empty if there are two clients or more."""
-        clients = self.stream.shuffled(self.cast.clients)
+        clients = self.stream.shuffled(self.topology.clients)
         cut = 1 + self.stream.below(max(len(clients) - 1, 1))
         return tuple(clients[:cut]), tuple(clients[cut:])
 
@@ -87,7 +87,7 @@ class _Episode:
 def _deposed_leader(e: _Episode) -> Iterator[Fault]:
     """Leave some clients with a leader in a minority, while the majority serves the others."""
     stream, lasts = e.stream, e.stream.uniform(2.0, 4.0)
-    minority = stream.below(max(e.cast.tolerance, 1))
+    minority = stream.below(max(e.topology.tolerance, 1))
     stranded, served = e.split_clients()
     old = (LEADER, *e.followers[:minority], *stranded)
     yield Partition(**e.when(0, lasts), groups=(old, (*e.followers[minority:], *e.spares, *served)))
@@ -101,7 +101,7 @@ def _deposed_leader(e: _Episode) -> Iterator[Fault]:
 def _conflicting_log(e: _Episode) -> Iterator[Fault]:
     """Let a deposed leader append more entries than its successor, then reconnect it."""
     stream, lasts = e.stream, e.stream.uniform(1.2, 2.5)
-    clients = stream.shuffled(e.cast.clients)
+    clients = stream.shuffled(e.topology.clients)
     served = stream.below(min(2, len(clients)))
     groups = (LEADER, *clients[served:]), (*e.followers, *e.spares, *clients[:served])
     yield Partition(**e.when(0, lasts), groups=groups)
@@ -115,7 +115,7 @@ def _conflicting_log(e: _Episode) -> Iterator[Fault]:
 def _slow_quorum(e: _Episode) -> Iterator[Fault]:
     """Make the leader commit with a follower that lags, and then remove the leader."""
     stream, at = e.stream, e.stream.uniform(0.7, 1.5)
-    needed = len(e.cast.members) - e.cast.tolerance - 1
+    needed = len(e.topology.members) - e.topology.tolerance - 1
     slow, fast = e.followers[:needed], e.followers[needed:]
     for host in slow:
         yield SlowLink(**e.when(0, at + 1), host=host, extra_s=e.seconds(stream.uniform(0.0, 0.1)))
@@ -147,14 +147,14 @@ def _restart_within_lease(e: _Episode) -> Iterator[Fault]:
     candidate, *voters = e.followers
     servers = (LEADER, *e.followers, *e.spares)
     stranded, served = e.split_clients()
-    yield Partition(**e.when(0, wait + 0.1), groups=(servers, e.cast.clients))
+    yield Partition(**e.when(0, wait + 0.1), groups=(servers, e.topology.clients))
     yield Partition(**e.when(0.1, wait), groups=((LEADER,), (candidate,)))
     groups = (LEADER, *stranded), (*servers[1:], *served)
     yield Partition(**e.when(wait + 0.1, stream.uniform(1.0, 2.0)), groups=groups)
     for voter in voters if e.can("crash") else ():
         yield Crash(**e.when(wait + 0.1, 0), host=voter)
-    for _ in range(min(3 * len(e.cast.clients), CLIENT_RESTARTS_MAX)):
-        host = stream.choice(e.cast.clients)
+    for _ in range(min(3 * len(e.topology.clients), CLIENT_RESTARTS_MAX)):
+        host = stream.choice(e.topology.clients)
         yield ClientCrash(**e.when(wait + stream.uniform(0.1, 0.8), 0), host=host)
 
 
@@ -184,7 +184,7 @@ def _interrupted_change(e: _Episode) -> Iterator[Fault]:
     """Request an arbitrary set of members, and partition the cluster during the change."""
     stream = e.stream
     order = stream.shuffled((LEADER, *e.followers, *e.spares))
-    size = stream.between(1, len(order)) if stream.chance(0.5) else len(e.cast.members)
+    size = stream.between(1, len(order)) if stream.chance(0.5) else len(e.topology.members)
     yield MembershipChange(**e.when(0), members=tuple(order[:size]))
     cut = size if stream.chance(0.5) and size < len(order) else stream.between(1, len(order) - 1)
     at = stream.choice((0.0, 0.02, 0.1, 0.5)) * stream.uniform(0.0, 1.0)
@@ -202,7 +202,7 @@ def _inherited_change(e: _Episode) -> Iterator[Fault]:
     yield MembershipChange(**e.when(0), members=new)
     if stream.chance(0.5) and e.can("crash"):
         yield Crash(**e.when(stream.uniform(0.5, lasts), 0), host=LEADER)
-    beside = (*e.cast.spares, *e.split_clients()[0])
+    beside = (*e.topology.spares, *e.split_clients()[0])
     yield Triggered(**e.when(lasts, 4), on="leader", action="isolate", beside=beside)
 
 
@@ -230,21 +230,23 @@ EPISODES: dict[str, tuple[Callable[[_Episode], Iterator[Fault]], str]] = {
 """For each episode name: its generator, and a fault kind that has the same requirements."""
 
 
-def obstacle(name: str, cast: Cast) -> str:
+def obstacle(name: str, topology: Cast) -> str:
     """Return why the episode cannot run on this cluster, or "" if it can."""
-    if len(cast.members) < 2:
+    if len(topology.members) < 2:
         return "it needs two replicas or more"
-    return KINDS[EPISODES[name][1]].obstacle(cast)
+    return KINDS[EPISODES[name][1]].obstacle(topology)
 
 
-def episodes(seed: int, cast: Cast, unit_s: float, heal_s: float, focus: str = "") -> list[Fault]:
+def episodes(
+    seed: int, topology: Cast, unit_s: float, heal_s: float, focus: str = ""
+) -> list[Fault]:
     """Return the faults of successive episodes up to `heal_s`; `unit_s` is one failover.
 
     A schedule repeats only a few kinds of episode, because an episode that is always present can
     mask another. The episode named `focus` comes first and makes up most of the rest. Healing often
     cuts the last episode short.
     """
-    possible = [name for name in EPISODES if not obstacle(name, cast)]
+    possible = [name for name in EPISODES if not obstacle(name, topology)]
     if not possible:
         return []
     plan = Stream(seed, "fault", "episodes")
@@ -256,7 +258,7 @@ def episodes(seed: int, cast: Cast, unit_s: float, heal_s: float, focus: str = "
     for index in range(EPISODES_MAX):
         stream = Stream(seed, "fault", "episode", index)
         draw, _ = EPISODES[stream.choice(chosen) if index else chosen[0]]
-        faults += draw(_Episode(stream, cast, start_s, unit_s))
+        faults += draw(_Episode(stream, topology, start_s, unit_s))
         start_s += plan.uniform(3.0, 6.0) * max(unit_s, heal_s / (4 * EPISODES_MAX))
         if start_s >= heal_s:
             break

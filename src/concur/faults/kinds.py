@@ -48,11 +48,11 @@ LATE_S = (0.0, 0.0, 0.2, 1.0)
 """Upper bounds on the delay of a duplicate or reordered message, beyond the link's own."""
 SLOW_NODES = (2, 5, 20)
 SLOW_DISKS = (5, 50, 500)
-TEARING = (1, 100, 5000)
+FAILING_DISKS = (1, 100, 5000)
 """Slowdown factors of a disk that is about to fail: a sync takes up to half a second."""
-STRAYS = (30, 60, 100)
+DELAYED_PERCENTS = (30, 60, 100)
 """Percentages of a host's messages that are delayed before an `Amnesia` erases its state."""
-STRAY_S = (0.5, 2.0, 8.0)
+DELAYED_S = (0.5, 2.0, 8.0)
 LEARNER_CHANCE = 0.2
 MEMBERS_MIN = 3
 """A generated membership change leaves at least this many voters, unless the cluster started with
@@ -106,14 +106,14 @@ class Window(msgspec.Struct, frozen=True):
 class Kind(msgspec.Struct, frozen=True):
     """A kind of fault.
 
-    `most` is the maximum number of such faults in a random schedule. `key` is the coverage counter
-    that shows that one took effect. `obstacle` returns why the kind does not apply to a topology,
-    or "" if it does. `draw` is the generator.
+    `count_max` is the maximum number of such faults in a random schedule. `key` is the coverage
+    counter that shows that one took effect. `obstacle` returns why the kind does not apply to a
+    topology, or "" if it does. `draw` is the generator.
     """
 
     name: str
     description: str
-    most: int
+    count_max: int
     key: str
     obstacle: Callable[[Cast], str]
     draw: Callable[[Stream, Cast, Window], Fault]
@@ -122,22 +122,22 @@ class Kind(msgspec.Struct, frozen=True):
 # --- choosing victims -----------------------------------------------------------------------------
 
 
-def _leader(cast: Cast) -> str:
-    return LEADER if cast.tags.leader else cast.members[0]
+def _leader(topology: Cast) -> str:
+    return LEADER if topology.tags.leader else topology.members[0]
 
 
-def _server(stream: Stream, cast: Cast) -> str:
+def _server(stream: Stream, topology: Cast) -> str:
     """Return the leader half of the time, if the protocol has one; otherwise a random server."""
-    lead, host = stream.chance(0.5), stream.choice(cast.servers)
-    return LEADER if lead and cast.tags.leader else host
+    lead, host = stream.chance(0.5), stream.choice(topology.servers)
+    return LEADER if lead and topology.tags.leader else host
 
 
-def _split(stream: Stream, cast: Cast) -> tuple[tuple[str, ...], ...]:
+def _split(stream: Stream, topology: Cast) -> tuple[tuple[str, ...], ...]:
     """Return two or three groups of servers. Sometimes one server is left out, to act as a bridge.
 
     Either every client joins a group, or none does.
     """
-    servers = stream.shuffled(cast.servers)
+    servers = stream.shuffled(topology.servers)
     in_three, with_clients = stream.chance(0.2), stream.chance(0.5)
     bridge = stream.chance(0.2)
     if bridge and len(servers) > 2:
@@ -147,65 +147,72 @@ def _split(stream: Stream, cast: Cast) -> tuple[tuple[str, ...], ...]:
     if in_three and len(groups[1]) > 1:
         groups[1:] = [groups[1][:1], groups[1][1:]]
     if len(servers) == 1:
-        groups = [servers, list(cast.clients)]
+        groups = [servers, list(topology.clients)]
     elif with_clients:
-        for client in cast.clients:
+        for client in topology.clients:
             groups[stream.below(len(groups))].append(client)
     return tuple(tuple(sorted(group, key=_natural)) for group in groups)
 
 
 def _natural(name: str) -> tuple[str, int]:
-    letters = name.rstrip("0123456789")
-    return letters, int(name[len(letters) :] or 0)
+    prefix = name.rstrip("0123456789")
+    return prefix, int(name[len(prefix) :] or 0)
 
 
 # --- generators, in the order of KINDS ------------------------------------------------------------
 
 
-def _crash(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(cast.servers))
+def _crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.servers))
 
 
-def _leader_crash(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return Crash(at_s=window.at_s, for_s=window.for_s, host=_leader(cast))
+def _leader_crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return Crash(at_s=window.at_s, for_s=window.for_s, host=_leader(topology))
 
 
-def _switch_crash(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(cast.switches))
+def _switch_crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.switches))
 
 
-def _slow_switch(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host, extra_s = stream.choice(cast.switches), stream.choice(SLOW_LINKS_S)
+def _slow_switch(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host, extra_s = stream.choice(topology.switches), stream.choice(SLOW_LINKS_S)
     return SlowLink(at_s=window.at_s, for_s=window.for_s, host=host, extra_s=extra_s)
 
 
-def _blackout(stream: Stream, cast: Cast, window: Window) -> Fault:
+def _blackout(stream: Stream, topology: Cast, window: Window) -> Fault:
     return Blackout(at_s=window.at_s, for_s=window.for_s)
 
 
-def _torn_write(stream: Stream, cast: Cast, window: Window) -> Fault:
-    lead, host, factor = stream.chance(0.3), stream.choice(cast.universe), stream.choice(TEARING)
-    host = _leader(cast) if lead else host
+def _torn_write(stream: Stream, topology: Cast, window: Window) -> Fault:
+    lead, host, factor = (
+        stream.chance(0.3),
+        stream.choice(topology.universe),
+        stream.choice(FAILING_DISKS),
+    )
+    host = _leader(topology) if lead else host
     return TornWrite(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
 
-def _wipe(stream: Stream, cast: Cast, window: Window) -> Fault:
-    lead, host = stream.chance(0.3), stream.choice(cast.expendable or cast.universe)
-    host = LEADER if lead and cast.tags.leader and not cast.expendable else host
+def _wipe(stream: Stream, topology: Cast, window: Window) -> Fault:
+    lead, host = stream.chance(0.3), stream.choice(topology.expendable or topology.universe)
+    host = LEADER if lead and topology.tags.leader and not topology.expendable else host
     return Wipe(at_s=window.at_s, for_s=window.for_s, host=host)
 
 
-def _amnesia(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host, percent = stream.choice(cast.expendable or cast.universe), stream.choice(STRAYS)
-    late_s = stream.choice(STRAY_S)
+def _amnesia(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host, percent = (
+        stream.choice(topology.expendable or topology.universe),
+        stream.choice(DELAYED_PERCENTS),
+    )
+    late_s = stream.choice(DELAYED_S)
     return Amnesia(at_s=window.at_s, for_s=window.for_s, host=host, percent=percent, late_s=late_s)
 
 
-def _membership_change(stream: Stream, cast: Cast, window: Window) -> Fault:
-    order, learns = stream.shuffled(cast.universe), stream.chance(LEARNER_CHANCE)
-    size = cast.voters_min + stream.below(len(cast.members) + 2 - cast.voters_min)
+def _membership_change(stream: Stream, topology: Cast, window: Window) -> Fault:
+    order, learns = stream.shuffled(topology.universe), stream.chance(LEARNER_CHANCE)
+    size = topology.voters_min + stream.below(len(topology.members) + 2 - topology.voters_min)
     members = order[:size]
-    learners = order[size : size + 1] if learns and cast.tags.learners else []
+    learners = order[size : size + 1] if learns and topology.tags.learners else []
     return MembershipChange(
         at_s=window.at_s,
         members=tuple(sorted(members, key=_natural)),
@@ -213,57 +220,57 @@ def _membership_change(stream: Stream, cast: Cast, window: Window) -> Fault:
     )
 
 
-def _leadership_transfer(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return LeadershipTransfer(at_s=window.at_s, host=stream.choice(cast.universe))
+def _leadership_transfer(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return LeadershipTransfer(at_s=window.at_s, host=stream.choice(topology.universe))
 
 
-def _pause(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return Pause(at_s=window.at_s, for_s=window.for_s, host=_server(stream, cast))
+def _pause(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return Pause(at_s=window.at_s, for_s=window.for_s, host=_server(stream, topology))
 
 
-def _partition(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return Partition(at_s=window.at_s, for_s=window.for_s, groups=_split(stream, cast))
+def _partition(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return Partition(at_s=window.at_s, for_s=window.for_s, groups=_split(stream, topology))
 
 
-def _leader_isolation(stream: Stream, cast: Cast, window: Window) -> Fault:
-    clients = stream.chance(0.5) or len(cast.servers) == 1
-    return Isolation(at_s=window.at_s, for_s=window.for_s, host=_leader(cast), clients=clients)
+def _leader_isolation(stream: Stream, topology: Cast, window: Window) -> Fault:
+    clients = stream.chance(0.5) or len(topology.servers) == 1
+    return Isolation(at_s=window.at_s, for_s=window.for_s, host=_leader(topology), clients=clients)
 
 
-def _one_way_partition(stream: Stream, cast: Cast, window: Window) -> Fault:
-    deaf, host = stream.chance(0.5), _server(stream, cast)
-    pair, peer = stream.chance(0.3), stream.choice(cast.servers)
+def _one_way_partition(stream: Stream, topology: Cast, window: Window) -> Fault:
+    inbound, host = stream.chance(0.5), _server(stream, topology)
+    pair, peer = stream.chance(0.3), stream.choice(topology.servers)
     rest = (peer,) if pair and peer != host and host != LEADER else ()
-    sources, targets = (rest, (host,)) if deaf else ((host,), rest)
+    sources, targets = (rest, (host,)) if inbound else ((host,), rest)
     return OneWayPartition(at_s=window.at_s, for_s=window.for_s, sources=sources, targets=targets)
 
 
-def _loss(stream: Stream, cast: Cast, window: Window) -> Fault:
+def _loss(stream: Stream, topology: Cast, window: Window) -> Fault:
     return Loss(at_s=window.at_s, for_s=window.for_s, rate=stream.choice(LOSS_RATES))
 
 
-def _duplication(stream: Stream, cast: Cast, window: Window) -> Fault:
+def _duplication(stream: Stream, topology: Cast, window: Window) -> Fault:
     rate, late_s = stream.choice(DUPLICATION_RATES), stream.choice(LATE_S)
     return Duplication(at_s=window.at_s, for_s=window.for_s, rate=rate, late_s=late_s)
 
 
-def _reordering(stream: Stream, cast: Cast, window: Window) -> Fault:
+def _reordering(stream: Stream, topology: Cast, window: Window) -> Fault:
     rate, late_s = stream.choice(REORDERING_RATES), stream.choice(LATE_S)
     return Reordering(at_s=window.at_s, for_s=window.for_s, rate=rate, late_s=late_s)
 
 
-def _slow_link(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host, extra_s = _server(stream, cast), stream.choice(SLOW_LINKS_S)
+def _slow_link(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host, extra_s = _server(stream, topology), stream.choice(SLOW_LINKS_S)
     return SlowLink(at_s=window.at_s, for_s=window.for_s, host=host, extra_s=extra_s)
 
 
-def _slow_disk(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host, factor = _server(stream, cast), stream.choice(SLOW_DISKS)
+def _slow_disk(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host, factor = _server(stream, topology), stream.choice(SLOW_DISKS)
     return SlowDisk(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
 
-def _slow_node(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host, factor = _server(stream, cast), stream.choice(SLOW_NODES)
+def _slow_node(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host, factor = _server(stream, topology), stream.choice(SLOW_NODES)
     return SlowNode(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
 
@@ -272,73 +279,79 @@ def _offset(stream: Stream) -> float:
     return -offset_s if back else offset_s
 
 
-def _clock_skew(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host = stream.choice((*cast.servers, *cast.clients))
+def _clock_skew(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host = stream.choice((*topology.servers, *topology.clients))
     return ClockSkew(at_s=window.at_s, for_s=window.for_s, host=host, offset_s=_offset(stream))
 
 
-def _clock_drift(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host = stream.choice((*cast.servers, *cast.clients))
+def _clock_drift(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host = stream.choice((*topology.servers, *topology.clients))
     drift = stream.between(1, DRIFT_PPM_MAX) * (1 if stream.chance(0.5) else -1)
     return ClockDrift(at_s=window.at_s, for_s=window.for_s, host=host, drift_ppm=drift)
 
 
-def _clock_jump(stream: Stream, cast: Cast, window: Window) -> Fault:
-    host = stream.choice((*cast.servers, *cast.clients))
+def _clock_jump(stream: Stream, topology: Cast, window: Window) -> Fault:
+    host = stream.choice((*topology.servers, *topology.clients))
     return ClockJump(at_s=window.at_s, host=host, offset_s=_offset(stream))
 
 
-def _client_crash(stream: Stream, cast: Cast, window: Window) -> Fault:
-    return ClientCrash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(cast.clients))
+def _client_crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+    return ClientCrash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.clients))
 
 
 # --- requirements: each returns why a kind does not apply, or "" ----------------------------------
 
 
-def _always(cast: Cast) -> str:
+def _always(topology: Cast) -> str:
     return ""
 
 
-def _if_crashes_are_survived(cast: Cast) -> str:
-    if cast.tags.durable or (cast.tags.recovers_wiped and cast.tolerance):
+def _needs_crash_recovery(topology: Cast) -> str:
+    if topology.tags.durable or (topology.tags.recovers_wiped and topology.tolerance):
         return ""
     return "it keeps nothing on disk, and cannot do without the memory of any replica"
 
 
-def _if_switched(cast: Cast) -> str:
-    return "" if cast.switches else "no node of it is in the network"
+def _needs_switch(topology: Cast) -> str:
+    return "" if topology.switches else "no node of it is in the network"
 
 
-def _if_durable(cast: Cast) -> str:
-    return "" if cast.tags.durable else "it keeps nothing on disk"
+def _needs_disk(topology: Cast) -> str:
+    return "" if topology.tags.durable else "it keeps nothing on disk"
 
 
-def _if_wiped_recover(cast: Cast) -> str:
-    if not cast.tags.recovers_wiped:
+def _needs_wipe_recovery(topology: Cast) -> str:
+    if not topology.tags.recovers_wiped:
         return "a replica that lost its disk cannot come back"
-    return "" if cast.tolerance else "no replica can be spared, so no disk may be lost"
+    return "" if topology.tolerance else "no replica can be spared, so no disk may be lost"
 
 
-def _if_members_change(cast: Cast) -> str:
-    if not cast.tags.membership:
+def _needs_reconfiguration(topology: Cast) -> str:
+    if not topology.tags.membership:
         return "its members never change"
-    return "" if len(cast.universe) > MEMBERS_MIN else "there is nobody who could be exchanged"
+    return "" if len(topology.universe) > MEMBERS_MIN else "there is nobody who could be exchanged"
 
 
-def _if_led_and_operated(cast: Cast) -> str:
-    return "" if cast.tags.membership and cast.tags.leader else "nobody can tell it who is to lead"
+def _needs_transfer(topology: Cast) -> str:
+    return (
+        ""
+        if topology.tags.membership and topology.tags.leader
+        else "nobody can tell it who is to lead"
+    )
 
 
-def _if_tolerated(what: str) -> Callable[[Cast], str]:
-    return lambda cast: "" if what in cast.tags.tolerates else f"it does not tolerate {what}"
+def _needs_tolerance_of(what: str) -> Callable[[Cast], str]:
+    return lambda topology: (
+        "" if what in topology.tags.tolerates else f"it does not tolerate {what}"
+    )
 
 
-def _if_clocks_are_not_trusted(cast: Cast) -> str:
+def _needs_untrusted_clocks(topology: Cast) -> str:
     """Exclude protocols whose safety relies on the error bound of `interval()`.
 
     A wrong clock violates that bound. Protocols that use clocks only for speed are not excluded.
     """
-    trusts = "bounded_clock" in cast.tags.needs
+    trusts = "bounded_clock" in topology.tags.needs
     return "it relies on the error bound of its clocks" if trusts else ""
 
 
@@ -346,21 +359,21 @@ KINDS: dict[str, Kind] = {
     kind.name: kind
     for kind in (
         Kind("crash", "a server stops and restarts from its disk", 5, "crashes",
-             _if_crashes_are_survived, _crash),
+             _needs_crash_recovery, _crash),
         Kind("leader-crash", "the leader stops and restarts from its disk", 4, "crashes",
-             _if_crashes_are_survived, _leader_crash),
+             _needs_crash_recovery, _leader_crash),
         Kind("switch-crash", "a switch that orders messages is replaced by one that knows nothing",
-             3, "switch crashes", _if_switched, _switch_crash),
+             3, "switch crashes", _needs_switch, _switch_crash),
         Kind("slow-switch", "the links of a switch that orders messages are slow", 2, "slow links",
-             _if_switched, _slow_switch),
+             _needs_switch, _slow_switch),
         Kind("blackout", "all servers stop at once and restart from their disks", 1, "crashes",
-             _if_durable, _blackout),
+             _needs_disk, _blackout),
         Kind("torn-write", "a replica crashes in the middle of a sync", 4, "torn writes",
-             _if_durable, _torn_write),
+             _needs_disk, _torn_write),
         Kind("wipe", "a replica loses its disk and comes back knowing nothing", 3, "wiped",
-             _if_wiped_recover, _wipe),
+             _needs_wipe_recovery, _wipe),
         Kind("amnesia", "a replica forgets all while its messages are on their way", 2, "amnesias",
-             _if_wiped_recover, _amnesia),
+             _needs_wipe_recovery, _amnesia),
         Kind("pause", "a server's CPU stops for a while", 4, "pauses", _always, _pause),
         Kind("partition", "groups of hosts cannot talk to each other", 3, "dropped: partition",
              _always, _partition),
@@ -368,28 +381,29 @@ KINDS: dict[str, Kind] = {
              _always, _leader_isolation),
         Kind("one-way-partition", "a server cannot hear, or cannot be heard", 3,
              "dropped: partition", _always, _one_way_partition),
-        Kind("loss", "all links lose messages", 3, "dropped: loss", _if_tolerated("loss"), _loss),
+        Kind("loss", "all links lose messages", 3, "dropped: loss",
+             _needs_tolerance_of("loss"), _loss),
         Kind("duplication", "all links deliver messages twice, the copy late", 3, "duplicated",
-             _if_tolerated("duplication"), _duplication),
+             _needs_tolerance_of("duplication"), _duplication),
         Kind("reordering", "all links delay some messages", 3, "reordered",
-             _if_tolerated("reordering"), _reordering),
+             _needs_tolerance_of("reordering"), _reordering),
         Kind("slow-link", "the links of a server are slow", 3, "slow links",
              _always, _slow_link),
         Kind("slow-disk", "the disk of a server is slow", 3, "slow disks",
-             _if_durable, _slow_disk),
+             _needs_disk, _slow_disk),
         Kind("slow-node", "the CPU of a server is slow", 3, "slow nodes", _always, _slow_node),
         Kind("clock-skew", "a wall clock is wrong for a while", 3, "clock faults",
-             _if_clocks_are_not_trusted, _clock_skew),
+             _needs_untrusted_clocks, _clock_skew),
         Kind("clock-drift", "the clocks of a host run fast or slow, within the bound", DRIFTS,
              "clock faults", _always, _clock_drift),
         Kind("clock-jump", "a wall clock is set forward or back", 3, "clock faults",
-             _if_clocks_are_not_trusted, _clock_jump),
+             _needs_untrusted_clocks, _clock_jump),
         Kind("client-crash", "a client stops with its command open", 3, "client crashes",
              _always, _client_crash),
         Kind("membership-change", "an operator asks for other voting members", 4,
-             "membership changes", _if_members_change, _membership_change),
+             "membership changes", _needs_reconfiguration, _membership_change),
         Kind("leadership-transfer", "an operator asks for another leader", 2,
-             "leadership transfers", _if_led_and_operated, _leadership_transfer),
+             "leadership transfers", _needs_transfer, _leadership_transfer),
     )
 }  # fmt: skip
 """The fault kinds by name."""
@@ -403,7 +417,7 @@ def kind_named(name: str) -> Kind:
     if prefix != REGION_DOWN or not region.strip():
         return KINDS[name]
 
-    def draw(stream: Stream, cast: Cast, window: Window) -> Fault:
+    def draw(stream: Stream, topology: Cast, window: Window) -> Fault:
         return RegionDown(at_s=window.at_s, for_s=window.for_s, region=region.strip())
 
     return Kind(name, "all servers in a region stop", 1, "crashes", _always, draw)

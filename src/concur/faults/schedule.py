@@ -19,8 +19,8 @@ holds it, and is read back from any q1 members, where q1 + q2 > n and q1 <= n - 
 have lost their state, at least q2 - w of the others hold the command, and n - w >= q1 others can be
 asked. Any q1 of them include a holder, because q1 + (q2 - w) > n - w. The duration of recovery, and
 other failures during it, do not matter: the next disk is lost only afterwards, or never. The bound
-therefore cannot be enforced when the schedule is generated. Each fault calls `Stage.may_lose` when
-it begins and is skipped if it would exceed the bound; the coverage counts it as "withheld".
+therefore cannot be enforced when the schedule is generated. Each fault calls `FaultTarget.may_lose`
+when it begins and is skipped if it would exceed the bound; the coverage counts it as "withheld".
 
 **The core.** Some random schedules heal only a core of members, just large enough for the protocol
 to make progress, and the other members stay down permanently. Such schedules lose disks only
@@ -126,7 +126,7 @@ class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     core: tuple[str, ...] = ()
 
 
-class Scene(typing.Protocol):
+class Deployment(typing.Protocol):
     """The attributes of a simulated world that schedule generation needs."""
 
     protocol: Protocol
@@ -140,7 +140,7 @@ def schedule(
     spec: "str | Schedule",
     *,
     seed: int,
-    world: Scene,
+    world: Deployment,
     seconds: float,
     tags: Tags,
     region: Callable[[str], str] = str,
@@ -161,29 +161,29 @@ def schedule(
 
 
 def _schedule(
-    spec: "str | Schedule", seed: int, world: Scene, seconds: float, tags: Tags
+    spec: "str | Schedule", seed: int, world: Deployment, seconds: float, tags: Tags
 ) -> Schedule:
-    cast = cast_of(world, tags)
+    topology = cast_of(world, tags)
     if isinstance(spec, Schedule):
-        return _checked(spec, cast, "schedule")
+        return _validate(spec, topology, "schedule")
     text = spec.strip()
     if text.startswith("@") or text.endswith(".json"):
         path = text.removeprefix("@")
-        return _checked(read_schedule(path), cast, f"faults file {path}")
+        return _validate(read_schedule(path), topology, f"faults file {path}")
     if text == "none":
         return Schedule()
     if text in RANDOM and text != "all":
-        return steered_schedule(seed, cast, world.protocol, seconds, text.partition(":")[2])
-    changing = _changing(cast, world)
+        return steered_schedule(seed, topology, world.protocol, seconds, text.partition(":")[2])
+    reconfigured = _reconfigured(topology, world)
     if text == "all":
-        return random_schedule(seed, cast, changing, seconds)
+        return random_schedule(seed, topology, reconfigured, seconds)
     counts = parse(text)
     if CHANGE in counts:
-        cast = changing
-    return spread_schedule(counts, seed, cast, seconds)
+        topology = reconfigured
+    return spread_schedule(counts, seed, topology, seconds)
 
 
-def cast_of(world: Scene, tags: Tags) -> Cast:
+def cast_of(world: Deployment, tags: Tags) -> Cast:
     """Return the topology of a world, as fault generators see it."""
     servers = world.replica_hosts
     members = tuple(h for h in servers if h in world.config.members) or servers
@@ -215,12 +215,12 @@ def spares_for(spec: "str | Schedule", tags: Tags) -> int:
     return SPARES if changes else 0
 
 
-def _changing(cast: Cast, world: Scene) -> Cast:
+def _reconfigured(topology: Cast, world: Deployment) -> Cast:
     """Return the topology with its tolerance lowered to allow for membership changes, if any."""
-    if KINDS[CHANGE].obstacle(cast):
-        return cast
-    tolerance = world.protocol.crash_tolerance(cast.voters_min)
-    return msgspec.structs.replace(cast, tolerance=min(cast.tolerance, tolerance))
+    if KINDS[CHANGE].obstacle(topology):
+        return topology
+    tolerance = world.protocol.crash_tolerance(topology.voters_min)
+    return msgspec.structs.replace(topology, tolerance=min(topology.tolerance, tolerance))
 
 
 def parse(spec: str) -> dict[str, int]:
@@ -253,18 +253,18 @@ def parse(spec: str) -> dict[str, int]:
 _EXPECTED = "none, all, steered, a .json file or kind[=count],..."
 
 
-def obstacles(spec: "str | Schedule", cast: Cast) -> dict[str, str]:
+def obstacles(spec: "str | Schedule", topology: Cast) -> dict[str, str]:
     """Return the kinds that `spec` names and that do not apply to the topology, with the reasons.
 
     `all`, a file and a `Schedule` name no kinds, so their result is empty.
     """
     text = spec.strip() if isinstance(spec, str) else "none"
     focus = text.partition(":")[2] if text in RANDOM else ""
-    if focus and (why := obstacle(focus, cast)):
+    if focus and (why := obstacle(focus, topology)):
         return {focus: why}
     if text in ("none", *RANDOM) or text.startswith("@") or text.endswith(".json"):
         return {}
-    return {name: why for name in parse(text) if (why := kind_named(name).obstacle(cast))}
+    return {name: why for name in parse(text) if (why := kind_named(name).obstacle(topology))}
 
 
 def read_schedule(path: str | os.PathLike[str]) -> Schedule:
@@ -276,11 +276,11 @@ def read_schedule(path: str | os.PathLike[str]) -> Schedule:
     return Schedule(found.faults, found.heal_at_s, found.core)
 
 
-def _checked(found: Schedule, cast: Cast, where: str) -> Schedule:
+def _validate(found: Schedule, topology: Cast, where: str) -> Schedule:
     """Return the schedule. Raises BadInput for unknown hosts, invalid numbers or too many
     faults.
     """
-    known = {*cast.servers, *cast.clients, LEADER, *followers(len(cast.servers) - 1)}
+    known = {*topology.servers, *topology.clients, LEADER, *followers(len(topology.servers) - 1)}
     if len(found.faults) > FAULTS_MAX:
         raise BadInput(f"{where}: {len(found.faults)} faults, expected at most {FAULTS_MAX}")
     if not (math.isfinite(found.heal_at_s) and found.heal_at_s >= 0):
@@ -292,12 +292,12 @@ def _checked(found: Schedule, cast: Cast, where: str) -> Schedule:
         for field in fault.__struct_fields__:
             _check_number(f"{here}: {field}", field, getattr(fault, field))
         _check_hosts(here, hosts_of(fault), known)
-    _check_hosts(f"{where}, core", found.core, set(cast.servers))
-    down = [host for host in cast.universe if found.core and host not in found.core]
-    if len(down) > cast.tolerance:
+    _check_hosts(f"{where}, core", found.core, set(topology.servers))
+    down = [host for host in topology.universe if found.core and host not in found.core]
+    if len(down) > topology.tolerance:
         raise BadInput(
             f"{where}: the core leaves {', '.join(down)} down for ever, expected at most "
-            f"{cast.tolerance} of {len(cast.members)} members, or the protocol cannot go on"
+            f"{topology.tolerance} of {len(topology.members)} members, or the protocol cannot go on"
         )
     return found
 
@@ -320,19 +320,19 @@ def _check_hosts(where: str, names: Iterable[str], known: "set[str]") -> None:
 # --- generating schedules -------------------------------------------------------------------------
 
 
-def spread_schedule(counts: dict[str, int], seed: int, cast: Cast, seconds: float) -> Schedule:
+def spread_schedule(counts: dict[str, int], seed: int, topology: Cast, seconds: float) -> Schedule:
     """Return exactly the requested number of each kind, in sequence in the middle of the run.
 
     Each fault gets its own time slot, in the order requested; repeated kinds alternate with the
     others. A fault ends before the next begins, so a timeline shows the effect of each separately.
     """
     kinds = {name: kind_named(name) for name in counts}
-    left_out = tuple(f"{name}: {why}" for name in counts if (why := kinds[name].obstacle(cast)))
+    left_out = tuple(f"{name}: {why}" for name in counts if (why := kinds[name].obstacle(topology)))
     rounds = [
         (name, index)
         for index in range(max(counts.values()))
         for name, count in counts.items()
-        if index < count and not kinds[name].obstacle(cast)
+        if index < count and not kinds[name].obstacle(topology)
     ]
     slot = (LAST - FIRST) * seconds / max(len(rounds), 1)
     lasts = min(0.6 * slot, 0.15 * seconds)
@@ -340,74 +340,76 @@ def spread_schedule(counts: dict[str, int], seed: int, cast: Cast, seconds: floa
     for place, (name, index) in enumerate(rounds):
         stream = Stream(seed, "fault", name.partition(":")[0], index)
         at = FIRST * seconds + slot * (place + stream.uniform(0.0, 0.3))
-        faults.append(kinds[name].draw(stream, cast, Window(_ms(at), _ms(lasts, least=0.001))))
+        faults.append(kinds[name].draw(stream, topology, Window(_ms(at), _ms(lasts, least=0.001))))
     heal = _ms(HEAL * seconds) if faults else 0.0
     return Schedule(tuple(faults), heal, (), left_out)
 
 
-def random_schedule(seed: int, cast: Cast, changing: Cast, seconds: float) -> Schedule:
+def random_schedule(seed: int, topology: Cast, reconfigured: Cast, seconds: float) -> Schedule:
     """Return a schedule whose kinds, counts, severities and times are all drawn from the seed.
 
-    `changing` is the topology to use if the schedule includes membership changes.
+    `reconfigured` is the topology to use if the schedule includes membership changes.
 
     As in swarm testing, each schedule enables about half of the kinds, because a kind that is
     always on masks the bugs that appear only without it. Many schedules cluster their faults around
     a few moments, because most bugs need several at once, and many include a quorum tour (`_tour`).
     Each fault has its own random stream.
     """
-    whole = Stream(seed, "fault", "schedule")
-    heal = whole.uniform(HEAL_FROM, HEAL_TO) * seconds
-    intensity = whole.choice((0.3, 0.6, 1.0, 1.0))
-    moments = [whole.uniform(0.05 * seconds, 0.9 * heal) for _ in range(4)]
-    moments = moments[: whole.below(5)] if whole.chance(0.5) else []
-    calm = whole.chance(0.5)
-    if not KINDS[CHANGE].obstacle(cast) and Stream(seed, "fault", CHANGE).chance(0.5):
-        cast = changing
-    core = _core(Stream(seed, "fault", "core"), cast)
+    stream = Stream(seed, "fault", "schedule")
+    heal = stream.uniform(HEAL_FROM, HEAL_TO) * seconds
+    intensity = stream.choice((0.3, 0.6, 1.0, 1.0))
+    moments = [stream.uniform(0.05 * seconds, 0.9 * heal) for _ in range(4)]
+    moments = moments[: stream.below(5)] if stream.chance(0.5) else []
+    sparse = stream.chance(0.5)
+    if not KINDS[CHANGE].obstacle(topology) and Stream(seed, "fault", CHANGE).chance(0.5):
+        topology = reconfigured
+    core = _core(Stream(seed, "fault", "core"), topology)
     if core:
-        outside = tuple(host for host in cast.universe if host not in core)
-        cast = msgspec.structs.replace(cast, expendable=outside)
-    tour = _tour(seed, cast, seconds, heal)
+        outside = tuple(host for host in topology.universe if host not in core)
+        topology = msgspec.structs.replace(topology, expendable=outside)
+    tour = _tour(seed, topology, seconds, heal)
     faults: list[Fault] = list(tour)
     for kind in KINDS.values():
         swarm = Stream(seed, "fault", kind.name)
         on, count = (
-            swarm.chance(0.25 if tour and calm else 0.5),
-            1 + swarm.below(max(1, round(kind.most * intensity))),
+            swarm.chance(0.25 if tour and sparse else 0.5),
+            1 + swarm.below(max(1, round(kind.count_max * intensity))),
         )
-        if on and not kind.obstacle(cast):
-            faults += [_random(kind, i, seed, cast, seconds, heal, moments) for i in range(count)]
+        if on and not kind.obstacle(topology):
+            faults += [
+                _random_fault(kind, i, seed, topology, seconds, heal, moments) for i in range(count)
+            ]
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(tuple(faults), _ms(heal), core)
 
 
 def steered_schedule(
-    seed: int, cast: Cast, protocol: Protocol, seconds: float, focus: str = ""
+    seed: int, topology: Cast, protocol: Protocol, seconds: float, focus: str = ""
 ) -> Schedule:
     """Return a schedule of episodes that aim at rare conditions, plus a few random faults."""
-    whole = Stream(seed, "fault", "steered")
-    heal = _ms(whole.uniform(0.7, 0.9) * seconds, least=0.001)
-    faults = episodes(seed, cast, min(failover_s(protocol), heal / 5), heal, focus)
-    tolerance = Schedule(tuple(faults)).tolerance(protocol, len(cast.members))
-    cast = msgspec.structs.replace(cast, tolerance=tolerance)
-    core = _core(Stream(seed, "fault", "core"), cast)
+    stream = Stream(seed, "fault", "steered")
+    heal = _ms(stream.uniform(0.7, 0.9) * seconds, least=0.001)
+    faults = episodes(seed, topology, min(failover_s(protocol), heal / 5), heal, focus)
+    tolerance = Schedule(tuple(faults)).tolerance(protocol, len(topology.members))
+    topology = msgspec.structs.replace(topology, tolerance=tolerance)
+    core = _core(Stream(seed, "fault", "core"), topology)
     if core:
-        outside = tuple(host for host in cast.universe if host not in core)
-        cast = msgspec.structs.replace(cast, expendable=outside)
+        outside = tuple(host for host in topology.universe if host not in core)
+        topology = msgspec.structs.replace(topology, expendable=outside)
         faults = [fault for fault in faults if not isinstance(fault, Wipe)]
-    share = whole.choice((0.0, 0.05, 0.15))
+    share = stream.choice((0.0, 0.05, 0.15))
     for kind in KINDS.values():
-        if whole.chance(share) and kind.name != CHANGE and not kind.obstacle(cast):
-            faults.append(_random(kind, 0, seed, cast, seconds, heal, []))
+        if stream.chance(share) and kind.name != CHANGE and not kind.obstacle(topology):
+            faults.append(_random_fault(kind, 0, seed, topology, seconds, heal, []))
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(tuple(faults), heal, core)
 
 
-def _random(
+def _random_fault(
     kind: Kind,
     index: int,
     seed: int,
-    cast: Cast,
+    topology: Cast,
     seconds: float,
     heal: float,
     moments: "list[float]",
@@ -417,11 +419,11 @@ def _random(
     near, moment, shift = stream.chance(0.7), stream.below(4), stream.uniform(0.0, 0.05 * seconds)
     if near and moments:
         at = moments[moment % len(moments)] + shift
-    lasts = min(_length(stream, seconds), heal - at)
-    return kind.draw(stream, cast, Window(_ms(at), _ms(lasts, least=0.001)))
+    lasts = min(_duration(stream, seconds), heal - at)
+    return kind.draw(stream, topology, Window(_ms(at), _ms(lasts, least=0.001)))
 
 
-def _tour(seed: int, cast: Cast, seconds: float, heal: float) -> list[Fault]:
+def _tour(seed: int, topology: Cast, seconds: float, heal: float) -> list[Fault]:
     """Return a quorum tour: a series of minimal quorums, each overlapping the previous one.
 
     Consensus relies on any two quorums sharing a member that has kept its state. Independent faults
@@ -434,20 +436,20 @@ def _tour(seed: int, cast: Cast, seconds: float, heal: float) -> list[Fault]:
     wanted, stages, length = plan.chance(TOUR_CHANCE), 2 + plan.below(4), plan.uniform(1.0, 4.0)
     length = min(seconds / 16 * length, 0.8 * heal / stages)
     begin = plan.uniform(0.05 * heal, 0.95 * heal - stages * length)
-    if not wanted or not cast.tolerance:
+    if not wanted or not topology.tolerance:
         return []
     faults: list[Fault] = []
-    outside = plan.sample(cast.members, cast.tolerance)
+    outside = plan.sample(topology.members, topology.tolerance)
     for stage in range(stages):
         stream = Stream(seed, "fault", "tour", stage)
-        inside = [host for host in cast.members if host not in outside]
+        inside = [host for host in topology.members if host not in outside]
         pivot, bridge = stream.choice(inside), stream.chance(0.3)
         connected = [host for host in inside if host != pivot or not bridge]
         if not bridge:
-            connected += cast.others
+            connected += topology.others
         at = begin + stage * length
         if connected:
-            groups = tuple(connected), tuple(host for host in cast.members if host in outside)
+            groups = tuple(connected), tuple(host for host in topology.members if host in outside)
             faults.append(Partition(at_s=_ms(at), for_s=_ms(length, least=0.001), groups=groups))
         kind, late = KINDS[stream.choice(TOUR_KINDS)], stream.chance(0.7)
         before, after = stream.uniform(0.0, 0.2 * length), stream.uniform(0.0, 0.2 * length)
@@ -458,19 +460,19 @@ def _tour(seed: int, cast: Cast, seconds: float, heal: float) -> list[Fault]:
         else:  # just after the change
             at, lasts = at + before, 2 * after
         window = Window(_ms(at), _ms(lasts, least=0.001))
-        if pivot in (cast.expendable or cast.universe) and not kind.obstacle(cast):
+        if pivot in (topology.expendable or topology.universe) and not kind.obstacle(topology):
             alone = msgspec.structs.replace(
-                cast,
+                topology,
                 members=(pivot,),
                 spares=(),
                 others=(),
                 switches=(),
                 expendable=(pivot,),
-                tags=_leaderless(cast.tags),
+                tags=_leaderless(topology.tags),
             )
             faults.append(kind.draw(stream, alone, window))
         rest = stream.shuffled([host for host in inside if host != pivot])
-        outside = (rest + outside)[: cast.tolerance]
+        outside = (rest + outside)[: topology.tolerance]
     return faults
 
 
@@ -479,7 +481,7 @@ def _leaderless(tags: Tags) -> Tags:
     return msgspec.structs.replace(tags, leader=False)
 
 
-def _length(stream: Stream, seconds: float) -> float:
+def _duration(stream: Stream, seconds: float) -> float:
     """Return a duration from 1/256 to 1/4 of the run, with each octave equally likely.
 
     This avoids logarithms, whose results differ between platforms.
@@ -487,13 +489,13 @@ def _length(stream: Stream, seconds: float) -> float:
     return seconds / 256 * (1 << stream.below(6)) * stream.uniform(1.0, 2.0)
 
 
-def _core(stream: Stream, cast: Cast) -> tuple[str, ...]:
+def _core(stream: Stream, topology: Cast) -> tuple[str, ...]:
     """Return a minimal core for some seeds, and otherwise (), which means all hosts."""
-    wanted, order = stream.chance(CORE_CHANCE), stream.shuffled(cast.universe)
-    if not wanted or not cast.tolerance or not cast.tags.durable:
+    wanted, order = stream.chance(CORE_CHANCE), stream.shuffled(topology.universe)
+    if not wanted or not topology.tolerance or not topology.tags.durable:
         return ()
-    kept = order[cast.tolerance :]
-    return (*(host for host in cast.universe if host in kept), *cast.others)
+    kept = order[topology.tolerance :]
+    return (*(host for host in topology.universe if host in kept), *topology.others)
 
 
 def _ms(time_s: float, least: float = 0.0) -> float:

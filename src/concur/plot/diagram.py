@@ -23,11 +23,11 @@ from concur.plot.recorder import DECIDED, NEVER, Arrow, Mark, Span, Told
 
 LEFT, TOP = 92.0, 104.0
 """Margins in pixels: for the times on the left, and for the title and node names at the top."""
-FAULTS = 190
+FAULTS_WIDTH = 190
 """The width of the fault legend on the right, if there are faults."""
 PAGE = 860.0
 """The width to which a diagram with few nodes is stretched."""
-COLUMN_LEAST, COLUMN_MOST = 104.0, 190.0
+COLUMN_MIN, COLUMN_MAX = 104.0, 190.0
 CAUSES = ("timer", "asked", "started")
 """Kinds of mark that are drawn before the messages sent at the same time."""
 BAND = 11.0
@@ -36,16 +36,16 @@ STUB = 22.0
 """The length of the stub drawn for a message that is irrelevant to a counterexample."""
 BROKEN = "broken"
 """The kind of mark that shows where a property is violated."""
-STORY_STYLE = """
+COUNTEREXAMPLE_STYLE = """
 .late .way { stroke-dasharray: 1 3; opacity: .7; }
 .broken .edge { stroke: var(--bad); stroke-width: 1.6; fill: none; }
 .broken text { fill: var(--bad); font-weight: 650; }
 """
 
 
-def draw(told: Told, *, title: str, note: str = "") -> str:
+def draw(data: Told, *, title: str, note: str = "") -> str:
     """Return the diagram as the text of an SVG file."""
-    return _Drawing(told).text(title, note)
+    return _Drawing(data).text(title, note)
 
 
 def write_diagram(text: str, path: str | Path) -> None:
@@ -57,23 +57,23 @@ def write_diagram(text: str, path: str | Path) -> None:
 
 
 class _Drawing:
-    def __init__(self, told: Told) -> None:
-        self.told = told
-        names = list(dict.fromkeys(name for _, name in told.nodes))
+    def __init__(self, data: Told) -> None:
+        self.data = data
+        names = list(dict.fromkeys(name for _, name in data.nodes))
         self.names = names
-        self.column = {id: names.index(name) for id, name in told.nodes}
-        shared = [name for name in names if sum(name == n for _, n in told.nodes) > 1]
-        self.shared = {id for id, name in told.nodes if name in shared}
+        self.column = {id: names.index(name) for id, name in data.nodes}
+        shared = [name for name in names if sum(name == n for _, n in data.nodes) > 1]
+        self.shared = {id for id, name in data.nodes if name in shared}
         self.arrows = [
-            a for a in told.arrows if a.source in self.column and a.target in self.column
+            a for a in data.arrows if a.source in self.column and a.target in self.column
         ]
-        longest = max((width(self._words(a)) for a in self.arrows), default=0.0)
-        self.lanes = _lanes(told.faults)
-        faults = FAULTS + 13.0 * max(self.lanes) if told.faults else 0.0
-        beside = max((width(m.label) for m in told.marks if self._is_last(m)), default=0.0)
+        longest = max((width(self._arrow_text(a)) for a in self.arrows), default=0.0)
+        self.lanes = _lanes(data.faults)
+        faults = FAULTS_WIDTH + 13.0 * max(self.lanes) if data.faults else 0.0
+        beside = max((width(m.label) for m in data.marks if self._is_last(m)), default=0.0)
         self.margin = min(max(beside + 22, 46.0), 130.0)
         room = (PAGE - LEFT - 64 - self.margin - faults) / max(len(names) - 1, 1)
-        self.gap = min(max(longest + 34, COLUMN_LEAST, room), COLUMN_MOST)
+        self.gap = min(max(longest + 34, COLUMN_MIN, room), COLUMN_MAX)
         self.right = LEFT + 34 + self.gap * (len(names) - 1) + self.margin
         self.width = max(self.right + 12 + faults, 680.0)
         self.labels = Labels()
@@ -86,7 +86,7 @@ class _Drawing:
         """Return whether a mark's label lies to the right of the last lifeline."""
         return mark.kind != DECIDED and self.column.get(mark.node) == len(self.names) - 1
 
-    def _words(self, arrow: Arrow) -> str:
+    def _arrow_text(self, arrow: Arrow) -> str:
         """Return an arrow's label: message name, true flags, and ends that share a lifeline."""
         message = arrow.message
         fields = getattr(message, "__struct_fields__", ())  # a trace file has no field names
@@ -95,16 +95,16 @@ class _Drawing:
         return " ".join([arrow.name, *flags, *who])
 
     def _arrange(self) -> None:
-        told = self.told
-        took = sorted(a.arrived_ns - a.sent_ns for a in self.arrows if a.arrived_ns < NEVER)
-        self.delay_ns = max(took[len(took) // 2] if took else 1_000_000, 1)
+        data = self.data
+        delays = sorted(a.arrived_ns - a.sent_ns for a in self.arrows if a.arrived_ns < NEVER)
+        self.delay_ns = max(delays[len(delays) // 2] if delays else 1_000_000, 1)
         points: list[Point] = []
         self.ends: list[tuple[Point | None, Point | None]] = []
         for order, arrow in enumerate(self.arrows):
             here, there = self.column[arrow.source], self.column[arrow.target]
             side = -1 if here < there else 1
             start = end = None
-            if arrow.sent_ns >= told.from_ns:
+            if arrow.sent_ns >= data.from_ns:
                 start = Point(arrow.sent_ns, order, here, 0, True)
             if arrow.late:
                 points += [start] if start is not None else []
@@ -113,25 +113,25 @@ class _Drawing:
             arrives = arrow.sent_ns + self.delay_ns if arrow.lost else arrow.arrived_ns
             if arrow.lost and arrow.arrived_ns < NEVER:
                 arrives = arrow.arrived_ns
-            if arrives <= told.to_ns or (arrow.lost and start is not None):
+            if arrives <= data.to_ns or (arrow.lost and start is not None):
                 end = Point(arrives, order, there, side, False, start)
                 end.least = 9.0 + 3.0 * abs(here - there)
             points += [point for point in (start, end) if point is not None]
             self.ends.append((start, end))
         self.at: list[Point] = []
-        for order, mark in enumerate(told.marks):
+        for order, mark in enumerate(data.marks):
             side = 1 if mark.kind != DECIDED else -1
-            order += -len(told.marks) if mark.kind in CAUSES else len(self.arrows)
+            order += -len(data.marks) if mark.kind in CAUSES else len(self.arrows)
             self.at.append(Point(mark.ns, order, self.column[mark.node], side, False))
         self.led: list[Point | None] = []
-        for order, lead in enumerate(told.leading):
+        for order, lead in enumerate(data.leading):
             point_or_none = None
-            if lead.from_ns >= told.from_ns:
-                order += len(self.arrows) + len(told.marks)
+            if lead.from_ns >= data.from_ns:
+                order += len(self.arrows) + len(data.marks)
                 point_or_none = Point(lead.from_ns, order, self.column[lead.node], 1, False)
             self.led.append(point_or_none)
         points += self.at + [point for point in self.led if point is not None]
-        self.heights = Heights(points, told.from_ns, told.to_ns, self.delay_ns, TOP)
+        self.heights = Heights(points, data.from_ns, data.to_ns, self.delay_ns, TOP)
         self.bottom = self.heights.bottom
         self.lowest = 0.0
 
@@ -139,10 +139,15 @@ class _Drawing:
 
     def text(self, title: str, note: str) -> str:
         faults = self._faults()
-        times, lives, leading, marks = self._times(), self._lives(), self._leading(), self._marks()
-        ways, names = self._arrows()  # last, so that labels beside lifelines take priority
-        style = style_of("diagram.css") + (STORY_STYLE if self.told.event_ns else "")
-        body = [*times, *lives, *leading, *ways, *marks, *names]
+        times, lives, leading, marks = (
+            self._times(),
+            self._lifelines(),
+            self._leading(),
+            self._marks(),
+        )
+        paths, names = self._arrows()  # last, so that labels beside lifelines take priority
+        style = style_of("diagram.css") + (COUNTEREXAMPLE_STYLE if self.data.event_ns else "")
+        body = [*times, *lives, *leading, *paths, *marks, *names]
         below = max(self.bottom + 58, self.lowest + 30)
         legend, high = self._legend(below)
         height = below + high
@@ -151,7 +156,7 @@ class _Drawing:
             f'width="{n(self.width)}" height="{n(height)}" role="img" '
             'aria-labelledby="title what">',
             f'<title id="title">{_escaped(title)}</title>',
-            f'<desc id="what">{_escaped(self._in_words())}</desc>',
+            f'<desc id="what">{_escaped(self._description())}</desc>',
             f"<style>\n{style}</style>",
             f'<rect width="{n(self.width)}" height="{n(height)}" fill="var(--paper)"/>',
             f'<text class="title" x="20" y="28">{_escaped(title)}</text>',
@@ -162,21 +167,23 @@ class _Drawing:
         ]
         return "\n".join([*head, *faults, *body, *legend, "</svg>"]) + "\n"
 
-    def _in_words(self) -> str:
-        told = self.told
-        elected = [f"{s.node} leads ({s.label})" for s in told.leading]
-        stopped = [f"{s.node} {s.label}" for s in told.down]
+    def _description(self) -> str:
+        data = self.data
+        elected = [f"{s.node} leads ({s.label})" for s in data.leading]
+        stopped = [f"{s.node} {s.label}" for s in data.down]
         lost = sum(bool(a.lost) for a in self.arrows)
-        said = [f"{len(self.arrows)} messages between {', '.join(self.names)}, {lost} of them lost"]
-        return "; ".join([*said, *elected, *stopped, *(f.what for f in told.faults)]) + "."
+        summary = [
+            f"{len(self.arrows)} messages between {', '.join(self.names)}, {lost} of them lost"
+        ]
+        return "; ".join([*summary, *elected, *stopped, *(f.what for f in data.faults)]) + "."
 
     def _times(self) -> list[str]:
         """Return the time labels on the left, as many as fit."""
         chosen: list[tuple[int, float]] = []
-        event_ns = self.told.event_ns
+        event_ns = self.data.event_ns
         least = 12 if event_ns else 30
         for ns, y in self.heights.moments():
-            if event_ns and (ns % event_ns or not 0 < ns // event_ns <= self.told.steps[1]):
+            if event_ns and (ns % event_ns or not 0 < ns // event_ns <= self.data.steps[1]):
                 continue
             if not chosen or (y - chosen[-1][1] >= least and ns > chosen[-1][0]):
                 chosen.append((ns, y))
@@ -197,10 +204,10 @@ class _Drawing:
         return found
 
     def _when(self, ns: int) -> str:
-        event_ns = self.told.event_ns
+        event_ns = self.data.event_ns
         return f"event {ns // event_ns}" if event_ns else f"{ns / 1e9:.6f}"
 
-    def _lives(self) -> list[str]:
+    def _lifelines(self) -> list[str]:
         """Return the lifelines with their names, dotted where time is compressed."""
         found = []
         quiet = [(a, b) for a, b, _ in self.heights.breaks]
@@ -211,7 +218,7 @@ class _Drawing:
                     f'<text class="name" x="{n(x)}" y="{n(y)}" text-anchor="middle">'
                     f"{_escaped(name)}</text>"
                 )
-            down = [self._height(s) for s in self.told.down if self._column_of(s) == column]
+            down = [self._height(s) for s in self.data.down if self._column_of(s) == column]
             for low, high in _without([(TOP - 14, self.bottom)], down):
                 for a, b in _without([(low, high)], quiet):
                     found.append(f'<path class="life" d="M{n(x)} {n(a)}V{n(b)}"/>')
@@ -226,16 +233,16 @@ class _Drawing:
         return None if span.node in self.shared else self.column.get(span.node)
 
     def _height(self, span: Span) -> tuple[float, float]:
-        told = self.told
-        low = TOP - 14 if span.from_ns < told.from_ns else self.heights.at(span.from_ns)
-        high = self.bottom if span.to_ns > told.to_ns else self.heights.at(span.to_ns)
+        data = self.data
+        low = TOP - 14 if span.from_ns < data.from_ns else self.heights.at(span.from_ns)
+        high = self.bottom if span.to_ns > data.to_ns else self.heights.at(span.to_ns)
         return low, high
 
     def _leading(self) -> list[str]:
         """Return a band on each leader's lifeline, coloured by ballot, term or view."""
         found = []
-        numbers = list(dict.fromkeys(span.label for span in self.told.leading))
-        for span, point in zip(self.told.leading, self.led, strict=True):
+        numbers = list(dict.fromkeys(span.label for span in self.data.leading))
+        for span, point in zip(self.data.leading, self.led, strict=True):
             x = self.x(self.column[span.node])
             low, high = self._height(span)
             if point is not None:
@@ -244,7 +251,7 @@ class _Drawing:
             colour = f"var(--hue{numbers.index(span.label) % 6})"
             words = f"leads {span.label}"
             until = f" to {self._when(span.to_ns)}" if span.to_ns < NEVER else ""
-            unit = "" if self.told.event_ns else " s"
+            unit = "" if self.data.event_ns else " s"
             found.append(
                 f'<g class="leads"><title>{_escaped(span.node)} {_escaped(words)}, from '
                 f"{self._when(span.from_ns)}{until}{unit}</title>"
@@ -269,7 +276,7 @@ class _Drawing:
         return found
 
     def _marks(self) -> list[str]:
-        return [self._mark(m, p) for m, p in zip(self.told.marks, self.at, strict=True)]
+        return [self._mark(m, p) for m, p in zip(self.data.marks, self.at, strict=True)]
 
     def _mark(self, mark: Mark, point: Point) -> str:
         x, y = self.x(point.column), point.y
@@ -283,7 +290,7 @@ class _Drawing:
             f'<circle class="edge" cx="{n(x)}" cy="{n(y)}" r="6"/>',
         }.get(mark.kind, f'<rect class="mark" x="{n(x - 3)}" y="{n(y - 3)}" width="6" height="6"/>')
         label = mark.label if mark.node not in self.shared else f"{mark.node}: {mark.label}"
-        label = _cut(label, self.gap - 20)
+        label = _truncate(label, self.gap - 20)
         wide = width(label)
         sides = (-1, 1) if mark.kind == DECIDED else (1, -1)
         near = [(x + side * (9 + wide / 2), y, 0.0) for side in sides]
@@ -295,19 +302,19 @@ class _Drawing:
                 f'<text x="{n(at)}" y="{n(y + 4)}" text-anchor="{anchor}">{_escaped(label)}</text>'
             )
         when = f"at {mark.ns / 1e9:.6f} s, step {mark.step}"
-        if self.told.event_ns:
+        if self.data.event_ns:
             when = f"event {mark.step}"
         title = f"{mark.node} {mark.title}\n{when}"
         return f'<g class="{mark.kind}"><title>{_escaped(title)}</title>{shape}{words}</g>'
 
     def _arrows(self) -> tuple[list[str], list[str]]:
         """Return the arrows and, separately, their labels, which are drawn on top."""
-        ways, names = [], []
+        paths, names = [], []
         for arrow, (start, end) in zip(self.arrows, self.ends, strict=True):
-            way, name = self._arrow(arrow, start, end)
-            ways.append(way)
+            path, name = self._arrow(arrow, start, end)
+            paths.append(path)
             names += [name] if name else []
-        return ways, names
+        return paths, names
 
     def _arrow(self, arrow: Arrow, start: Point | None, end: Point | None) -> tuple[str, str]:
         x1, x2 = self.x(self.column[arrow.source]), self.x(self.column[arrow.target])
@@ -315,12 +322,12 @@ class _Drawing:
         y2 = end.y if end is not None else self.bottom
         kind = "lost" if arrow.lost else "copy" if arrow.copy else "arrow"
         if arrow.late:
-            return self._late(arrow, (x1, y1), x2), ""
+            return self._stub(arrow, (x1, y1), x2), ""
         if start is None or (end is None and not arrow.lost):
             kind += " beyond"
         if x1 == x2:
             bend = f"M{n(x1)} {n(y1)}q28 {n((y2 - y1) / 2)} 0 {n(y2 - y1)}"
-            way, tip, slope = bend, (x2, y2), math.pi
+            path, tip, slope = bend, (x2, y2), math.pi
         else:
             share = 1.0
             if arrow.lost:
@@ -329,7 +336,7 @@ class _Drawing:
                 share = 0.8
             tip = x1 + (x2 - x1) * share, y1 + (y2 - y1) * (share if arrow.lost else 1.0)
             slope = math.atan2(tip[1] - y1, tip[0] - x1)
-            way = f"M{n(x1)} {n(y1)}L{n(tip[0])} {n(tip[1])}"
+            path = f"M{n(x1)} {n(y1)}L{n(tip[0])} {n(tip[1])}"
         if arrow.lost:
             x, y = tip
             last = f'<path class="cross" d="M{n(x - 4)} {n(y - 4)}l8 8m0 -8l-8 8"/>'
@@ -343,13 +350,13 @@ class _Drawing:
             spots = " ".join(f"{n(a)},{n(b)}" for a, b in (tip, *wings))
             last = f'<polygon class="head" points="{spots}"/>'
         top = f'<g class="{kind}"><title>{_escaped(arrow.title)}</title>'
-        words = self._name(arrow, (x1, y1), tip)
+        words = self._arrow_label(arrow, (x1, y1), tip)
         return (
-            f'{top}<path class="way" d="{way}"/>{last}</g>',
+            f'{top}<path class="way" d="{path}"/>{last}</g>',
             f"{top}{words}</g>" if words else "",
         )
 
-    def _late(self, arrow: Arrow, tail: tuple[float, float], x: float) -> str:
+    def _stub(self, arrow: Arrow, tail: tuple[float, float], x: float) -> str:
         """Return the stub of a message that is irrelevant to a counterexample."""
         x1, y1 = tail
         far = math.copysign(STUB, x - x1)
@@ -358,9 +365,11 @@ class _Drawing:
             f'<path class="way" d="M{n(x1)} {n(y1)}l{n(far)} {n(STUB / 3)}"/></g>'
         )
 
-    def _name(self, arrow: Arrow, tail: tuple[float, float], tip: tuple[float, float]) -> str:
+    def _arrow_label(
+        self, arrow: Arrow, tail: tuple[float, float], tip: tuple[float, float]
+    ) -> str:
         """Return an arrow's label, near its head if there is room, or "" if it fits nowhere."""
-        words = self._words(arrow)
+        words = self._arrow_text(arrow)
         (x1, y1), (x2, y2) = tail, tip
         long = math.hypot(x2 - x1, y2 - y1)
         wide = width(words)
@@ -391,11 +400,11 @@ class _Drawing:
 
     def _faults(self) -> list[str]:
         """Return a bar on the right for the duration of each fault, with its description."""
-        told = self.told.faults
+        data = self.data.faults
         found: list[str] = []
         left = self.right + 13 * (max(self.lanes, default=0) + 1)
         free = TOP - 20.0
-        for tag, fault, lane in zip(letters(len(told)), told, self.lanes, strict=False):
+        for tag, fault, lane in zip(letters(len(data)), data, self.lanes, strict=False):
             low, high = self._extent(fault)
             x = self.right + 13 * lane
             right = self.right - 12
@@ -428,7 +437,7 @@ class _Drawing:
 
     def _legend(self, y: float) -> tuple[list[str], float]:
         """Return the legend of the symbols in use, and its height."""
-        kinds = {mark.kind for mark in self.told.marks}
+        kinds = {mark.kind for mark in self.data.marks}
         entries = []
         if any(arrow.lost for arrow in self.arrows):
             entries.append(('<g class="lost"><path class="way" d="M0 -4h18"/><path class="cross" '
@@ -440,7 +449,7 @@ class _Drawing:
             entries.append(('<g class="broken"><path class="edge" d="M0 -4h26"/><circle '
                             'class="edge" cx="13" cy="-4" r="6"/></g>',
                             "here it is broken"))  # fmt: skip
-        if self.told.leading:
+        if self.data.leading:
             entries.append(('<rect x="8" y="-11" width="11" height="14" rx="4" fill="var(--hue0)" '
                             'opacity=".75"/>', "leads (ballot, term or view)"))  # fmt: skip
         if DECIDED in kinds:
@@ -452,7 +461,7 @@ class _Drawing:
         if kinds & {"seen", "asked", "answered", "unanswered"}:
             entries.append(('<rect class="mark" x="10" y="-7" width="6" height="6"/>',
                             "what a node reports"))  # fmt: skip
-        if self.told.down:
+        if self.data.down:
             entries.append(('<path class="cross" d="M8 -9l10 10m0 -10l-10 10"/>', "stops"))
         if "started" in kinds:
             entries.append(('<path class="mark" d="M8 -7h10l-5 7z"/>', "starts again"))
@@ -482,7 +491,7 @@ def _escaped(text: str) -> str:
     return escape("".join(c for c in text if c >= " " or c in "\n\t"))
 
 
-def _cut(text: str, room: float) -> str:
+def _truncate(text: str, room: float) -> str:
     most = max(4, int(room / (FONT * WIDE)))
     return text if len(text) <= most else text[: most - 1] + "…"
 

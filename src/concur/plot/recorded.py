@@ -18,7 +18,7 @@ from concur.errors import BadInput
 from concur.faults.timeline import FaultSpan, describe_fault
 from concur.machines import machine
 from concur.manual.render import Renderer
-from concur.plot.recorder import NEVER, Arrow, Witness
+from concur.plot.recorder import NEVER, Arrow, DiagramRecorder
 from concur.simulate.trace import Header, lines
 
 SLACK_NS = 10_000_000
@@ -47,14 +47,14 @@ def parse_step(path: Path, number: int, line: bytes) -> Step:
     return step
 
 
-class FileWitness(Witness):
+class TraceFileRecorder(DiagramRecorder):
     """Collects a diagram's contents from a trace file instead of from a running simulation."""
 
     def read(self, path: Path, header: Header, stop_at: int | None = None) -> None:
         """Collect the steps up to `stop_at`. Raises BadInput for a damaged file or unknown node."""
         self._read_nodes(path)
         # A trace must not import a user's machine; what `kv` cannot decode is shown as bytes.
-        self._write = Renderer(machine("kv" if ":" in header.machine else header.machine))
+        self._renderer = Renderer(machine("kv" if ":" in header.machine else header.machine))
         longest_ns = max((ns for row in header.network.one_way_ns for ns in row), default=0)
         self._delay_max_ns = 2 * longest_ns + SLACK_NS
         self._pending: dict[tuple[str, int, str], list[Arrow]] = {}
@@ -64,13 +64,13 @@ class FileWitness(Witness):
         for step in read_steps(path):
             shown = stop_at is None or step.i <= stop_at
             if shown:
-                self._reach(step.i, step.t)
+                self._advance_to(step.i, step.t)
                 self.steps = step.i
             match step.e:
                 case ["Deliver", str(source), str(below), [str(), *_] as message]:
                     self._deliver(step, source, _address(step.n, below), message)
                 case ["Start", *_]:  # the crash came at some time after the node's previous step
-                    self._stops_leading(step.n, last_ns.get(step.n, 0))
+                    self._end_leadership(step.n, last_ns.get(step.n, 0))
             last_ns[step.n] = step.t
             if shown:
                 try:
@@ -88,18 +88,18 @@ class FileWitness(Witness):
         invoked: dict[str, bool] = {}
         for step in read_steps(path):
             invoked[step.n] = invoked.get(step.n, False) or step.e[:1] == ["Invoke"]
-        asking = [id for id in invoked if invoked[id] or re.fullmatch(r"[co]\d+", id)]
-        clients = tuple(id for id in asking if not re.fullmatch(r"o\d+", id))
-        self._select(tuple(invoked), asking, clients)
+        requesters = [id for id in invoked if invoked[id] or re.fullmatch(r"[co]\d+", id)]
+        clients = tuple(id for id in requesters if not re.fullmatch(r"o\d+", id))
+        self._select(tuple(invoked), requesters, clients)
 
     def _read_event(self, step: Step) -> None:
         match step.e:
             case ["Timer", str(below), str() | [_, *_] as name]:
-                self._event(step.n, Timer(_tuples(name), below), step.t)
+                self._on_event(step.n, Timer(_tuples(name), below), step.t)
             case ["Start", str(kind), int(incarnation), *_]:
-                self._event(step.n, Start(kind, incarnation), step.t)
+                self._on_event(step.n, Start(kind, incarnation), step.t)
             case ["Invoke", *_]:
-                self._event(step.n, msgspec.convert(step.e, Invoke), step.t)
+                self._on_event(step.n, msgspec.convert(step.e, Invoke), step.t)
 
     def _read_effect(self, step: Step, effect: list[Any]) -> None:
         match effect:
@@ -108,14 +108,14 @@ class FileWitness(Witness):
             case ["Multicast", group, str(below), [str(), *_] as message]:
                 # The members of a role are not recorded: their arrows are added on delivery.
                 source = _address(step.n, below)
-                named = [] if isinstance(group, str) else msgspec.convert(group, list[str])
-                self._send(step, source, [to for to in named if to != source], message)
+                keywords = [] if isinstance(group, str) else msgspec.convert(group, list[str])
+                self._send(step, source, [to for to in keywords if to != source], message)
             case ["Observe", str(name), list(values)]:
                 if name in ("campaign", "gave_up"):
-                    self._stops_leading(step.n, step.t)
-                self._visible(step.n, Observe(name, _tuples(values)), step.t)
+                    self._end_leadership(step.n, step.t)
+                self._on_effect(step.n, Observe(name, _tuples(values)), step.t)
             case ["Decide" | "Complete", *_]:
-                self._visible(step.n, msgspec.convert(effect, Decide | Complete), step.t)
+                self._on_effect(step.n, msgspec.convert(effect, Decide | Complete), step.t)
 
     def _send(self, step: Step, source: str, targets: list[str], message: list[Any]) -> None:
         self._names.add(message[0])
@@ -151,7 +151,7 @@ class FileWitness(Witness):
         if self._is_selected(arrow) and at <= self.to_ns:
             arrow.message = _tuples(message)
             if arrow.name in self._hide:
-                self._hides(arrow.name, at)
+                self._count_hidden(arrow.name, at)
             elif self.from_ns <= at:
                 self._added.add(id(arrow))
                 self._add(self._arrows, arrow, arrow.name, at)
@@ -167,7 +167,7 @@ class FileWitness(Witness):
             if not arrow.handled_step and end_ns - arrow.sent_ns > self._delay_max_ns:
                 arrow.lost = "never handled"
         for node in list(self._leading):
-            self._stops_leading(node, last_ns[node])
+            self._end_leadership(node, last_ns[node])
 
     def _read_faults(self, header: Header) -> None:
         heal_s = header.schedule.heal_at_s

@@ -1,9 +1,10 @@
 """Record the events of part of a simulated run for a space-time diagram.
 
-`Witness` is a trace recorder that also wraps methods of one simulated world, to see messages leave
-and arrive, hosts crash and restart, and effects become visible. Runs that are not drawn pay nothing
-for this. Messages are matched by object identity, because the object sent is the object delivered.
-If one object is sent several times on a link, the first sent is assumed to arrive first.
+`DiagramRecorder` is a trace recorder that also wraps methods of one simulated world, to see
+messages leave and arrive, hosts crash and restart, and effects become visible. Runs that are not
+drawn pay nothing for this. Messages are matched by object identity, because the object sent is the
+object delivered. If one object is sent several times on a link, the first sent is assumed to arrive
+first.
 """
 
 from collections import Counter, deque
@@ -125,7 +126,7 @@ class Told(msgspec.Struct, frozen=True):
     event_ns: int = 0
 
 
-def refuse_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> NoReturn:
+def reject_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> NoReturn:
     """Raise BadInput for an unknown name in `--nodes`."""
     known = [id for id in nodes if id not in clients]
     known += [f"{clients[0]} to {clients[-1]}"] if len(clients) > 1 else clients
@@ -135,7 +136,7 @@ def refuse_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> No
     )
 
 
-class Witness(Recorder):
+class DiagramRecorder(Recorder):
     """Records the events at selected nodes between `begin` and `end`.
 
     `nodes` holds node ids, or `clients` for all clients; empty means all nodes. `hide` names the
@@ -150,7 +151,7 @@ class Witness(Recorder):
         nodes: tuple[str, ...] = (),
         hide: tuple[str, ...] = (),
     ) -> None:
-        super().__init__(_nowhere)
+        super().__init__(_discard)
         self._first, self._last = begin, end
         self._chosen, self._hide = nodes, hide
         self.from_ns = NEVER if begin and begin.ns is None else (begin and begin.ns) or 0
@@ -170,13 +171,13 @@ class Witness(Recorder):
         self._downs: list[Span] = []
         self._down: dict[str, Span] = {}
         self._faults: list[FaultSpan] = []
-        self._on_way: dict[tuple[int, str, str], deque[tuple[Arrow, bool]]] = {}
+        self._in_flight: dict[tuple[int, str, str], deque[tuple[Arrow, bool]]] = {}
         self._in_inbox: dict[tuple[int, str, str], deque[Arrow]] = {}
-        self._dropped = self._doubled = self._withheld = 0
-        self._said: dict[int, int] = {}
+        self._dropped = self._duplicated = self._withheld = 0
+        self._sent_in: dict[int, int] = {}
         self._ended = False
 
-    def attend(self, take: Callable[[bytes], None]) -> "Witness":
+    def with_sink(self, take: Callable[[bytes], None]) -> "DiagramRecorder":
         """Return this recorder, set up to pass its trace lines to `take`."""
         self._take = take
         return self
@@ -187,38 +188,40 @@ class Witness(Recorder):
         super().begin(simulation, *given)
         world: World = simulation.world_
         self._world = world
-        self._write = Renderer(world.machine)
-        asking = [place.id for place in world.places.values() if place.role.place == "client"]
-        self._select(tuple(world.places), asking, world.config.role("client"))
-        world.on_transmit, world.on_observe = self._transmitted, self._observed
-        _listen(world, "crash", self._crashed)
-        _listen(world, "break_stream", self._stream_broke)
-        _listen(world, "_begin", self._fault_began)
+        self._renderer = Renderer(world.machine)
+        requesters = [place.id for place in world.places.values() if place.role.place == "client"]
+        self._select(tuple(world.places), requesters, world.config.role("client"))
+        world.on_transmit, world.on_observe = self._on_transmit, self._on_observe
+        _intercept(world, "crash", self._on_crash)
+        _intercept(world, "break_stream", self._on_stream_break)
+        _intercept(world, "_begin", self._on_fault)
         for place in world.places.values():
-            _listen(place, "arrive", self._arrived, before=True)
+            _intercept(place, "arrive", self._on_arrival, before=True)
 
-    def _select(self, ids: tuple[str, ...], asking: list[str], clients: tuple[str, ...]) -> None:
-        """Choose the nodes to draw among `ids`; `asking` are the clients and operators.
+    def _select(
+        self, ids: tuple[str, ...], requesters: list[str], clients: tuple[str, ...]
+    ) -> None:
+        """Choose the nodes to draw among `ids`; `requesters` are the clients and operators.
 
         Raises BadInput for an unknown node.
         """
         wanted: list[str] = []
         for name in self._chosen or ids:
             if name != CLIENTS and name not in ids:
-                refuse_node(name, ids, clients)
+                reject_node(name, ids, clients)
             wanted += clients if name == CLIENTS else (name,)
         self._nodes = frozenset(wanted)
-        self._ids, self._asking, self._clients = ids, frozenset(asking), clients
+        self._ids, self._requesters, self._clients = ids, frozenset(requesters), clients
 
     def end(self, simulation: Any) -> None:
         super().end(simulation)
         self._ended = True
 
     def step(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
-        self._notes(world, place, event, effects)
+        self._record_step(world, place, event, effects)
         super().step(world, place, event, effects)  # raises at the step where a replay stops
 
-    def _reach(self, number: int, at: int) -> None:
+    def _advance_to(self, number: int, at: int) -> None:
         """Advance to a step, and resolve the bounds that name it."""
         self._step, self._time = number, at
         begin, end = self._first, self._last
@@ -230,15 +233,17 @@ class Witness(Recorder):
             self._steps[0] = self._steps[0] or number
             self._steps[1] = number
 
-    def _notes(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
+    def _record_step(
+        self, world: "World", place: "Place", event: Event, effects: list[Effect]
+    ) -> None:
         number, at = world.steps, place.host.clock
-        self._reach(number, at)
+        self._advance_to(number, at)
         lead = self._leading.get(place.id)
         if lead and isinstance(place.node, Batching) and not place.node.leads():
-            self._stops_leading(place.id, at)
+            self._end_leadership(place.id, at)
         for effect in effects:
             if type(effect) is Send or type(effect) is Multicast:
-                self._said[id(effect.message)] = number
+                self._sent_in[id(effect.message)] = number
         if type(event) is Deliver:
             to = f"{place.id}/{event.path}" if event.path else place.id
             key = (id(event.message), event.source, to)
@@ -248,69 +253,69 @@ class Witness(Recorder):
                 if not waiting:
                     del self._in_inbox[key]
         else:
-            self._event(place.id, event, at)
+            self._on_event(place.id, event, at)
 
-    def _event(self, node: str, event: Event, at: int) -> None:
+    def _on_event(self, node: str, event: Event, at: int) -> None:
         """Mark a timer, a client's command or a restart."""
         if type(event) is Timer:
             name = event.name
             label = str(name[0]) if isinstance(name, tuple) else name
-            words = self._write.timer(event.path, name)
-            self._mark("timer", node, at, label, words, f"timer {words} fires")
+            text = self._renderer.timer(event.path, name)
+            self._mark("timer", node, at, label, text, f"timer {text} fires")
         elif type(event) is Invoke:
-            asked = self._write.body(event.body)
-            self._mark("asked", node, at, "Invoke", asked, f"is asked to {asked}")
+            command = self._renderer.body(event.body)
+            self._mark("asked", node, at, "Invoke", command, f"is asked to {command}")
         elif type(event) is Start and event.kind != "new":
-            self._starts(node, at, event.kind)
+            self._on_restart(node, at, event.kind)
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def _transmitted(
+    def _on_transmit(
         self, place: "Place", to: str, effect: Send | Multicast, size: int, at: int
     ) -> None:
         message, path = effect.message, effect.path
         count = self._world.count
         partition, loss = count["dropped: partition"], count["dropped: loss"]
         dropped = partition + loss + count["dropped: no such node"]
-        doubled = count["duplicated"]
+        duplicated = count["duplicated"]
         lost = dropped > self._dropped
-        copies = 1 + (doubled > self._doubled)
-        self._dropped, self._doubled = dropped, doubled
+        copies = 1 + (duplicated > self._duplicated)
+        self._dropped, self._duplicated = dropped, duplicated
         name = type(message).__name__
         self._names.add(name)
         target = to.partition("/")[0]
         if place.id not in self._nodes or target not in self._nodes:
             return
         if name in self._hide:
-            self._hides(name, at)
+            self._count_hidden(name, at)
             return
         source = f"{place.id}/{path}" if path else place.id
         for number in range(copies):
-            said = self._said.get(id(message), 0)
-            arrow = Arrow(name, place.id, target, at, said, message=message)
+            step = self._sent_in.get(id(message), 0)
+            arrow = Arrow(name, place.id, target, at, step, message=message)
             arrow.copy = number > 0
             inside = self.from_ns <= at <= self.to_ns
             if lost:
                 arrow.lost = "lost on the way"
             else:
                 key = (id(message), source, to)
-                self._on_way.setdefault(key, deque()).append((arrow, inside))
+                self._in_flight.setdefault(key, deque()).append((arrow, inside))
             if inside:
                 self._add(self._arrows, arrow, name, at)
 
-    def _arrived(self, envelope: "Envelope") -> None:
+    def _on_arrival(self, envelope: "Envelope") -> None:
         place, message, _, source, path = envelope
         if not source:
             return  # not a message
         host = place.host
         to = f"{place.id}/{path}" if path else place.id
         key = (id(message), source, to)
-        flying = self._on_way.get(key)
-        if not flying:
+        in_flight = self._in_flight.get(key)
+        if not in_flight:
             return
-        arrow, known = flying.popleft()
-        if not flying:
-            del self._on_way[key]
+        arrow, known = in_flight.popleft()
+        if not in_flight:
+            del self._in_flight[key]
         at = arrow.arrived_ns = self._world.now
         if not host.up:
             arrow.lost = f"{host.name} is down"
@@ -319,46 +324,46 @@ class Witness(Recorder):
         if not known and self.from_ns <= at <= self.to_ns:
             self._add(self._arrows, arrow, arrow.name, at)
 
-    def _stream_broke(self, link: Any) -> None:
+    def _on_stream_break(self, link: Any) -> None:
         """Mark the messages in flight on a broken stream as lost."""
         places = self._world.places
         ends = link.source, link.target
-        for key, flying in list(self._on_way.items()):
-            arrow = flying[0][0]
+        for key, in_flight in list(self._in_flight.items()):
+            arrow = in_flight[0][0]
             pair = places[arrow.source].host.name, places[arrow.target].host.name
             if link.stream and pair == ends:
-                for broken, _ in self._on_way.pop(key):
+                for broken, _ in self._in_flight.pop(key):
                     broken.lost = "the stream broke"
 
     # --- node events ------------------------------------------------------------------------------
 
-    def _observed(self, place: "Place", effect: Any, at: int) -> None:
-        self._visible(place.id, effect, at)
+    def _on_observe(self, place: "Place", effect: Any, at: int) -> None:
+        self._on_effect(place.id, effect, at)
 
-    def _visible(self, node: str, effect: Any, at: int) -> None:
+    def _on_effect(self, node: str, effect: Any, at: int) -> None:
         """Mark a decision, a completed command or an observation."""
         kind = type(effect)
         if kind is Decide:
-            self._decides(node, effect, at)
+            self._on_decide(node, effect, at)
         elif kind is Complete:
-            words = self._write.outcome(effect.outcome)
+            text = self._renderer.outcome(effect.outcome)
             how = "answered" if type(effect.outcome) is Ok else "unanswered"
-            self._mark(how, node, at, "Complete", words, f"the client's command ends: {words}")
+            self._mark(how, node, at, "Complete", text, f"the client's command ends: {text}")
         elif kind is Observe:
-            words = " ".join(map(self._write.value, effect.values))
+            text = " ".join(map(self._renderer.value, effect.values))
             if effect.name == "leader":
-                self._stops_leading(node, at)
-                self._leading[node] = lead = Span(node, at, NEVER, words)
+                self._end_leadership(node, at)
+                self._leading[node] = lead = Span(node, at, NEVER, text)
                 self._leads.append(lead)
                 self._elected.append((at, node))
                 return
             if effect.name in ("stepped_down", "recovering"):
-                self._stops_leading(node, at)
-            label = f"{effect.name.replace('_', ' ')} {words}".strip()
+                self._end_leadership(node, at)
+            label = f"{effect.name.replace('_', ' ')} {text}".strip()
             self._mark("seen", node, at, effect.name, label, f"observes {label}")
 
-    def _decides(self, node: str, effect: Decide, at: int) -> None:
-        words = f"slot {effect.slot}: {self._write.command(effect.command)}"
+    def _on_decide(self, node: str, effect: Decide, at: int) -> None:
+        text = f"slot {effect.slot}: {self._renderer.command(effect.command)}"
         last = self._marks[-1] if self._marks else None
         follows = (
             last is not None
@@ -371,35 +376,35 @@ class Witness(Recorder):
             last.slots = (first, effect.slot)
             last.label = str(first) if first == effect.slot else f"{first}–{effect.slot}"  # noqa: RUF001
             if len(last.title) < TITLE_MAX:
-                last.title += f"\n{words}"
+                last.title += f"\n{text}"
             return
-        title = f"decides {words}"
+        title = f"decides {text}"
         self._mark(DECIDED, node, at, DECIDED, str(effect.slot), title, (effect.slot, effect.slot))
 
-    def _stops_leading(self, node: str, at: int) -> None:
+    def _end_leadership(self, node: str, at: int) -> None:
         lead = self._leading.pop(node, None)
         if lead is not None:
             lead.to_ns = at
 
-    def _crashed(self, host: str, *, torn: bool = False, wiped: bool = False) -> None:
+    def _on_crash(self, host: str, *, torn: bool = False, wiped: bool = False) -> None:
         at = self._world.now
         for place in self._world.hosts[host].places:
             if self._world.hosts[host].up or place.id in self._down:
                 continue
-            self._stops_leading(place.id, at)
+            self._end_leadership(place.id, at)
             why = "loses its disk" if wiped else "crashes in a sync" if torn else "crashes"
             self._down[place.id] = span = Span(place.id, at, NEVER, why)
             self._downs.append(span)
             self._mark("crashed", place.id, at, "crash", why, why)
 
-    def _starts(self, node: str, at: int, kind: str) -> None:
+    def _on_restart(self, node: str, at: int, kind: str) -> None:
         span = self._down.pop(node, None)
         if span is not None:
             span.to_ns = at
-        words = "starts, knows nothing" if kind == "wiped" else "restarts"
-        self._mark("started", node, at, "restart", words, f"{words} ({kind})")
+        text = "starts, knows nothing" if kind == "wiped" else "restarts"
+        self._mark("started", node, at, "restart", text, f"{text} ({kind})")
 
-    def _fault_began(self, argument: Any) -> None:
+    def _on_fault(self, argument: Any) -> None:
         fault, end_ns = argument
         count = self._world.count
         withheld = sum(n for key, n in count.items() if key.startswith("withheld: "))
@@ -429,12 +434,12 @@ class Witness(Recorder):
         if node not in self._nodes:
             return
         if name in self._hide:
-            self._hides(name, at)
+            self._count_hidden(name, at)
         elif self.from_ns <= at <= self.to_ns:
             mark = Mark(kind, node, at, self._step, label, title, slots)
             self._add(self._marks, mark, name, at)
 
-    def _hides(self, name: str, at: int) -> None:
+    def _count_hidden(self, name: str, at: int) -> None:
         if self.from_ns <= at <= self.to_ns:
             self._hidden[name] += 1
 
@@ -448,7 +453,7 @@ class Witness(Recorder):
 
     # --- the result -------------------------------------------------------------------------------
 
-    def told(self) -> Told:
+    def contents(self) -> Told:
         """Return the diagram's contents. Raises BadInput if they are empty or too large to read."""
         begin, end = self._first, self._last
         ran = f"the run, as far as it was replayed, ends at step {self.steps}, {_s(self._time)} s"
@@ -466,7 +471,7 @@ class Witness(Recorder):
             )
         to_ns = min(self.to_ns, self._time)
         if self._items > ITEMS_MAX:
-            raise BadInput(self._too_many(to_ns))
+            raise BadInput(self._too_many_message(to_ns))
         arrows = [arrow for arrow in self._arrows if arrow.sent_ns <= to_ns]
         if not arrows and not self._marks:
             raise BadInput(
@@ -481,7 +486,7 @@ class Witness(Recorder):
                 "expected --nodes with those that matter"
             )
         for arrow in arrows:
-            self._finish(arrow)
+            self._set_tooltip(arrow)
         return Told(
             nodes=nodes,
             from_ns=self.from_ns,
@@ -499,23 +504,23 @@ class Witness(Recorder):
             hidden=self._hidden,
         )
 
-    def _finish(self, arrow: Arrow) -> None:
+    def _set_tooltip(self, arrow: Arrow) -> None:
         """Set an arrow's tooltip to the message's content and outcome."""
         if arrow.lost:
-            fate = arrow.lost
+            outcome = arrow.lost
         elif arrow.arrived_ns == NEVER:
-            fate = "on its way when the run ends" if self._ended else "on its way at the end"
+            outcome = "on its way when the run ends" if self._ended else "on its way at the end"
         else:
-            fate = f"arrives at {_s(arrow.arrived_ns)} s"
+            outcome = f"arrives at {_s(arrow.arrived_ns)} s"
             if arrow.handled_step:
-                fate += f", handled in step {arrow.handled_step}"
+                outcome += f", handled in step {arrow.handled_step}"
         copy = ", a copy" if arrow.copy else ""
-        content = self._write.value(arrow.message)
+        content = self._renderer.value(arrow.message)
         if len(content) > TITLE_MAX:
             content = content[:TITLE_MAX] + " ..."
         arrow.title = (
             f"{arrow.name} from {arrow.source} to {arrow.target}{copy}\n"
-            f"said in step {arrow.said_step}, sent at {_s(arrow.sent_ns)} s, {fate}\n{content}"
+            f"said in step {arrow.said_step}, sent at {_s(arrow.sent_ns)} s, {outcome}\n{content}"
         )
 
     def _columns(self, arrows: list[Arrow]) -> tuple[tuple[str, str], ...]:
@@ -526,15 +531,15 @@ class Witness(Recorder):
         active = {end for arrow in arrows for end in (arrow.source, arrow.target)}
         active |= {mark.node for mark in self._marks}
         known = [id for id in self._ids if id in self._nodes]
-        asking = [id for id in known if id in self._asking and id in active]
-        serving = [id for id in known if id not in self._asking]
-        clients = [id for id in asking if id in self._clients]
+        requesters = [id for id in known if id in self._requesters and id in active]
+        serving = [id for id in known if id not in self._requesters]
+        clients = [id for id in requesters if id in self._clients]
         together = [id for id in clients if id not in self._chosen]
         if len(together) <= CLIENTS_MAX:
             together = []
         return (
             *((id, f"{len(together)} clients") for id in together),
-            *((id, id) for id in asking if id not in together),
+            *((id, id) for id in requesters if id not in together),
             *((id, id) for id in serving),
         )
 
@@ -543,7 +548,7 @@ class Witness(Recorder):
         inside = [s for s in spans if s.from_ns <= to_ns and s.to_ns >= self.from_ns]
         return [span for span in inside if span.node in self._nodes]
 
-    def _too_many(self, to_ns: int) -> str:
+    def _too_many_message(self, to_ns: int) -> str:
         step, at = self._fits
         begin = self._first or Bound(step=1)
         fits = f"--to {step}" if begin.ns is None else f"--to {at / 1e9:.6f}s"
@@ -562,7 +567,7 @@ class Witness(Recorder):
         )
 
 
-def _nowhere(line: bytes) -> None:
+def _discard(line: bytes) -> None:
     """Discard a trace line."""
 
 
@@ -570,22 +575,22 @@ def _s(ns: int) -> str:
     return f"{ns / 1e9:.6f}"
 
 
-def _listen(
+def _intercept(
     owner: Any,
-    verb: str,
-    heard: Callable[..., None],
+    method: str,
+    hook: Callable[..., None],
     *,
     before: bool = False,
 ) -> None:
-    """Wrap a method of one object so that every call is also passed to `heard`."""
-    do = getattr(owner, verb)
+    """Wrap a method of one object so that every call is also passed to `hook`."""
+    original = getattr(owner, method)
 
-    def listened(*arguments: Any, **named: Any) -> Any:
+    def wrapper(*arguments: Any, **keywords: Any) -> Any:
         if before:
-            heard(*arguments, **named)
-            return do(*arguments, **named)
-        result = do(*arguments, **named)
-        heard(*arguments, **named)
+            hook(*arguments, **keywords)
+            return original(*arguments, **keywords)
+        result = original(*arguments, **keywords)
+        hook(*arguments, **keywords)
         return result
 
-    setattr(owner, verb, listened)
+    setattr(owner, method, wrapper)

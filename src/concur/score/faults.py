@@ -22,7 +22,7 @@ from concur.node import Config
 from concur.simulate.networks import Network
 
 
-class _Scene:
+class _Deployment:
     """The hosts of a run, as `schedule` needs them, without building a simulated world."""
 
     def __init__(self, protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> None:
@@ -51,27 +51,27 @@ def story(
     It contains only faults that apply to every crash-tolerant protocol (see `withheld`). Spares
     that only some of the protocols have are never hit.
     """
-    able = _able(protocols)
-    tags = _common(able)
-    scene = _scene(able, tags, faults, replicas, clients, spares)
+    ranked = _crash_tolerant(protocols)
+    tags = _common_tags(ranked)
+    deployment = _deployment(ranked, tags, faults, replicas, clients, spares)
     region = str if network is None else network.region
-    return schedule(faults, seed=seed, world=scene, seconds=seconds, tags=tags, region=region)
+    return schedule(faults, seed=seed, world=deployment, seconds=seconds, tags=tags, region=region)
 
 
-def _able(protocols: Sequence[Protocol]) -> list[Protocol]:
+def _crash_tolerant(protocols: Sequence[Protocol]) -> list[Protocol]:
     return [p for p in protocols if p.tags.crash_tolerant] or list(protocols)
 
 
-def _scene(
-    able: list[Protocol],
+def _deployment(
+    ranked: list[Protocol],
     tags: Tags,
     faults: "str | Schedule",
     replicas: int,
     clients: int,
     spares: int | None,
-) -> _Scene:
-    weakest = min(able, key=lambda p: p.crash_tolerance(replicas))
-    return _Scene(weakest, replicas, clients, _spares(faults, tags, spares))
+) -> _Deployment:
+    weakest = min(ranked, key=lambda p: p.crash_tolerance(replicas))
+    return _Deployment(weakest, replicas, clients, _spares(faults, tags, spares))
 
 
 def _spares(faults: "str | Schedule", tags: Tags, given: int | None) -> int:
@@ -94,15 +94,15 @@ def impossible(
 ) -> dict[str, str]:
     """Return the requested fault kinds that do not apply to a protocol, with the reasons."""
     tags = protocol.tags
-    found = obstacles(faults, _cast(protocol, replicas, clients, _spares(faults, tags, spares)))
-    with_spares = obstacles(faults, _cast(protocol, replicas, clients, SPARES)) if found else {}
+    found = obstacles(faults, _topology(protocol, replicas, clients, _spares(faults, tags, spares)))
+    with_spares = obstacles(faults, _topology(protocol, replicas, clients, SPARES)) if found else {}
     return {
         name: why if name in with_spares else f"{why}, expected --spares of 1 or more"
         for name, why in found.items()
     }
 
 
-def _cast(protocol: Protocol, replicas: int, clients: int, spares: int) -> Cast:
+def _topology(protocol: Protocol, replicas: int, clients: int, spares: int) -> Cast:
     """Return the protocol's topology, in as much detail as `obstacles` needs."""
     config = Config.of(protocol.roles(), replicas, clients, spares)
     return Cast(
@@ -128,24 +128,24 @@ def withheld(
     A kind that does not apply to one crash-tolerant protocol is withheld from all. A kind that does
     not apply to a baseline is withheld from that baseline only, since it is not ranked.
     """
-    able = _able(protocols)
-    tags = _common(able)
-    scene = _scene(able, tags, faults, replicas, clients, spares)
-    shared = obstacles(faults, cast_of(scene, tags))
+    ranked = _crash_tolerant(protocols)
+    tags = _common_tags(ranked)
+    deployment = _deployment(ranked, tags, faults, replicas, clients, spares)
+    shared = obstacles(faults, cast_of(deployment, tags))
     lines = []
     reasons: dict[tuple[str, str], list[str]] = {}
     for protocol in protocols:
         own = impossible(faults, protocol, replicas=replicas, clients=clients, spares=spares)
         for kind, why in own.items():
-            if kind not in shared or protocol in able:
+            if kind not in shared or protocol in ranked:
                 names = reasons.setdefault((kind, why), [])
                 names += [protocol.label] if protocol.label not in names else []
     for kind, why in shared.items():
         if not any(known == kind for known, _ in reasons):
             lines.append(f"{kind} on any: {why}")
     for (kind, why), names in reasons.items():
-        whom = f"any, because of {_and(names)}" if kind in shared else _and(names)
-        lines.append(f"{kind} on {whom}: {why}")
+        subject = f"any, because of {_and(names)}" if kind in shared else _and(names)
+        lines.append(f"{kind} on {subject}: {why}")
     return tuple(lines)
 
 
@@ -156,7 +156,7 @@ def _and(names: list[str]) -> str:
 # --- adapting the schedule to each protocol -------------------------------------------------------
 
 
-def _common(protocols: Sequence[Protocol]) -> Tags:
+def _common_tags(protocols: Sequence[Protocol]) -> Tags:
     """Return tags that claim only what all the protocols tolerate."""
     tags = [p.tags for p in protocols]
     return Tags(
@@ -173,20 +173,20 @@ def _common(protocols: Sequence[Protocol]) -> Tags:
 
 
 def fitted(
-    told: Schedule, protocol: Protocol, *, replicas: int, clients: int, spares: int | None = None
+    shared: Schedule, protocol: Protocol, *, replicas: int, clients: int, spares: int | None = None
 ) -> Schedule:
     """Return the schedule restricted to the hosts that a protocol has."""
-    everyone = _spares(told, Tags(membership=True), spares)
-    told_of = _Scene(protocol, replicas, clients, everyone)
-    own = _spares(told, protocol.tags, spares)
-    gone = set(told_of.all_hosts()) - hosts(protocol, replicas, clients, own)
+    everyone = _spares(shared, Tags(membership=True), spares)
+    full = _Deployment(protocol, replicas, clients, everyone)
+    own = _spares(shared, protocol.tags, spares)
+    gone = set(full.all_hosts()) - hosts(protocol, replicas, clients, own)
     if not gone:
-        return told
-    kept = [found for fault in told.faults if (found := without_hosts(fault, gone)) is not None]
-    core = tuple(host for host in told.core if host not in gone)
-    if told.core and set(told_of.replica_hosts) - gone - set(core):
+        return shared
+    kept = [found for fault in shared.faults if (found := without_hosts(fault, gone)) is not None]
+    core = tuple(host for host in shared.core if host not in gone)
+    if shared.core and set(full.replica_hosts) - gone - set(core):
         core = ()  # this protocol cannot afford to lose a replica permanently
-    return msgspec.structs.replace(told, faults=tuple(kept), core=core)
+    return msgspec.structs.replace(shared, faults=tuple(kept), core=core)
 
 
 def hosts(protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> set[str]:
@@ -197,7 +197,7 @@ def hosts(protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> s
 
 
 def shown(
-    told: Schedule,
+    shared: Schedule,
     region_of: Callable[[str], str] | None = None,
     leaders: Sequence[str | None] = (),
 ) -> list[FaultSpan]:
@@ -207,12 +207,12 @@ def shown(
     began.
     """
     faults = []
-    for fault, leader in zip_longest(sorted(told.faults, key=lambda f: f.at_s), leaders):
+    for fault, leader in zip_longest(sorted(shared.faults, key=lambda f: f.at_s), leaders):
         what = describe_fault(fault)
         if region_of is not None and not isinstance(fault, RegionDown):
             what = re.sub(r"\br\d+\b", lambda host: f"{host[0]} ({region_of(host[0])})", what)
         if leader is not None:
             what = what.replace("the leader", f"the leader ({leader})")
-        end_s = min(fault.at_s + fault.for_s, told.heal_at_s) if fault.for_s else told.heal_at_s
+        end_s = min(fault.at_s + fault.for_s, shared.heal_at_s) if fault.for_s else shared.heal_at_s
         faults.append(FaultSpan(fault.at_s, end_s, what))
     return faults

@@ -13,7 +13,7 @@ from concur.errors import BadInput, whole
 COST_MAX = 10**12
 
 
-def _refuse_odd(costs: msgspec.Struct, *names: str, least: int = 0) -> None:
+def _check_fields(costs: msgspec.Struct, *names: str, least: int = 0) -> None:
     for name in names:
         whole(name, getattr(costs, name), least, COST_MAX)
 
@@ -26,7 +26,7 @@ class Cpu(msgspec.Struct, frozen=True):
     byte_ps: int = 500
 
     def __post_init__(self) -> None:
-        _refuse_odd(self, "receive_ns", "send_ns", "byte_ps")
+        _check_fields(self, "receive_ns", "send_ns", "byte_ps")
 
 
 class Disk(msgspec.Struct, frozen=True):
@@ -36,7 +36,7 @@ class Disk(msgspec.Struct, frozen=True):
     byte_ps: int = 2_000
 
     def __post_init__(self) -> None:
-        _refuse_odd(self, "sync_ns", "byte_ps")
+        _check_fields(self, "sync_ns", "byte_ps")
 
 
 class Costs(msgspec.Struct, frozen=True):
@@ -55,7 +55,7 @@ class Costs(msgspec.Struct, frozen=True):
     turn_events_max: int = 1_000
 
     def __post_init__(self) -> None:
-        _refuse_odd(self, "inbox_max", "turn_events_max", least=1)
+        _check_fields(self, "inbox_max", "turn_events_max", least=1)
 
     def of(self, kind: str) -> Cpu:
         if kind not in ("server", "client", "switch", "memory"):

@@ -44,7 +44,7 @@ DISTRIBUTIONS = ("constant", "normal", "log-normal")
 SPREAD_MAX = 10.0
 """Largest standard deviation relative to the mean; measured networks stay below 2."""
 
-UNDER_ONE_ROOF = ("sequencer", "programmable_switch", "one_sided_memory")
+SINGLE_REGION_FEATURES = ("sequencer", "programmable_switch", "one_sided_memory")
 """The network features in `Tags.needs` that are available only within a single region."""
 
 WAN_JITTER = 0.05
@@ -153,7 +153,9 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
 
     def lacks(self, needs: tuple[str, ...]) -> tuple[str, ...]:
         """Return the `needs` that this network does not meet: separate regions share no switch."""
-        return tuple(need for need in needs if need in UNDER_ONE_ROOF and len(self.regions) > 1)
+        return tuple(
+            need for need in needs if need in SINGLE_REGION_FEATURES and len(self.regions) > 1
+        )
 
     def place_replicas(self, n: int) -> tuple[str, ...]:
         """Return the regions of n replicas, assigned round robin. Raises BadInput if n < 1."""

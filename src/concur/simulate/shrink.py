@@ -83,9 +83,9 @@ class Shrunk(msgspec.Struct, frozen=True):
         where = f" at {self.failure.node}" if self.failure.node else ""
         when = f" after {self.failure.time_ns / 1e9:.3f} s" if self.failure.time_ns else ""
         sizes = [
-            _shrunk("replica", before.replicas, case.replicas),
-            _shrunk("client", before.clients, case.clients),
-            _shrunk("fault", len(before.faults.faults), len(self.schedule.faults)),  # type: ignore[union-attr]
+            _size_text("replica", before.replicas, case.replicas),
+            _size_text("client", before.clients, case.clients),
+            _size_text("fault", len(before.faults.faults), len(self.schedule.faults)),  # type: ignore[union-attr]
             f"{case.seconds:g} s of {before.seconds:g}",
         ]
         rest = "" if self.exhausted else ", out of budget"
@@ -277,17 +277,17 @@ class _Shrinker:
     def _fewer_clients(self) -> None:
         for count in _smaller(self.best.clients):
             gone = [f"c{i}" for i in range(count + 1, self.best.clients + 1)]
-            if self._fails(_replace(self.best, clients=count, faults=self._lacking(gone))):
+            if self._fails(_replace(self.best, clients=count, faults=self._without(gone))):
                 return
 
     def _fewer_replicas(self) -> None:
         for count in range(1, self.best.replicas):
             gone = [f"r{i}" for i in range(count + 1, self.best.replicas + 1)]
-            case = _replace(self.best, replicas=count, faults=self._lacking(gone))
+            case = _replace(self.best, replicas=count, faults=self._without(gone))
             if _possible(case.protocol, count) and self._fails(case):
                 return
 
-    def _lacking(self, gone: Iterable[str]) -> Schedule:
+    def _without(self, gone: Iterable[str]) -> Schedule:
         schedule = self._faults(self.best)
         missing = set(gone)
         faults = (without_hosts(fault, missing) for fault in schedule.faults)
@@ -325,6 +325,6 @@ def _possible(protocol: Protocol, replicas: int) -> bool:
     return True
 
 
-def _shrunk(what: str, before: int, now: int) -> str:
+def _size_text(what: str, before: int, now: int) -> str:
     plural = "s" if now != 1 else ""
     return f"{now} {what}{plural}" if now == before else f"{now} {what}{plural} of {before}"

@@ -401,7 +401,7 @@ class Replay(msgspec.Struct, frozen=True):
     simulation: Any
 
 
-class _Reached(Exception):
+class _Stop(Exception):
     pass
 
 
@@ -440,12 +440,12 @@ def replay(
             if found.concur != concur.__version__:
                 ours = f"this is {concur.__version__}"
                 divergence += f" (the trace was written by concur {found.concur}, {ours})"
-            raise _Reached
+            raise _Stop
         steps += 1
         if on_step is not None:
             on_step(line)
         if steps == stop_at:
-            raise _Reached
+            raise _Stop
 
     schedule = Schedule(found.schedule.faults, found.schedule.heal_at_s, found.schedule.core)
     try:
@@ -460,7 +460,7 @@ def replay(
         )
         if not divergence and next(recorded, None) is not None:
             divergence = f"after step {steps}: the trace goes on, this run has ended"
-    except _Reached:
+    except _Stop:
         pass
     recorded.close()  # type: ignore[attr-defined]
     return Replay(found, steps, not divergence, divergence, simulation)

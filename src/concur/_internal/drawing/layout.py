@@ -15,7 +15,7 @@ WIDE = 0.56
 """The average width of a character, relative to the font size."""
 DELAY = 38.0
 """The height that represents the median message delay."""
-QUIET = 46.0
+IDLE_MAX = 46.0
 """The maximum height of an idle period."""
 ROW = 13.5
 """The minimum vertical distance between labels on the same side of a lifeline."""
@@ -52,11 +52,11 @@ class Heights:
         y, before = top, from_ns
         for point in sorted(points, key=lambda p: (p.ns, p.order)):
             wanted = scale * (point.ns - before)
-            if wanted > QUIET:
-                self.breaks.append((y, y + QUIET, point.ns - before))
-            y += min(wanted, QUIET)
+            if wanted > IDLE_MAX:
+                self.breaks.append((y, y + IDLE_MAX, point.ns - before))
+            y += min(wanted, IDLE_MAX)
             before = point.ns
-            y = max(y, self._room(point, last.get(point.column), beside))
+            y = max(y, self._y_min(point, last.get(point.column), beside))
             if point.above is not None:
                 y = max(y, point.above.y + point.least)
             point.y = y
@@ -65,12 +65,12 @@ class Heights:
                 beside[point.column, point.side] = y
             self._known.append((point.ns, y))
         wanted = scale * max(to_ns - before, 0)
-        if wanted > QUIET:
-            self.breaks.append((y, y + QUIET, to_ns - before))
-        self.bottom = y + min(wanted, QUIET) + 14
+        if wanted > IDLE_MAX:
+            self.breaks.append((y, y + IDLE_MAX, to_ns - before))
+        self.bottom = y + min(wanted, IDLE_MAX) + 14
         self._known.append((max(to_ns, before), self.bottom))
 
-    def _room(
+    def _y_min(
         self,
         point: Point,
         last: "tuple[Point, float] | None",
