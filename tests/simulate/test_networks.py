@@ -6,6 +6,7 @@ import pickle
 import struct
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from statistics import NormalDist, mean, stdev
 
@@ -13,15 +14,8 @@ import msgspec
 import pytest
 
 from concur.errors import BadInput
-from concur.simulate.networks import (
-    FILE_BYTES_MAX,
-    PRESETS,
-    Constant,
-    LogNormal,
-    Network,
-    Normal,
-    network,
-)
+from concur.simulate.network_files import FILE_BYTES_MAX
+from concur.simulate.networks import PRESETS, Network, network
 from concur.simulate.quantiles import NORMAL_MILLIONTHS
 
 ROOT = Path(__file__).parents[2]
@@ -36,6 +30,16 @@ def write(folder: Path, name: str, text: str | bytes) -> Path:
     return path
 
 
+def delays(distribution: str, mean_ms: float, std_ms: float) -> tuple[int, ...]:
+    one_way_ns, jitter = ((round(mean_ms * 1e6),),), std_ms / (mean_ms or 1)
+    return msgspec.structs.replace(
+        network("lan"), distribution=distribution, one_way_ns=one_way_ns, jitter=jitter
+    ).delays("lan", "lan")
+
+
+normal, log_normal = partial(delays, "normal"), partial(delays, "log-normal")
+
+
 def digest_of_all_tables() -> str:
     digest = hashlib.sha256()
     for name in PRESETS:
@@ -43,8 +47,8 @@ def digest_of_all_tables() -> str:
         for source in preset.regions:
             for target in preset.regions:
                 digest.update(struct.pack("<1024Q", *preset.delays(source, target)))
-    for delays in (Normal(10, 3), Normal(1, 2), LogNormal(0.25, 0.3), Constant(2)):
-        digest.update(struct.pack("<1024Q", *delays.table()))
+    for table in (normal(10, 3), normal(1, 2), log_normal(0.25, 0.3), delays("constant", 2, 0)):
+        digest.update(struct.pack("<1024Q", *table))
     return digest.hexdigest()[:8]
 
 
@@ -73,11 +77,11 @@ def test_quantile_literals_are_those_of_the_normal_distribution() -> None:
 
 
 def test_a_constant_delay_is_constant() -> None:
-    assert set(Constant(1.5).table()) == {1_500_000}
+    assert set(delays("constant", 1.5, 1)) == {1_500_000}
 
 
 def test_a_normal_delay_has_its_mean_and_spread() -> None:
-    table = Normal(10, 1).table()
+    table = normal(10, 1)
     assert len(table) == 1024
     assert list(table) == sorted(table)
     assert mean(table) == pytest.approx(10e6, rel=1e-6)
@@ -85,7 +89,7 @@ def test_a_normal_delay_has_its_mean_and_spread() -> None:
 
 
 def test_a_normal_delay_is_cut_off_at_zero_and_not_piled_up_there() -> None:
-    table = Normal(1, 1).table()
+    table = normal(1, 1)
     assert min(table) >= 0
     assert sum(1 for delay in table if delay < 1_000) <= 2
     cut_off = NormalDist().cdf(-1)
@@ -94,7 +98,7 @@ def test_a_normal_delay_is_cut_off_at_zero_and_not_piled_up_there() -> None:
 
 
 def test_a_log_normal_delay_has_its_mean_its_spread_and_a_long_tail() -> None:
-    table = LogNormal(10, 5).table()
+    table = log_normal(10, 5)
     assert list(table) == sorted(table)
     assert mean(table) == pytest.approx(10e6, rel=1e-6)
     assert stdev(table) == pytest.approx(5e6, rel=0.02)
@@ -103,18 +107,18 @@ def test_a_log_normal_delay_has_its_mean_its_spread_and_a_long_tail() -> None:
 
 @pytest.mark.parametrize("std_ms", [0, 1])
 def test_a_delay_of_zero_stays_zero(std_ms: float) -> None:
-    assert set(Normal(0, 0).table()) == set(LogNormal(0, 0).table()) == {0}
-    assert Normal(0, std_ms).table()[0] == 0
+    assert set(normal(0, 0)) == set(log_normal(0, 0)) == {0}
+    assert normal(0, std_ms)[0] == 0
 
 
 @pytest.mark.parametrize("bad", [-1, float("nan"), float("inf"), 1e12, True, "3"])
 def test_impossible_delays_are_refused(bad: float) -> None:
-    with pytest.raises(BadInput, match=r"mean_ms: .* expected a number from 0 to 3600000"):
-        Constant(bad)
-    with pytest.raises(BadInput, match="std_ms"):
-        Normal(1, bad)
-    with pytest.raises(BadInput, match="std_ms"):
-        LogNormal(1, bad)
+    lan = network("lan")
+    with pytest.raises(BadInput, match=r"one_way_ns: .* expected an int from 0 ns to an hour"):
+        msgspec.structs.replace(lan, one_way_ns=((bad,),))
+    for distribution in ("normal", "log-normal"):
+        with pytest.raises(BadInput, match=r"jitter: .* expected a number from 0 to 10"):
+            msgspec.structs.replace(lan, distribution=distribution, jitter=bad)
 
 
 # Presets
@@ -278,7 +282,7 @@ def test_a_toml_file_sets_every_field(tmp_path: Path) -> None:
     assert office.place_replicas(3) == ("cellar",) * 3
     assert office.place_clients(3) == ("attic", "cellar", "attic")
     assert "loss 1.00%, duplicate 2.00%, reorder 3.00%" in office.describe()
-    assert office.delays("cellar", "attic") == Normal(1.5, 0.15).table()
+    assert office.delays("cellar", "attic") == normal(1.5, 0.15)
 
 
 def test_pairs_are_symmetric_unless_both_directions_are_given(tmp_path: Path) -> None:

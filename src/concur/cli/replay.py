@@ -14,7 +14,7 @@ from concur.errors import BadInput
 if TYPE_CHECKING:
     from concur.base import Protocol
     from concur.node import Config
-    from concur.plot.recorder import Bound
+    from concur.plot.recorder import Bound, DiagramRecorder
     from concur.simulate.trace import Header, Replay
 
 EXAMPLES = """Examples:
@@ -163,12 +163,12 @@ def replay(
     from concur.simulate.trace import replay as run
     from concur.verify.counterexamples.files import is_story
 
+    filters = {"--from": begin, "--to": end, "--nodes": nodes, "--hide": hide}
     if is_story(trace):
         from concur.cli.verify.replay import replay_story
 
-        _only_for_traces(
-            {"--against": against, "--from": begin, "--to": end, "--nodes": nodes, "--hide": hide}
-        )
+        reason = "is for traces of simulated runs, not for a counter-example"
+        _reject_if_given({"--against": against, **filters}, reason)
         return replay_story(
             trace,
             protocol=_protocol(protocol),
@@ -179,7 +179,7 @@ def replay(
             json=json,
         )
     if diagram is None:
-        _only_with_diagram({"--from": begin, "--to": end, "--nodes": nodes, "--hide": hide})
+        _reject_if_given(filters, "says what to draw, expected --diagram FILE.svg with it")
     elif against is not None:
         raise BadInput(f"--diagram {diagram} and --against {against}: expected one of them")
     if against is not None:
@@ -284,16 +284,10 @@ def _no_state_message(done: "Replay") -> str:
 # --- the diagram ----------------------------------------------------------------------------------
 
 
-def _only_with_diagram(options: dict[str, Any]) -> None:
+def _reject_if_given(options: dict[str, Any], reason: str) -> None:
     for name, value in options.items():
         if value is not None:
-            raise BadInput(f"{name}: says what to draw, expected --diagram FILE.svg with it")
-
-
-def _only_for_traces(options: dict[str, Any]) -> None:
-    for name, value in options.items():
-        if value is not None:
-            raise BadInput(f"{name}: is for traces of simulated runs, not for a counter-example")
+            raise BadInput(f"{name}: {reason}")
 
 
 def _check_diagram(diagram: Path, trace: Path) -> None:
@@ -429,10 +423,7 @@ def _compare(trace: Path, against: Path, *, json: bool) -> int:
 def _state(done: "Replay", name: str) -> "dict[str, Any] | None":
     """Return the fields of a node, or None if it is down."""
     node = done.simulation.world_.places[name].node
-    if node is None:
-        return None
-    state: dict[str, Any] = node.state()
-    return state
+    return None if node is None else node.state()
 
 
 def _as_json(

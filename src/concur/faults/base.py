@@ -109,7 +109,7 @@ class Fault(msgspec.Struct, frozen=True, tag=True, tag_field="fault", kw_only=Tr
         """Inject the fault. Return the state that `end` needs, or None if it was not injected."""
         raise NotImplementedError
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         """Undo the fault. Called once, at the latest when the schedule heals."""
 
 

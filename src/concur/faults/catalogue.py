@@ -22,7 +22,14 @@ Pairs = tuple[tuple[str, str], ...]
 # --- hosts ----------------------------------------------------------------------------------------
 
 
-class Crash(Fault, frozen=True):
+class _Outage(Fault, frozen=True):
+    """A fault whose `begin` returns the host that it stopped."""
+
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        cluster.restart(state)
+
+
+class Crash(_Outage, frozen=True):
     """A host stops and restarts from its disk."""
 
     host: str
@@ -32,9 +39,6 @@ class Crash(Fault, frozen=True):
         if not host or not cluster.may_lose(host, disk=False):
             return None
         return host if cluster.crash(host) else None
-
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.restart(str(state))
 
     def __str__(self) -> str:
         return f"crash of {_display(self.host)}"
@@ -57,16 +61,16 @@ class TornWrite(Fault, frozen=True):
         cluster.tear(host)
         return host
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.restart(str(state))
-        cluster.add_slowness(str(state), 0, 1 - self.factor)
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        cluster.restart(state)
+        cluster.add_slowness(state, 0, 1 - self.factor)
 
     def __str__(self) -> str:
         slow = f" {self.factor} times slower than usual" if self.factor > 1 else ""
         return f"crash of {_display(self.host)} in the middle of a sync{slow}"
 
 
-class Wipe(Fault, frozen=True):
+class Wipe(_Outage, frozen=True):
     """A host stops and restarts with an empty disk, as after disk loss or detected corruption.
 
     The fault is withheld if `FaultTarget.may_lose` reports that committed data could be lost.
@@ -79,9 +83,6 @@ class Wipe(Fault, frozen=True):
         if not host or not cluster.may_lose(host, disk=True):
             return None
         return host if cluster.crash(host, wiped=True) else None
-
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.restart(str(state))
 
     def __str__(self) -> str:
         return f"loss of the disk of {_display(self.host)}"
@@ -105,8 +106,8 @@ class Amnesia(Fault, frozen=True):
         cluster.add_strays(host, self.percent, seconds(self.late_s))
         return host
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        host = str(state)
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        host = state
         cluster.add_strays(host, -self.percent, -seconds(self.late_s))
         if cluster.is_up(host) and cluster.may_lose(host, disk=True):
             cluster.forget(host)
@@ -126,8 +127,8 @@ class Blackout(Fault, frozen=True):
                 down.append(host)
         return tuple(down) or None
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        for host in _hosts(state):
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        for host in state:
             cluster.restart(host)
 
     def __str__(self) -> str:
@@ -157,8 +158,7 @@ class RegionDown(Fault, frozen=True):
         cluster.block(cut)
         return (tuple(crashed), cut) if crashed or cut else None
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        assert isinstance(state, tuple)
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         crashed, cut = state
         cluster.unblock(cut)
         for host in crashed:
@@ -197,8 +197,8 @@ class SlowNode(Fault, frozen=True):
         cluster.add_slowness(host, self.factor - 1, 0)
         return host
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.add_slowness(str(state), 1 - self.factor, 0)
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        cluster.add_slowness(state, 1 - self.factor, 0)
 
     def __str__(self) -> str:
         return f"{_display(self.host)} {self.factor} times slower"
@@ -217,23 +217,20 @@ class SlowDisk(Fault, frozen=True):
         cluster.add_slowness(host, 0, self.factor - 1)
         return host
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.add_slowness(str(state), 0, 1 - self.factor)
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        cluster.add_slowness(state, 0, 1 - self.factor)
 
     def __str__(self) -> str:
         return f"disk of {_display(self.host)} {self.factor} times slower"
 
 
-class ClientCrash(Fault, frozen=True):
+class ClientCrash(_Outage, frozen=True):
     """A client stops and a new one replaces it. The outcome of its pending command is unknown."""
 
     host: str
 
     def begin(self, cluster: FaultTarget) -> object:
         return self.host if cluster.crash(self.host) else None
-
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.restart(str(state))
 
     def __str__(self) -> str:
         return f"crash of client {self.host}"
@@ -242,7 +239,14 @@ class ClientCrash(Fault, frozen=True):
 # --- the network ----------------------------------------------------------------------------------
 
 
-class Partition(Fault, frozen=True):
+class _Blockage(Fault, frozen=True):
+    """A fault whose `begin` returns the pairs of hosts that it blocked."""
+
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        cluster.unblock(state)
+
+
+class Partition(_Blockage, frozen=True):
     """Hosts in different groups cannot communicate. A host in no group reaches every host."""
 
     groups: tuple[tuple[str, ...], ...]
@@ -260,15 +264,12 @@ class Partition(Fault, frozen=True):
         )
         return _block(cluster, pairs)
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.unblock(_pairs(state))
-
     def __str__(self) -> str:
         sides = " | ".join(" ".join(group) for group in self.groups)
         return f"partition {sides}"
 
 
-class Isolation(Fault, frozen=True):
+class Isolation(_Blockage, frozen=True):
     """A host is cut off from all other replicas, and from the clients unless `clients` is False.
 
     Letting clients reach a leader that has lost its followers exposes stale reads.
@@ -284,15 +285,12 @@ class Isolation(Fault, frozen=True):
             return None
         return _block(cluster, _both_ways(host, others))
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.unblock(_pairs(state))
-
     def __str__(self) -> str:
         others = "everyone" if self.clients else "the other replicas"
         return f"{_display(self.host)} cut off from {others}"
 
 
-class OneWayPartition(Fault, frozen=True):
+class OneWayPartition(_Blockage, frozen=True):
     """Messages from `sources` to `targets` are dropped; the opposite direction works.
 
     An empty side means all other hosts: `sources=("leader",)` drops everything that the leader
@@ -308,9 +306,6 @@ class OneWayPartition(Fault, frozen=True):
         sources = sources or tuple(h for h in everyone if h not in targets)
         targets = targets or tuple(h for h in everyone if h not in sources)
         return _block(cluster, tuple((a, b) for a in sources for b in targets if a != b))
-
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.unblock(_pairs(state))
 
     def __str__(self) -> str:
         sources, targets = " ".join(self.sources), " ".join(self.targets)
@@ -328,7 +323,7 @@ class Loss(Fault, frozen=True):
         cluster.add_rates(self.rate, 0.0, 0.0)
         return True
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         cluster.add_rates(-self.rate, 0.0, 0.0)
 
     def __str__(self) -> str:
@@ -348,7 +343,7 @@ class Duplication(Fault, frozen=True):
         cluster.add_rates(0.0, self.rate, 0.0, seconds(self.late_s))
         return True
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         cluster.add_rates(0.0, -self.rate, 0.0, -seconds(self.late_s))
 
     def __str__(self) -> str:
@@ -369,7 +364,7 @@ class Reordering(Fault, frozen=True):
         cluster.add_rates(0.0, 0.0, self.rate, seconds(self.late_s))
         return True
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         cluster.add_rates(0.0, 0.0, -self.rate, -seconds(self.late_s))
 
     def __str__(self) -> str:
@@ -391,8 +386,8 @@ class SlowLink(Fault, frozen=True):
         cluster.add_delay(pairs, seconds(self.extra_s))
         return pairs
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        cluster.add_delay(_pairs(state), -seconds(self.extra_s))
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        cluster.add_delay(state, -seconds(self.extra_s))
 
     def __str__(self) -> str:
         return f"links of {_display(self.host)} {self.extra_s:g} s slower"
@@ -411,7 +406,7 @@ class ClockSkew(Fault, frozen=True):
         cluster.shift_clock(self.host, seconds(self.offset_s), 0)
         return True
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         cluster.shift_clock(self.host, -seconds(self.offset_s), 0)
 
     def __str__(self) -> str:
@@ -431,7 +426,7 @@ class ClockDrift(Fault, frozen=True):
         cluster.shift_clock(self.host, 0, self.drift_ppm)
         return True
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         cluster.shift_clock(self.host, 0, -self.drift_ppm)
 
     def __str__(self) -> str:
@@ -509,8 +504,7 @@ class Triggered(Fault, frozen=True):
     def begin(self, cluster: FaultTarget) -> object:
         return _Trigger(self, cluster)
 
-    def end(self, cluster: FaultTarget, state: object) -> None:
-        assert isinstance(state, _Trigger)
+    def end(self, cluster: FaultTarget, state: Any) -> None:
         state.release()
 
     def __str__(self) -> str:
@@ -668,13 +662,3 @@ def _both_ways(host: str, others: Iterable[str]) -> Pairs:
 def _block(cluster: FaultTarget, pairs: Pairs) -> Pairs | None:
     cluster.block(pairs)
     return pairs or None
-
-
-def _pairs(state: object) -> Pairs:
-    assert isinstance(state, tuple)
-    return state
-
-
-def _hosts(state: object) -> tuple[str, ...]:
-    assert isinstance(state, tuple)
-    return state

@@ -184,12 +184,8 @@ def _blackout(stream: Stream, topology: Cast, window: Window) -> Fault:
 
 
 def _torn_write(stream: Stream, topology: Cast, window: Window) -> Fault:
-    lead, host, factor = (
-        stream.chance(0.3),
-        stream.choice(topology.universe),
-        stream.choice(FAILING_DISKS),
-    )
-    host = _leader(topology) if lead else host
+    lead, host = stream.chance(0.3), stream.choice(topology.universe)
+    host, factor = _leader(topology) if lead else host, stream.choice(FAILING_DISKS)
     return TornWrite(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
 
@@ -200,24 +196,17 @@ def _wipe(stream: Stream, topology: Cast, window: Window) -> Fault:
 
 
 def _amnesia(stream: Stream, topology: Cast, window: Window) -> Fault:
-    host, percent = (
-        stream.choice(topology.expendable or topology.universe),
-        stream.choice(DELAYED_PERCENTS),
-    )
-    late_s = stream.choice(DELAYED_S)
+    host = stream.choice(topology.expendable or topology.universe)
+    percent, late_s = stream.choice(DELAYED_PERCENTS), stream.choice(DELAYED_S)
     return Amnesia(at_s=window.at_s, for_s=window.for_s, host=host, percent=percent, late_s=late_s)
 
 
 def _membership_change(stream: Stream, topology: Cast, window: Window) -> Fault:
     order, learns = stream.shuffled(topology.universe), stream.chance(LEARNER_CHANCE)
     size = topology.voters_min + stream.below(len(topology.members) + 2 - topology.voters_min)
-    members = order[:size]
+    members = tuple(sorted(order[:size], key=_natural))
     learners = order[size : size + 1] if learns and topology.tags.learners else []
-    return MembershipChange(
-        at_s=window.at_s,
-        members=tuple(sorted(members, key=_natural)),
-        learners=tuple(learners),
-    )
+    return MembershipChange(at_s=window.at_s, members=members, learners=tuple(learners))
 
 
 def _leadership_transfer(stream: Stream, topology: Cast, window: Window) -> Fault:
@@ -333,11 +322,8 @@ def _needs_reconfiguration(topology: Cast) -> str:
 
 
 def _needs_transfer(topology: Cast) -> str:
-    return (
-        ""
-        if topology.tags.membership and topology.tags.leader
-        else "nobody can tell it who is to lead"
-    )
+    tags = topology.tags
+    return "" if tags.membership and tags.leader else "nobody can tell it who is to lead"
 
 
 def _needs_tolerance_of(what: str) -> Callable[[Cast], str]:

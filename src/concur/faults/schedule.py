@@ -363,18 +363,13 @@ def random_schedule(seed: int, topology: Cast, reconfigured: Cast, seconds: floa
     sparse = stream.chance(0.5)
     if not KINDS[CHANGE].obstacle(topology) and Stream(seed, "fault", CHANGE).chance(0.5):
         topology = reconfigured
-    core = _core(Stream(seed, "fault", "core"), topology)
-    if core:
-        outside = tuple(host for host in topology.universe if host not in core)
-        topology = msgspec.structs.replace(topology, expendable=outside)
+    core, topology = _core(seed, topology)
     tour = _tour(seed, topology, seconds, heal)
     faults: list[Fault] = list(tour)
     for kind in KINDS.values():
         swarm = Stream(seed, "fault", kind.name)
-        on, count = (
-            swarm.chance(0.25 if tour and sparse else 0.5),
-            1 + swarm.below(max(1, round(kind.count_max * intensity))),
-        )
+        on = swarm.chance(0.25 if tour and sparse else 0.5)
+        count = 1 + swarm.below(max(1, round(kind.count_max * intensity)))
         if on and not kind.obstacle(topology):
             faults += [
                 _random_fault(kind, i, seed, topology, seconds, heal, moments) for i in range(count)
@@ -392,10 +387,8 @@ def steered_schedule(
     faults = episodes(seed, topology, min(failover_s(protocol), heal / 5), heal, focus)
     tolerance = Schedule(tuple(faults)).tolerance(protocol, len(topology.members))
     topology = msgspec.structs.replace(topology, tolerance=tolerance)
-    core = _core(Stream(seed, "fault", "core"), topology)
+    core, topology = _core(seed, topology)
     if core:
-        outside = tuple(host for host in topology.universe if host not in core)
-        topology = msgspec.structs.replace(topology, expendable=outside)
         faults = [fault for fault in faults if not isinstance(fault, Wipe)]
     share = stream.choice((0.0, 0.05, 0.15))
     for kind in KINDS.values():
@@ -461,6 +454,7 @@ def _tour(seed: int, topology: Cast, seconds: float, heal: float) -> list[Fault]
             at, lasts = at + before, 2 * after
         window = Window(_ms(at), _ms(lasts, least=0.001))
         if pivot in (topology.expendable or topology.universe) and not kind.obstacle(topology):
+            # Without a leader or other members, the generator must pick the pivot.
             alone = msgspec.structs.replace(
                 topology,
                 members=(pivot,),
@@ -468,17 +462,12 @@ def _tour(seed: int, topology: Cast, seconds: float, heal: float) -> list[Fault]
                 others=(),
                 switches=(),
                 expendable=(pivot,),
-                tags=_leaderless(topology.tags),
+                tags=msgspec.structs.replace(topology.tags, leader=False),
             )
             faults.append(kind.draw(stream, alone, window))
         rest = stream.shuffled([host for host in inside if host != pivot])
         outside = (rest + outside)[: topology.tolerance]
     return faults
-
-
-def _leaderless(tags: Tags) -> Tags:
-    """Return the tags without a leader, so that a generator picks one of the given members."""
-    return msgspec.structs.replace(tags, leader=False)
 
 
 def _duration(stream: Stream, seconds: float) -> float:
@@ -489,13 +478,18 @@ def _duration(stream: Stream, seconds: float) -> float:
     return seconds / 256 * (1 << stream.below(6)) * stream.uniform(1.0, 2.0)
 
 
-def _core(stream: Stream, topology: Cast) -> tuple[str, ...]:
-    """Return a minimal core for some seeds, and otherwise (), which means all hosts."""
+def _core(seed: int, topology: Cast) -> tuple[tuple[str, ...], Cast]:
+    """Return a core, and the topology in which only hosts outside it may lose their disks.
+
+    The core is minimal for some seeds, and otherwise (), which means all hosts.
+    """
+    stream = Stream(seed, "fault", "core")
     wanted, order = stream.chance(CORE_CHANCE), stream.shuffled(topology.universe)
     if not wanted or not topology.tolerance or not topology.tags.durable:
-        return ()
-    kept = order[topology.tolerance :]
-    return (*(host for host in topology.universe if host in kept), *topology.others)
+        return (), topology
+    outside = tuple(host for host in topology.universe if host in order[: topology.tolerance])
+    core = (*(host for host in topology.universe if host not in outside), *topology.others)
+    return core, msgspec.structs.replace(topology, expendable=outside)
 
 
 def _ms(time_s: float, least: float = 0.0) -> float:

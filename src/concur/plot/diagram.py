@@ -125,11 +125,9 @@ class _Drawing:
             self.at.append(Point(mark.ns, order, self.column[mark.node], side, False))
         self.led: list[Point | None] = []
         for order, lead in enumerate(data.leading):
-            point_or_none = None
-            if lead.from_ns >= data.from_ns:
-                order += len(self.arrows) + len(data.marks)
-                point_or_none = Point(lead.from_ns, order, self.column[lead.node], 1, False)
-            self.led.append(point_or_none)
+            order += len(self.arrows) + len(data.marks)
+            point = Point(lead.from_ns, order, self.column[lead.node], 1, False)
+            self.led.append(point if lead.from_ns >= data.from_ns else None)
         points += self.at + [point for point in self.led if point is not None]
         self.heights = Heights(points, data.from_ns, data.to_ns, self.delay_ns, TOP)
         self.bottom = self.heights.bottom
@@ -139,12 +137,8 @@ class _Drawing:
 
     def text(self, title: str, note: str) -> str:
         faults = self._faults()
-        times, lives, leading, marks = (
-            self._times(),
-            self._lifelines(),
-            self._leading(),
-            self._marks(),
-        )
+        times, lives, leading = self._times(), self._lifelines(), self._leading()
+        marks = [self._mark(m, p) for m, p in zip(self.data.marks, self.at, strict=True)]
         paths, names = self._arrows()  # last, so that labels beside lifelines take priority
         style = style_of("diagram.css") + (COUNTEREXAMPLE_STYLE if self.data.event_ns else "")
         body = [*times, *lives, *leading, *paths, *marks, *names]
@@ -275,9 +269,6 @@ class _Drawing:
             found[-1] += "</g>"
         return found
 
-    def _marks(self) -> list[str]:
-        return [self._mark(m, p) for m, p in zip(self.data.marks, self.at, strict=True)]
-
     def _mark(self, mark: Mark, point: Point) -> str:
         x, y = self.x(point.column), point.y
         shape = {
@@ -405,7 +396,9 @@ class _Drawing:
         left = self.right + 13 * (max(self.lanes, default=0) + 1)
         free = TOP - 20.0
         for tag, fault, lane in zip(letters(len(data)), data, self.lanes, strict=False):
-            low, high = self._extent(fault)
+            span = Span("", round(fault.from_s * 1e9), round(fault.to_s * 1e9), "")
+            low, high = self._height(span)
+            high = max(high, low + 6)
             x = self.right + 13 * lane
             right = self.right - 12
             ends = f"{fault.from_s:.3f} to {fault.to_s:.3f} s"
@@ -420,7 +413,7 @@ class _Drawing:
             )
             rows = "".join(
                 f'<text x="{n(left)}" y="{n(text_y + 13 * i)}">{_escaped(line)}</text>'
-                for i, line in enumerate([*lines, f"{ends}"])
+                for i, line in enumerate([*lines, ends])
             )
             found.append(
                 f"<g><title>{_escaped(fault.what)}, {ends}</title>{shade}"
@@ -429,11 +422,6 @@ class _Drawing:
                 f"{rows}</g>"
             )
         return found
-
-    def _extent(self, fault: FaultSpan) -> tuple[float, float]:
-        span = Span("", round(fault.from_s * 1e9), round(fault.to_s * 1e9), "")
-        low, high = self._height(span)
-        return low, max(high, low + 6)
 
     def _legend(self, y: float) -> tuple[list[str], float]:
         """Return the legend of the symbols in use, and its height."""

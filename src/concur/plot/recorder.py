@@ -275,8 +275,8 @@ class DiagramRecorder(Recorder):
     ) -> None:
         message, path = effect.message, effect.path
         count = self._world.count
-        partition, loss = count["dropped: partition"], count["dropped: loss"]
-        dropped = partition + loss + count["dropped: no such node"]
+        dropped = count["dropped: partition"] + count["dropped: loss"]
+        dropped += count["dropped: no such node"]
         duplicated = count["duplicated"]
         lost = dropped > self._dropped
         copies = 1 + (duplicated > self._duplicated)
@@ -365,13 +365,12 @@ class DiagramRecorder(Recorder):
     def _on_decide(self, node: str, effect: Decide, at: int) -> None:
         text = f"slot {effect.slot}: {self._renderer.command(effect.command)}"
         last = self._marks[-1] if self._marks else None
-        follows = (
+        if (
             last is not None
             and last.slots is not None
             and (last.node, last.ns, last.step) == (node, at, self._step)
             and last.slots[1] in (effect.slot, effect.slot - 1)
-        )
-        if follows and last is not None and last.slots is not None:
+        ):
             first = last.slots[0]
             last.slots = (first, effect.slot)
             last.label = str(first) if first == effect.slot else f"{first}–{effect.slot}"  # noqa: RUF001
@@ -575,13 +574,7 @@ def _s(ns: int) -> str:
     return f"{ns / 1e9:.6f}"
 
 
-def _intercept(
-    owner: Any,
-    method: str,
-    hook: Callable[..., None],
-    *,
-    before: bool = False,
-) -> None:
+def _intercept(owner: Any, method: str, hook: Callable[..., None], *, before: bool = False) -> None:
     """Wrap a method of one object so that every call is also passed to `hook`."""
     original = getattr(owner, method)
 

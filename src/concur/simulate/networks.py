@@ -14,15 +14,13 @@ from decimal import ROUND_HALF_EVEN, Context, Decimal
 from functools import lru_cache
 from importlib.resources import files
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
 from concur.errors import BadInput
 from concur.simulate import network_files
-from concur.simulate.network_files import FILE_BYTES_MAX as FILE_BYTES_MAX
-from concur.simulate.network_files.checks import DELAY_MS_MAX as DELAY_MS_MAX
 from concur.simulate.network_files.checks import (
+    DELAY_MS_MAX,
     NAME_LENGTH_MAX,
     number,
     region_names,
@@ -60,56 +58,6 @@ _PATHS = "the path of a TOML file, a table of round trips or a folder of ping ou
 
 WAN_3 = ("virginia", "ireland", "tokyo")
 WAN_5 = (*WAN_3, "oregon", "sao_paulo")
-
-
-class Constant(msgspec.Struct, frozen=True):
-    """Every message takes `mean_ms`."""
-
-    mean_ms: float
-
-    def __post_init__(self) -> None:
-        number("constant delay: mean_ms", self.mean_ms, 0, DELAY_MS_MAX)
-
-    def table(self) -> tuple[int, ...]:
-        """Return 1,024 one-way delays in nanoseconds, ascending."""
-        return _delay_table("constant", to_ns(self.mean_ms), 0)
-
-
-class Normal(msgspec.Struct, frozen=True):
-    """A normal distribution, truncated at zero rather than clamped to it.
-
-    `mean_ms` is the mean before truncation.
-    """
-
-    mean_ms: float
-    std_ms: float
-
-    def __post_init__(self) -> None:
-        number("normal delay: mean_ms", self.mean_ms, 0, DELAY_MS_MAX)
-        number("normal delay: std_ms", self.std_ms, 0, DELAY_MS_MAX)
-
-    def table(self) -> tuple[int, ...]:
-        """Return 1,024 one-way delays in nanoseconds, ascending."""
-        return _delay_table("normal", to_ns(self.mean_ms), to_ns(self.std_ms))
-
-
-class LogNormal(msgspec.Struct, frozen=True):
-    """A log-normal distribution, which has the long right tail of queueing delays.
-
-    `mean_ms` and `std_ms` describe the delay itself, not its logarithm. Their ratio is rounded to a
-    multiple of 0.0001.
-    """
-
-    mean_ms: float
-    std_ms: float
-
-    def __post_init__(self) -> None:
-        number("log-normal delay: mean_ms", self.mean_ms, 0, DELAY_MS_MAX)
-        number("log-normal delay: std_ms", self.std_ms, 0, SPREAD_MAX * self.mean_ms)
-
-    def table(self) -> tuple[int, ...]:
-        """Return 1,024 one-way delays in nanoseconds, ascending."""
-        return _delay_table("log-normal", to_ns(self.mean_ms), to_ns(self.std_ms))
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True):
@@ -249,7 +197,10 @@ def network(name_or_path: "str | Path | Network") -> Network:
     except OSError as error:
         reject(where, f"cannot be read ({error.strerror})", "a readable file")
     name = re.sub(r"[^\w.-]+", "-", path.absolute().stem)[:NAME_LENGTH_MAX]
-    found = _build(where, {"name": name, **fields})
+    try:
+        found = Network(**{"name": name, **fields})
+    except BadInput as error:
+        raise BadInput(f"{where}: {error}") from None
     warn(notes)
     return found
 
@@ -258,7 +209,10 @@ def network(name_or_path: "str | Path | Network") -> Network:
 def _delay_table(distribution: str, mean_ns: int, std_ns: int) -> tuple[int, ...]:
     """Return a distribution's 1,024 quantiles in nanoseconds, ascending.
 
-    Uses only integers and correctly rounded decimals, so every platform computes the same table.
+    `mean_ns` and `std_ns` describe the delay itself, also for a log-normal, where their ratio is
+    rounded to 0.0001. A normal is truncated at zero, not clamped, and `mean_ns` is its mean before
+    truncation. Uses only integers and correctly rounded decimals, so every platform computes the
+    same table.
     """
     if std_ns == 0 or mean_ns == 0 or distribution == "constant":
         return (mean_ns,) * TABLE_SIZE
@@ -314,11 +268,7 @@ def _preset(name: str) -> Network:
     matrix = files("concur.simulate").joinpath("data/aws15_rtt_ms.csv").read_bytes()
     fields, _ = network_files.parse(matrix, "aws15_rtt_ms.csv")
     aws = Network(name="aws-15", clock_skew_ns=WAN_CLOCK_SKEW_NS, **fields)
-    return {
-        "wan-3": aws.within(WAN_3, "wan-3"),
-        "wan-5": aws.within(WAN_5, "wan-5"),
-        "aws-15": aws,
-    }[name]
+    return aws if name == "aws-15" else aws.within(WAN_3 if name == "wan-3" else WAN_5, name)
 
 
 def _single(name: str, one_way_ns: int, jitter: float) -> Network:
@@ -330,13 +280,6 @@ def _single(name: str, one_way_ns: int, jitter: float) -> Network:
         bandwidth_bytes_per_s=1_250_000_000,  # 10 Gbit/s, the common port of a server today
         clock_skew_ns=one_way_ns // 10,  # assumes a nearby server and software timestamps
     )
-
-
-def _build(where: str, values: dict[str, Any]) -> Network:
-    try:
-        return Network(**values)
-    except BadInput as error:
-        raise BadInput(f"{where}: {error}") from None
 
 
 def _check(network: Network) -> None:
@@ -356,11 +299,8 @@ def _check(network: Network) -> None:
             if type(delay_ns) is not int or not 0 <= delay_ns <= to_ns(DELAY_MS_MAX):
                 reject(f"{where}, one_way_ns", shown(delay_ns), "an int from 0 ns to an hour")
     if network.distribution not in DISTRIBUTIONS:
-        reject(
-            f"{where}, distribution",
-            shown(network.distribution),
-            f"one of {', '.join(DISTRIBUTIONS)}",
-        )
+        expected = f"one of {', '.join(DISTRIBUTIONS)}"
+        reject(f"{where}, distribution", shown(network.distribution), expected)
     number(f"{where}, jitter", network.jitter, 0, SPREAD_MAX)
     for field in ("loss", "duplicate", "reorder"):
         number(f"{where}, {field}", getattr(network, field), 0, 1)

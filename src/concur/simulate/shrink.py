@@ -19,6 +19,7 @@ from concur.faults.base import Fault
 from concur.faults.catalogue import without_hosts
 from concur.faults.schedule import Schedule, spares_for
 from concur.simulate.case import Case, failures
+from concur.simulate.simulation import Simulation
 
 RUNS_MAX = 300
 TIME_S_MAX = 120.0
@@ -63,8 +64,7 @@ class Shrunk(msgspec.Struct, frozen=True):
 
     @property
     def schedule(self) -> Schedule:
-        assert isinstance(self.case.faults, Schedule)
-        return self.case.faults
+        return _schedule(self.case)
 
     def write(self, path: str | Path) -> str:
         """Write the schedule as JSON and return the shell command that replays the case.
@@ -78,14 +78,13 @@ class Shrunk(msgspec.Struct, frozen=True):
         return self.case.replay(str(path) if str(path).endswith(".json") else f"@{path}")
 
     def __str__(self) -> str:
-        assert isinstance(self.original.faults, Schedule)
         case, before = self.case, self.original
         where = f" at {self.failure.node}" if self.failure.node else ""
         when = f" after {self.failure.time_ns / 1e9:.3f} s" if self.failure.time_ns else ""
         sizes = [
             _size_text("replica", before.replicas, case.replicas),
             _size_text("client", before.clients, case.clients),
-            _size_text("fault", len(before.faults.faults), len(self.schedule.faults)),  # type: ignore[union-attr]
+            _size_text("fault", len(_schedule(before).faults), len(self.schedule.faults)),
             f"{case.seconds:g} s of {before.seconds:g}",
         ]
         rest = "" if self.exhausted else ", out of budget"
@@ -167,7 +166,7 @@ class _Shrinker:
         self.runs_max = runs_max
         self.until = time.perf_counter() + time_s_max
         self.progress = progress
-        self.tried: set[bytes] = set()
+        self.tried: set[tuple[int, int, float, str]] = set()
 
     def result(self) -> Shrunk:
         exhausted = True
@@ -190,9 +189,7 @@ class _Shrinker:
 
     def _fails(self, case: Case) -> bool:
         """Return whether `case` violates the same property, and if so make it the new best."""
-        key = msgspec.json.encode(
-            (case.replicas, case.clients, case.seconds, self._faults(case).to_json())
-        )
+        key = (case.replicas, case.clients, case.seconds, _schedule(case).to_json())
         if key in self.tried:
             return False
         self.tried.add(key)
@@ -209,12 +206,8 @@ class _Shrinker:
             self.progress(self.runs, self.best)
         return found is not None
 
-    def _faults(self, case: Case) -> Schedule:
-        assert isinstance(case.faults, Schedule)
-        return case.faults
-
     def _with(self, faults: Sequence[Fault]) -> Case:
-        schedule = _replace(self._faults(self.best), faults=tuple(faults))
+        schedule = _replace(_schedule(self.best), faults=tuple(faults))
         return _replace(self.best, faults=schedule)
 
     # --- passes -----------------------------------------------------------------------------------
@@ -232,7 +225,7 @@ class _Shrinker:
 
     def _fewer_faults(self) -> None:
         """Remove faults by delta debugging (ddmin), until no single fault can be removed."""
-        faults = list(self._faults(self.best).faults)
+        faults = list(_schedule(self.best).faults)
         if faults and self._fails(self._with(())):
             return
         parts = 2
@@ -259,14 +252,14 @@ class _Shrinker:
         return next((faults for faults in options if self._fails(self._with(faults))), None)
 
     def _no_core(self) -> None:
-        schedule = self._faults(self.best)
+        schedule = _schedule(self.best)
         if schedule.core:
             self._fails(_replace(self.best, faults=_replace(schedule, core=())))
 
     def _shorter_faults(self) -> None:
-        for position in range(len(self._faults(self.best).faults)):
+        for position in range(len(_schedule(self.best).faults)):
             for divisor in SHORTER:
-                faults = list(self._faults(self.best).faults)
+                faults = list(_schedule(self.best).faults)
                 lasts = round(faults[position].for_s / divisor, 3)
                 if not 0.001 <= lasts < faults[position].for_s:
                     continue
@@ -288,7 +281,7 @@ class _Shrinker:
                 return
 
     def _without(self, gone: Iterable[str]) -> Schedule:
-        schedule = self._faults(self.best)
+        schedule = _schedule(self.best)
         missing = set(gone)
         faults = (without_hosts(fault, missing) for fault in schedule.faults)
         return _replace(
@@ -298,11 +291,13 @@ class _Shrinker:
         )
 
 
-def _failure_of(simulation: object, wanted: str = "") -> Failure | None:
-    """Return the first failure of a run, or the first violation of the `wanted` property."""
-    from concur.simulate.simulation import Simulation
+def _schedule(case: Case) -> Schedule:
+    assert isinstance(case.faults, Schedule)
+    return case.faults
 
-    assert isinstance(simulation, Simulation)
+
+def _failure_of(simulation: Simulation, wanted: str = "") -> Failure | None:
+    """Return the first failure of a run, or the first violation of the `wanted` property."""
     for violation in simulation.violations_:
         if wanted in ("", violation.property):
             return Failure(violation.property, violation.reason, violation.node, violation.time_ns)

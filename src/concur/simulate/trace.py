@@ -10,6 +10,7 @@ first difference.
 import hashlib
 import os
 from collections.abc import Callable, Iterator
+from itertools import zip_longest
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -33,6 +34,7 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.faults.catalogue import AnyFault
+from concur.faults.schedule import Schedule
 from concur.machines import Machine
 from concur.protocols import as_protocol
 from concur.protocols import protocol as find_protocol
@@ -99,16 +101,6 @@ class Footer(msgspec.Struct, frozen=True):
 
     end: int
     digest: str
-
-
-class Timed(msgspec.Struct, frozen=True):
-    """The part of a step's line that gives its virtual time, in ns."""
-
-    t: int
-
-
-class Diverged(Exception):
-    """A replay differs from its trace."""
 
 
 class Recorder:
@@ -419,8 +411,6 @@ def replay(
     recorder, which may collect more than lines. The simulation's `world_` is left in its state
     after the last step, so any node can be inspected.
     """
-    from concur.faults.schedule import Schedule
-
     found = read_header(path)
     simulation = simulation_of(found, protocol)
     for _ in lines(path):
@@ -468,15 +458,10 @@ def replay(
 
 def compare_traces(first: str | Path, second: str | Path) -> str | None:
     """Describe the first step at which two traces differ, or return None if none does."""
-    ours, theirs = lines(first), lines(second)
-    step = 0
-    while True:
-        step += 1
-        a, b = next(ours, None), next(theirs, None)
-        if a is None and b is None:
-            return None
+    for step, (a, b) in enumerate(zip_longest(lines(first), lines(second)), 1):
         if a != b:
             return f"step {step}: {first} has {_shown(a)}, {second} has {_shown(b)}"
+    return None
 
 
 def _shown(line: bytes | None) -> str:
