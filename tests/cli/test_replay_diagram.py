@@ -1,4 +1,4 @@
-"""`concur replay --diagram`: what is drawn is what the trace says; the rest is one clear line."""
+"""`concur replay --diagram` draws what the trace records, and rejects bad options in one line."""
 
 import json
 import re
@@ -12,6 +12,7 @@ import pytest
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.simulate.simulation import Simulation
 from tests.cli.helpers import concur, concur_json, refused
+from tests.scale import scaled
 
 ELECTION = (
     "simulate", "multi-paxos", "--seed", "4", "--seconds", "3", "--clients", "1", "--workload",
@@ -21,7 +22,7 @@ ELECTION = (
 
 @pytest.fixture(scope="module")
 def election(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A run in which the leader is cut off, another is elected, and the first hears of it."""
+    """A run in which the leader is cut off, another is elected, and the first steps down."""
     file = tmp_path_factory.mktemp("election") / "election.trace"
     done = concur(*ELECTION, "--trace", str(file))
     assert done.exit_code == 0, done.output
@@ -32,8 +33,8 @@ def election(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def busy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A short run of many messages, in which nothing fails."""
     file = tmp_path_factory.mktemp("busy") / "busy.trace"
-    done = concur("simulate", "multi-paxos", "--seconds", "0.2", "--clients", "4", "--trace",
-                  str(file))  # fmt: skip
+    done = concur("simulate", "multi-paxos", "--seconds", scaled("0.12", "0.2"), "--clients", "4",
+                  "--trace", str(file))  # fmt: skip
     assert done.exit_code == 0, done.output
     return file
 
@@ -51,7 +52,7 @@ def steps(trace: Path) -> list[dict[str, Any]]:
 
 
 def titles(svg: str, kind: str) -> list[str]:
-    """What rests under the arrows, or marks, of one kind."""
+    """Return the tooltips of the arrows or marks of one kind."""
     found = []
     for group in ElementTree.fromstring(svg).iter("{http://www.w3.org/2000/svg}g"):
         shapes = {child.get("class") for child in group}
@@ -70,13 +71,14 @@ def names(titles: list[str]) -> Counter[str]:
 def test_every_message_that_a_node_handles_is_an_arrow(busy: Path, tmp_path: Path) -> None:
     last = 140
     arrows = titles(drawn(busy, tmp_path, "--to", str(last)), "arrow")
-    handled = [s for s in steps(busy)[:last] if s["e"][0] == "Deliver"]
+    lines = steps(busy)
+    handled = [s for s in lines[:last] if s["e"][0] == "Deliver"]
     assert names([a for a in arrows if _step(a) <= last]) == Counter(
         step["e"][3][0] for step in handled
     )
     for arrow in arrows:
         if _step(arrow) <= last:
-            event = steps(busy)[_step(arrow) - 1]
+            event = lines[_step(arrow) - 1]
             assert event["e"][0] == "Deliver"
             first = arrow.split()
             assert (first[0], first[2], first[4]) == (event["e"][3][0], event["e"][1], event["n"])
@@ -87,12 +89,12 @@ def _step(title: str) -> int:
     return int(found[1]) if found else 1 << 62
 
 
-def test_every_message_comes_from_the_step_that_says_it(busy: Path, tmp_path: Path) -> None:
+def test_every_message_comes_from_the_step_that_sends_it(busy: Path, tmp_path: Path) -> None:
     lines = steps(busy)
     for arrow in titles(drawn(busy, tmp_path, "--to", "120"), "arrow"):
-        said = re.search(r"said in step (\d+)", arrow)
-        assert said is not None
-        step = lines[int(said[1]) - 1]
+        sent = re.search(r"sent in step (\d+)", arrow)
+        assert sent is not None
+        step = lines[int(sent[1]) - 1]
         assert step["n"] == arrow.split()[2]
         assert arrow.split()[0] in {o[3][0] for o in step["out"] if o[0] in ("Send", "Multicast")}
 
@@ -102,7 +104,7 @@ def test_what_is_lost_is_drawn_as_lost(election: Path, tmp_path: Path) -> None:
     found = concur_json(*ELECTION)["coverage"]
     lost = titles(svg, "lost")
     assert len(lost) == found["dropped: partition"] > 5
-    assert all("lost on the way" in title for title in lost)
+    assert all("lost in the network" in title for title in lost)
 
 
 def test_timers_decisions_and_observations_are_marked(busy: Path, tmp_path: Path) -> None:
@@ -145,7 +147,7 @@ def test_a_stopped_node_has_a_broken_line(tmp_path: Path) -> None:
     (stopped,), (started,) = titles(svg, "crashed"), titles(svg, "started")
     node = stopped.split()[0]
     assert stopped.startswith(f"{node} loses its disk")
-    assert started.startswith(f"{node} starts, knows nothing")
+    assert started.startswith(f"{node} restarts without state")
     assert svg.count('<path class="down"') == 1
     assert f"loss of the disk of {node}" in svg
     reached = [t for t in titles(svg, "lost") if f"{node} is down" in t]
@@ -181,7 +183,7 @@ def test_what_is_hidden_is_counted_and_not_drawn(busy: Path, tmp_path: Path) -> 
     assert f"{count['Heartbeat']} Heartbeat" in note
 
 
-def test_times_and_steps_give_the_same_part(busy: Path, tmp_path: Path) -> None:
+def test_times_and_steps_give_the_same_range(busy: Path, tmp_path: Path) -> None:
     lines = steps(busy)
     begin, end = lines[40 - 1]["t"], lines[90 - 1]["t"]
     by_steps = drawn(busy, tmp_path, "--from", "40", "--to", "90")
@@ -198,9 +200,7 @@ def test_a_diagram_ends_where_the_replay_stops(busy: Path, tmp_path: Path) -> No
 # --- the file -------------------------------------------------------------------------------------
 
 
-def test_the_same_trace_gives_the_same_bytes_that_need_nothing_else(
-    election: Path, tmp_path: Path
-) -> None:
+def test_the_same_trace_gives_the_same_self_contained_file(election: Path, tmp_path: Path) -> None:
     svg = drawn(election, tmp_path)
     assert drawn(election, tmp_path) == svg
     assert set(re.findall(r"https?://[^\s\"'<>)]+", svg)) == {"http://www.w3.org/2000/svg"}
@@ -227,7 +227,7 @@ def test_a_run_that_differs_from_its_trace_is_drawn_from_the_file(
     )
     assert concur("replay", str(busy)).exit_code == 1
     assert "drawn from the trace file" in drawn(busy, tmp_path, "--to", "140")
-    assert "at most 400 can be read" in refused("replay", str(busy), "--diagram", f"{busy}.svg")
+    assert "at most 400 fit" in refused("replay", str(busy), "--diagram", f"{busy}.svg")
 
 
 # --- wrong input ----------------------------------------------------------------------------------
@@ -237,20 +237,20 @@ def test_too_much_for_one_diagram_says_how_to_narrow_it(busy: Path, tmp_path: Pa
     file = tmp_path / "run.svg"
     line = refused("replay", str(busy), "--diagram", str(file))
     assert "arrows and marks from 0.000000 to " in line
-    assert "at most 400 can be read" in line
+    assert "at most 400 fit" in line
     assert "r1 at 0.00" in line, "where leaders are elected"
-    assert "--hide for what there is most of: " in line
+    assert "--hide for the most frequent: " in line
     assert not file.exists()
     (fits,) = re.findall(r"up to (--to \d+) fits", line)
     assert concur("replay", str(busy), "--diagram", str(file), *fits.split()).exit_code == 0
 
 
-def test_more_lines_than_fit_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_more_lines_than_fit_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    options = ("--replicas", "17", "--clients", "3", "--seconds", "0.1", "--trace", "wide.trace")
-    assert concur("simulate", "multi-paxos", *options).exit_code == 0
+    options = ("--replicas", "17", "--clients", "3", "--seconds", scaled("0.01", "0.1"))
+    assert concur("simulate", "multi-paxos", *options, "--trace", "wide.trace").exit_code == 0
     wide = ("replay", "wide.trace", "--diagram", "wide.svg", "--to", "80")
-    assert "17 nodes take part, at most 16 lines can be read, expected --nodes" in refused(*wide)
+    assert "17 nodes take part, at most 16 fit, expected --nodes" in refused(*wide)
     assert concur(*wide, "--nodes", "r1,r2,r3,clients").exit_code == 0
 
 
@@ -264,7 +264,7 @@ def test_more_lines_than_fit_are_refused(tmp_path: Path, monkeypatch: pytest.Mon
         ("--diagram run.svg --hide Heartbeat --stop-at 3", "--hide Heartbeat: no such message"),
     ],
 )
-def test_a_part_that_is_none_gets_one_clear_line(
+def test_an_empty_range_gets_one_clear_line(
     options: str, complaint: str, busy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -284,10 +284,10 @@ def test_a_part_that_is_none_gets_one_clear_line(
         ("--diagram run.svg --nodes=", "--nodes '': an empty name, expected names and commas"),
         ("--diagram run.svg --nodes r1,,r2", "--nodes 'r1,,r2': an empty name"),
         ("--diagram run.svg --hide=", "--hide '': an empty name"),
-        ("--diagram run.svg --from 99999999", "--from step 99999999: the run"),
-        ("--diagram run.svg --from 77s", "--from 77 s: the run"),
-        ("--diagram run.svg --to 99999999", "--to step 99999999: the run"),
-        ("--diagram run.svg --from 30 --stop-at 20", "--from step 30: the run, as far as it is "),
+        ("--diagram run.svg --from 99999999", "--from step 99999999: the replay ends"),
+        ("--diagram run.svg --from 77s", "--from 77 s: the replay ends"),
+        ("--diagram run.svg --to 99999999", "--to step 99999999: the replay ends"),
+        ("--diagram run.svg --from 30 --stop-at 20", "--from step 30: the replay ends at step 20"),
         ("--show r9", "--show r9: no such node, expected one of r1, r2, "),
         ("--diagram run.svg --from 0", "--from '0': expected a step from 1, or a time"),
         ("--diagram run.svg --to soon", "--to 'soon': expected a step from 1, or a time"),
@@ -295,12 +295,12 @@ def test_a_part_that_is_none_gets_one_clear_line(
         ("--diagram run.svg --to 1e3s", "--to '1e3s': expected a step from 1, or a time"),
         ("--diagram run.svg --from 2s --to 2000ms", "expected the first before the second"),
         ("--diagram run.svg --against other.trace", "expected one of them"),
-        ("--from 3", "--from: says what to draw, expected --diagram FILE.svg with it"),
-        ("--nodes r1", "--nodes: says what to draw"),
-        ("--hide Accept --against other.trace", "--hide: says what to draw"),
+        ("--from 3", "--from: applies to a diagram, expected --diagram FILE.svg with it"),
+        ("--nodes r1", "--nodes: applies to a diagram"),
+        ("--hide Accept --against other.trace", "--hide: applies to a diagram"),
     ],
 )
-def test_wrong_input_is_refused_before_anything_runs(
+def test_wrong_input_is_rejected_before_anything_runs(
     options: str, complaint: str, busy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -1,6 +1,6 @@
 """A protocol for tests of faults: the first replica does all the work, the others keep copies.
 
-`Solo` is right: it logs, then answers. `Forgetful` keeps its log in memory only, so it forgets
+`Solo` is correct: it logs, then answers. `Forgetful` keeps its log in memory only, so it forgets
 what it has answered when it crashes: the simplest bug that needs a fault to be seen.
 """
 
@@ -91,7 +91,7 @@ class Claims(Solo):
 
 
 class Switched(Claims):
-    """Has a node in the network, which nobody listens to."""
+    """Has a node in the network, which the other nodes ignore."""
 
     name = "switched"
 

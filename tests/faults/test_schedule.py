@@ -1,4 +1,4 @@
-"""Schedules: what can be asked for, what is drawn, and that it stays within what is survivable."""
+"""Fault schedules: parsing, generation, and the bounds that keep them survivable."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -67,8 +67,8 @@ def test_none_is_an_empty_schedule() -> None:
         ("", "unknown kind ''"),
         ("earthquake", "unknown kind 'earthquake'"),
         ("crash,", "unknown kind ''"),
-        ("all,crash", "all stands alone"),
-        ("crash,none", "none stands alone"),
+        ("all,crash", "all cannot be combined"),
+        ("crash,none", "none cannot be combined"),
         ("crash=0", "crash=0, expected a whole number from 1"),
         ("crash=-1", "crash=-1, expected a whole number"),
         ("crash=", "crash=, expected a whole number"),
@@ -79,21 +79,21 @@ def test_none_is_an_empty_schedule() -> None:
         ("crash,crash=2", "crash is named twice"),
     ],
 )
-def test_a_wrong_spec_is_refused_in_one_line(spec: str, message: str) -> None:
-    with pytest.raises(BadInput) as refused:
+def test_a_wrong_spec_is_rejected_in_one_line(spec: str, message: str) -> None:
+    with pytest.raises(BadInput) as caught:
         draw(spec)
-    assert message in str(refused.value)
-    assert "\n" not in str(refused.value)
+    assert message in str(caught.value)
+    assert "\n" not in str(caught.value)
 
 
 def test_an_unknown_kind_lists_all_kinds() -> None:
-    with pytest.raises(BadInput) as refused:
+    with pytest.raises(BadInput) as caught:
         draw("earthquake")
-    assert all(name in str(refused.value) for name in KINDS)
+    assert all(name in str(caught.value) for name in KINDS)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_every_kind_can_be_asked_for_and_says_what_it_is(kind: str) -> None:
+def test_every_kind_can_be_requested_and_has_a_description(kind: str) -> None:
     drawn = draw(f"{kind}=3", protocol=Switched(), tags=CHANGING, spares=2)
     assert len(drawn.faults) == 3
     assert drawn.left_out == ()
@@ -218,7 +218,7 @@ class Stubborn(Claims):
         return 0
 
 
-def test_the_protocol_says_how_many_replicas_it_can_do_without() -> None:
+def test_a_schedule_honours_the_crash_tolerance_of_the_protocol() -> None:
     for seed in range(100):
         drawn = draw("all", seed=seed, protocol=Stubborn(), replicas=5)
         assert drawn.core == ()
@@ -274,25 +274,25 @@ GOOD = '{"heal_at_s": 9, "faults": [{"fault": "Crash", "at_s": 1, "for_s": 2, "h
         ('"heal_at_s": 9', '"heal": 9', "heal"),
         (GOOD, "{", "truncated"),
         (GOOD, "[]", "Expected `object`"),
-        ('"heal_at_s": 9', '"heal_at_s": 9, "core": ["r1"]', "down for ever"),
+        ('"heal_at_s": 9', '"heal_at_s": 9, "core": ["r1"]', "down permanently"),
         ('"heal_at_s": 9', '"heal_at_s": 9, "core": ["c1"]', "core: no host 'c1'"),
     ],
 )
-def test_a_wrong_file_is_refused_in_one_line(
+def test_a_wrong_file_is_rejected_in_one_line(
     tmp_path: Path, was: str, becomes: str, message: str
 ) -> None:
     path = tmp_path / "faults.json"
     path.write_text(GOOD)
     assert draw(str(path)).faults == (Crash(at_s=1, for_s=2, host="r1"),)
     path.write_text(GOOD.replace(was, becomes))
-    with pytest.raises(BadInput) as refused:
+    with pytest.raises(BadInput) as caught:
         draw(str(path))
-    assert message in str(refused.value)
-    assert str(path) in str(refused.value)
-    assert "\n" not in str(refused.value)
+    assert message in str(caught.value)
+    assert str(path) in str(caught.value)
+    assert "\n" not in str(caught.value)
 
 
-def test_a_missing_file_is_refused(tmp_path: Path) -> None:
+def test_a_missing_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match="No such file"):
         draw(f"@{tmp_path}/none")
 
@@ -304,7 +304,7 @@ def test_a_schedule_written_by_hand_is_checked_too() -> None:
         draw(Schedule((ClockJump(at_s=float("nan"), host="r1", offset_s=1),), heal_at_s=5.0))
 
 
-def test_lines_tell_the_story_in_order_of_time() -> None:
+def test_lines_list_the_faults_in_time_order() -> None:
     given = Schedule(
         (
             Loss(at_s=5, for_s=1, rate=0.1),
@@ -320,7 +320,7 @@ def test_lines_tell_the_story_in_order_of_time() -> None:
         "    2.500 s  clock of c1 jumps by -1 s",
         "    3.000 s  partition r1 | r2 r3, for 0.5 s",
         "    5.000 s  loss of 10% of the messages, for 1 s",
-        "    8.000 s  healed, only r1 r2 works from now on",
+        "    8.000 s  healed, only r1 r2 stay up from now on",
     ]
 
 
@@ -332,4 +332,6 @@ def test_switches_are_hit_by_their_place_in_the_network() -> None:
     assert {fault.host for fault in run.schedule_.faults} == {"s1"}  # type: ignore[attr-defined]
     without = Simulation(Raft(), replicas=3, clients=2).run(faults="switch-crash", seconds=0.5)
     assert without.schedule_.faults == ()
-    assert without.schedule_.left_out == ("switch-crash: no node of it is in the network",)
+    assert without.schedule_.left_out == (
+        "switch-crash: it has no in-network node, such as a sequencer",
+    )

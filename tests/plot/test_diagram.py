@@ -1,4 +1,4 @@
-"""Space-time diagrams made up by hand: order is kept, nothing is written over, all is escaped."""
+"""Diagrams of made-up events: order is preserved, labels do not overlap, text is escaped."""
 
 import math
 import re
@@ -71,7 +71,7 @@ def test_heights_keep_the_order_of_time() -> None:
         assert one == other or y <= below
 
 
-def test_what_is_written_covers_nothing_else_that_is_written() -> None:
+def test_labels_do_not_overlap() -> None:
     svg = draw(contents(crowd(120)), title="crowd")
     texts = re.findall(
         r'<text x="([-\d.]+)" y="([-\d.]+)" text-anchor="middle" '
@@ -96,13 +96,13 @@ def test_what_is_written_covers_nothing_else_that_is_written() -> None:
         assert min(math.dist(a, b) for a in one for b in other) > 4
 
 
-def test_a_quiet_stretch_is_cut_short_and_says_so() -> None:
+def test_an_idle_period_is_compressed_and_marked() -> None:
     early, late = arrow("r1", "r2", 0, 100), arrow("r2", "r1", 900_000, 100)
     svg = draw(contents([early, late], to_ns=901_000_000), title="quiet")
     (_, _, _, below), (_, above, _, _) = ways(svg)
     assert 20 < above - below < 60
     assert '<path class="quiet"' in svg
-    assert "a longer time, cut short" in svg
+    assert "idle time, compressed" in svg
 
 
 def test_lost_copied_and_unfinished_messages_look_different() -> None:

@@ -1,4 +1,4 @@
-"""Wall clocks that are synchronised: as far apart as the network says, and no further."""
+"""Synchronised wall clocks differ by up to the network's clock skew."""
 
 from itertools import pairwise
 

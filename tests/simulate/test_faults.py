@@ -1,4 +1,4 @@
-"""Faults in the simulated world: each does what it says, ends, and takes back only its own part."""
+"""Faults in the simulator: each takes effect, ends, and undoes only its own effect."""
 
 from typing import Any
 
@@ -116,14 +116,14 @@ def test_faults_after_the_healing_do_not_happen() -> None:
     assert cluster.is_up("r2")
 
 
-def test_the_leader_is_whoever_was_last_seen_to_become_one() -> None:
+def test_leader_resolves_to_the_last_observed_leader() -> None:
     cluster = world()
     cluster.leader = "r3"
     assert Crash(at_s=0, host="leader").begin(cluster) == "r3"
     assert Crash(at_s=0, host="leader").begin(cluster) == "r1", "r3 is down, r1 is the first up"
 
 
-def test_a_crash_of_who_is_down_leaves_the_restart_to_the_first() -> None:
+def test_a_second_crash_of_a_stopped_host_does_not_restart_it() -> None:
     cluster = world()
     cluster.apply(
         Schedule((Crash(at_s=1, for_s=5, host="r2"), Crash(at_s=2, for_s=1, host="r2")), 50.0)
@@ -201,7 +201,7 @@ def test_slowness_adds_up_and_is_taken_back() -> None:
     assert seen == [(1, 1), (10, 50), (14, 1), (10, 1), (1, 1)]
 
 
-def test_nobody_knows_what_came_of_a_crashed_clients_command() -> None:
+def test_the_outcome_of_a_crashed_clients_command_is_unknown() -> None:
     # c2 waits for answers much of the time, so some of these find it with a command open.
     crashes = [ClientCrash(at_s=0.5 + i / 10, for_s=0.05, host="c2") for i in range(20)]
     simulation = run(*crashes)
@@ -278,7 +278,7 @@ def test_the_crash_of_a_replica_without_a_disk_counts_as_a_lost_disk() -> None:
     assert Crash(at_s=0, host="c1").begin(cluster) == "c1"
 
 
-def test_who_cannot_recover_loses_no_disk_even_if_a_schedule_says_so() -> None:
+def test_a_wipe_is_withheld_from_a_protocol_that_cannot_recover() -> None:
     simulation = run(Wipe(at_s=1, for_s=1, host="r1"))
     assert simulation.coverage_["withheld: Wipe"] == 1
 
@@ -400,7 +400,7 @@ def test_copies_come_up_to_late_s_late() -> None:
     assert 4 * SECOND < max(gaps) < 5.5 * SECOND
 
 
-def test_a_slow_link_is_slower_by_what_it_says() -> None:
+def test_a_slow_link_adds_its_extra_delay() -> None:
     cluster = world()
     link = cluster.link("r1", "c1", False)
     fault = SlowLink(at_s=0, host="c1", extra_s=3.0)
@@ -477,7 +477,7 @@ def test_uptime_never_runs_back_whatever_the_drift() -> None:
 # --- faults as values --------------------------------------------------------------------------
 
 
-def test_a_fault_without_its_host_is_no_fault() -> None:
+def test_a_fault_is_dropped_with_its_host() -> None:
     assert without_hosts(Crash(at_s=0, host="r4"), ["r4"]) is None
     crash = Crash(at_s=0, host="r1")
     assert without_hosts(crash, ["r4"]) is crash

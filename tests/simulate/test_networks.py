@@ -1,4 +1,4 @@
-"""Networks are tables of integers, presets are what they say, and bad files get one clear line."""
+"""Delay tables are deterministic, presets are as documented, and bad files get one clear line."""
 
 import hashlib
 import os
@@ -112,7 +112,7 @@ def test_a_delay_of_zero_stays_zero(std_ms: float) -> None:
 
 
 @pytest.mark.parametrize("bad", [-1, float("nan"), float("inf"), 1e12, True, "3"])
-def test_impossible_delays_are_refused(bad: float) -> None:
+def test_impossible_delays_are_rejected(bad: float) -> None:
     lan = network("lan")
     with pytest.raises(BadInput, match=r"one_way_ns: .* expected an int from 0 ns to an hour"):
         msgspec.structs.replace(lan, one_way_ns=((bad,),))
@@ -199,7 +199,7 @@ def test_replicas_and_clients_go_round_robin_over_regions() -> None:
         wan.place_clients(-1)
 
 
-def test_an_unknown_region_is_refused_with_the_known_ones() -> None:
+def test_an_unknown_region_is_rejected_with_the_known_ones() -> None:
     with pytest.raises(BadInput, match="no region 'mars': expected one of virginia, ireland"):
         network("wan-3").delays("virginia", "mars")
 
@@ -400,8 +400,8 @@ BAD_CSV = {
     "empty": ("", "empty, expected a header"),
     "only comments": ("# nothing\n", "empty, expected a header"),
     "no regions": ("from\n", "line 1: no regions"),
-    "semicolons": ("from;a;b\na;1;2\n", "line 2: the end, expected a row for 'b'"),
-    "truncated": ("from,a,b\na,1,2\n", "line 2: the end, expected a row for 'b'"),
+    "semicolons": ("from;a;b\na;1;2\n", "line 2: the table ends, expected a row for 'b'"),
+    "truncated": ("from,a,b\na,1,2\n", "line 2: the table ends, expected a row for 'b'"),
     "truncated row": ("from,a,b\na,1,2\nb,2", "line 3: 1 round trips, expected 2"),
     "long row": ("from,a,b\na,1,2,3\nb,2,1\n", "line 2: 3 round trips, expected 2"),
     "not square": ("from,a\na,1\nb,2\n", "line 3: a row for 'b', expected one of the header"),
@@ -472,7 +472,7 @@ def test_an_empty_folder_is_not_a_network(tmp_path: Path) -> None:
         network(tmp_path / "folder.csv")
 
 
-def test_a_path_longer_than_the_system_takes_is_refused() -> None:
+def test_a_path_longer_than_the_system_takes_is_rejected() -> None:
     with pytest.raises(BadInput, match="cannot be read") as caught:
         network("a" * 5000 + ".csv")
     assert len(str(caught.value)) < 300
@@ -483,7 +483,7 @@ def test_a_path_longer_than_the_system_takes_is_refused() -> None:
     [
         ({"name": ""}, "name: ''"),
         ({"regions": ()}, "regions: 0 regions"),
-        ({"regions": ("a", "b")}, "one_way_ns: another shape"),
+        ({"regions": ("a", "b")}, "one_way_ns: wrong shape"),
         ({"one_way_ns": ((1.5,),)}, "one_way_ns: 1.5, expected an int"),
         ({"one_way_ns": ((-1,),)}, "one_way_ns: -1"),
         ({"bandwidth_bytes_per_s": 0}, "bandwidth_bytes_per_s: 0"),

@@ -1,4 +1,4 @@
-"""Shrinking: the counter-example that a person gets is small, still fails, and can be replayed."""
+"""A shrunk counterexample is small, still fails, and can be replayed."""
 
 import shlex
 from pathlib import Path
@@ -70,9 +70,9 @@ def test_shrinking_twice_finds_the_same(case: Case, shrunk: Shrunk) -> None:
     assert shrink(case) == shrunk
 
 
-def test_a_person_reads_what_broke_when_and_how(shrunk: Shrunk) -> None:
+def test_the_summary_names_the_violation_and_the_faults(shrunk: Shrunk) -> None:
     first, reason, sizes, *schedule = str(shrunk).splitlines()
-    assert first.startswith("agreement is broken at r1 after ")
+    assert first.startswith("agreement is violated at r1 after ")
     assert "was decided" in reason
     assert "1 replica of 3, 1 client of 4, 1 fault of 13" in sizes
     assert f"found in {shrunk.runs} runs" in sizes
@@ -118,7 +118,7 @@ def test_a_budget_of_time_is_kept(case: Case) -> None:
     assert found.case == case
 
 
-def test_a_run_that_does_not_fail_is_refused() -> None:
+def test_a_run_that_does_not_fail_is_rejected() -> None:
     right = Case(protocol=Solo(), clients=1, network=NEAR, seconds=0.5)
     with pytest.raises(ConcurError, match="does not fail"):
         shrink(right)

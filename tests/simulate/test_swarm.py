@@ -19,6 +19,7 @@ from concur.simulate.swarm import draw_case
 from concur.simulate.trace import compare_traces, read_header
 from concur.workloads import workload
 from tests.cli.helpers import concur, concur_json, refused
+from tests.scale import scaled
 
 
 def drawn(protocol, fixed=(), seeds=range(100), **fields):
@@ -26,8 +27,12 @@ def drawn(protocol, fixed=(), seeds=range(100), **fields):
     return [draw_case(msgspec.structs.replace(case, seed=seed), fixed) for seed in seeds]
 
 
-def test_a_swarm_varies_the_cluster_the_protocol_and_the_load():
-    cases = drawn(Raft())
+@pytest.fixture(scope="module")
+def cases():
+    return drawn(Raft())
+
+
+def test_a_swarm_varies_the_cluster_the_protocol_and_the_load(cases):
     assert {case.replicas for case in cases} == {2, 3, 4, 5}
     assert {case.protocol.reads for case in cases} == {"quorum", "lease", "log"}
     assert {1, 1000} <= {case.protocol.snapshot_every for case in cases}
@@ -41,7 +46,7 @@ def test_a_swarm_varies_the_cluster_the_protocol_and_the_load():
 @pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
 def test_every_protocol_accepts_what_is_drawn_for_it(kind):
     protocol = kind()
-    for case in drawn(protocol, seeds=range(20)):
+    for case in drawn(protocol, seeds=range(scaled(5, 20))):
         assert case.protocol.validate(case.replicas) is not protocol
     assert protocol == kind()
 
@@ -49,7 +54,8 @@ def test_every_protocol_accepts_what_is_drawn_for_it(kind):
 def test_what_is_given_stays_fixed():
     protocol = Raft(check_quorum=False, heartbeat_s=0.2)
     fixed = ("replicas", "workload", "seconds", "snapshot_every")
-    for case in drawn(protocol, fixed, replicas=7, workload="ycsb-a", seconds=3.0):
+    seeds = range(scaled(20, 100))
+    for case in drawn(protocol, fixed, seeds, replicas=7, workload="ycsb-a", seconds=3.0):
         assert (case.replicas, case.workload, case.seconds) == (7, "ycsb-a", 3.0)
         assert (case.protocol.heartbeat_s, case.protocol.snapshot_every) == (0.2, 1000)
         assert case.protocol.election_timeout_s == (0.5, 1.0), "it goes with the heartbeat"
@@ -62,8 +68,7 @@ def test_timeouts_allow_for_a_network_that_is_given():
     assert min(case.protocol.election_timeout_s[0] for case in cases) > 0.5
 
 
-def test_a_wan_gets_a_window_with_which_followers_catch_up_in_time():
-    cases = drawn(Raft())
+def test_a_wan_gets_a_window_with_which_followers_catch_up_in_time(cases):
     assert min(c.protocol.window_max for c in cases if c.network == "wan-3") == 16
     assert min(c.protocol.window_max for c in cases if c.network == "lan") == 1
 
@@ -114,7 +119,7 @@ def test_options_stay_fixed_even_at_their_defaults(tmp_path):
     assert header.parameters["heartbeat_s"] != 0.1, "the rest is drawn"
 
 
-@pytest.mark.parametrize("seed", [0, 2, 3])
+@pytest.mark.parametrize("seed", scaled([3], [0, 2, 3]))
 def test_the_replay_line_of_a_swarm_run_takes_the_same_steps(seed, tmp_path):
     first, second = str(tmp_path / "swarm.trace"), str(tmp_path / "replay.trace")
     swarm = ("simulate", "raft", "--faults", "all", "--seeds", f"{seed}:{seed + 1}")
@@ -130,7 +135,8 @@ def test_the_replay_line_of_a_swarm_run_takes_the_same_steps(seed, tmp_path):
 
 def test_a_violation_in_a_swarm_is_reproduced_by_its_line():
     mutant = "tests.mutants.reported:SmallReadQuorum"
-    found = concur_json("simulate", mutant, "--faults", "all", "--seeds", "0:2", status=1)
+    seeds = scaled("1:2", "0:2")
+    found = concur_json("simulate", mutant, "--faults", "all", "--seeds", seeds, status=1)
     first = found["violations"][0]
     again = concur_json(*shlex.split(first["replay"])[1:], status=1)
     assert again["violations"] == [first]

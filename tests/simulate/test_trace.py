@@ -1,4 +1,4 @@
-"""Traces: the same bytes for the same seed, and any state looked at again."""
+"""Traces: the same seed gives the same bytes, and a replay can stop at any step."""
 
 import json
 import os
@@ -10,33 +10,33 @@ import pytest
 
 from concur import BadInput, MultiPaxos, Simulation
 from concur.simulate.trace import FileRecorder, compare_traces, lines, read_header, replay
+from tests.scale import scaled
 from tests.small.virtual_log import PrimaryBackup, VirtualLog
+from tests.tidy.repository import ROOT
 
-RECORD = """
-import sys
-from concur import MultiPaxos, Simulation
-from concur.simulate.trace import FileRecorder
-simulation = Simulation(MultiPaxos(snapshot_every=20), replicas=3, clients=4, seed=int(sys.argv[2]))
-simulation.run(faults="all", seconds=2.0, check=False, recorder=FileRecorder(sys.argv[1]))
-"""
+SECONDS = scaled(0.2, 1.0)
 
 
-def record(path: Path, seed: int, hash_seed: str) -> Path:
-    environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    command = [sys.executable, "-c", RECORD, str(path), str(seed)]
-    subprocess.run(command, env=environment, check=True)
-    return path
+def record(path: str | Path, seed: int) -> Path:
+    simulation = Simulation(MultiPaxos(snapshot_every=20), replicas=3, clients=4, seed=seed)
+    seconds = scaled(1.2, 2.0)
+    simulation.run(faults="all", seconds=seconds, check=False, recorder=FileRecorder(path))
+    return Path(path)
 
 
 @pytest.fixture(scope="module")
 def trace(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return record(tmp_path_factory.mktemp("traces") / "run.jsonl", 5, "1")
+    return record(tmp_path_factory.mktemp("traces") / "run.jsonl", 5)
 
 
+@pytest.mark.parametrize("hash_seed", scaled(["4242"], ["1", "4242"]))
 def test_the_same_seed_gives_the_same_bytes_under_another_hash_seed(
-    trace: Path, tmp_path: Path
+    trace: Path, tmp_path: Path, hash_seed: str
 ) -> None:
-    again = record(tmp_path / "again.jsonl", 5, "4242")
+    again = tmp_path / "again.jsonl"
+    program = f"from tests.simulate.test_trace import record; record({str(again)!r}, 5)"
+    environment = os.environ | {"PYTHONHASHSEED": hash_seed}
+    subprocess.run([sys.executable, "-c", program], env=environment, cwd=ROOT, check=True)
     assert trace.read_bytes() == again.read_bytes()
     assert compare_traces(trace, again) is None
 
@@ -44,7 +44,7 @@ def test_the_same_seed_gives_the_same_bytes_under_another_hash_seed(
 def test_another_seed_differs_and_the_first_difference_is_named(
     trace: Path, tmp_path: Path
 ) -> None:
-    other = record(tmp_path / "other.jsonl", 6, "1")
+    other = record(tmp_path / "other.jsonl", 6)
     difference = compare_traces(trace, other)
     assert difference is not None
     assert difference.startswith("step ")
@@ -78,19 +78,19 @@ def test_a_changed_line_is_found_as_damage(trace: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("keep", [0, 1, 50, 5000, -1])
-def test_a_trace_that_is_cut_off_is_refused_in_one_line(
+def test_a_trace_that_is_cut_off_is_rejected_in_one_line(
     trace: Path, tmp_path: Path, keep: int
 ) -> None:
     cut = tmp_path / "cut.jsonl"
     cut.write_bytes(trace.read_bytes()[:keep])
-    with pytest.raises(BadInput) as refused:
+    with pytest.raises(BadInput) as caught:
         list(lines(cut))
-    assert "\n" not in str(refused.value)
-    assert str(cut) in str(refused.value)
+    assert "\n" not in str(caught.value)
+    assert str(cut) in str(caught.value)
 
 
 @pytest.mark.parametrize("text", [b"{}\n", b"[1,2]\n", b"\xff\n", b'{"concur":1}\n', b"[" * 9999])
-def test_what_is_no_trace_is_refused(tmp_path: Path, text: bytes) -> None:
+def test_what_is_no_trace_is_rejected(tmp_path: Path, text: bytes) -> None:
     path = tmp_path / "none.jsonl"
     path.write_bytes(text)
     with pytest.raises(BadInput):
@@ -106,7 +106,7 @@ def test_a_trace_names_no_module_that_a_replay_would_import_unasked(
         replay(path)
 
 
-def test_a_trace_appears_under_its_name_only_when_it_is_whole(tmp_path: Path) -> None:
+def test_an_incomplete_trace_leaves_no_file(tmp_path: Path) -> None:
     recorder = FileRecorder(tmp_path / "run.jsonl")
     assert not (tmp_path / "run.jsonl").exists()
     recorder.discard()
@@ -116,7 +116,7 @@ def test_a_trace_appears_under_its_name_only_when_it_is_whole(tmp_path: Path) ->
 def test_recording_changes_nothing() -> None:
     def run(recorder: object) -> tuple[int, str]:
         simulation = Simulation(MultiPaxos(), clients=4, seed=9)
-        done = simulation.run(faults="all", seconds=1.0, check=False, recorder=recorder)  # type: ignore[arg-type]
+        done = simulation.run(faults="all", seconds=SECONDS, check=False, recorder=recorder)  # type: ignore[arg-type]
         return done.world_.steps, done.history_.digest()
 
     class Silent:

@@ -29,9 +29,9 @@ concur replay run.trace --diagram run.svg --from 3.2s --to 3.9s --nodes r1,r2,r3
 
 concur replay run.trace --diagram start.svg --to 150
 
-concur replay story.json --stop-at 7 --show r1"""
+concur replay counterexample.json --stop-at 7 --show r1"""
 
-DIAGRAM = "The diagram"
+DIAGRAM = "Diagram"
 
 STATE_MAX = 400
 """The maximum number of characters printed per field. `--json` does not truncate."""
@@ -50,7 +50,7 @@ def replay(
         Path,
         typer.Argument(
             metavar="TRACE",
-            help="A file that concur simulate --trace wrote, or concur verify --save.",
+            help="A file written by concur simulate --trace or concur verify --save.",
         ),
     ],
     stop_at: Annotated[
@@ -64,8 +64,8 @@ def replay(
     protocol: Annotated[
         str | None,
         typer.Option(
-            help="package.module:Class or file.py:Class that the trace is of, if it is not one of "
-            "Concur's: a file alone does not decide what is imported.",
+            help="The traced protocol, as package.module:Class or file.py:Class. Required unless "
+            "it is built in, because a trace file is never allowed to import code.",
             rich_help_panel=RUN,
             metavar="PROTOCOL",
         ),
@@ -73,7 +73,7 @@ def replay(
     show: Annotated[
         list[str] | None,
         typer.Option(
-            help="A node whose state to show where it stops; may be given again.",
+            help="Print this node's state where the replay stops. May be repeated.",
             rich_help_panel=OUTPUT,
             metavar="NODE",
         ),
@@ -81,7 +81,7 @@ def replay(
     against: Annotated[
         Path | None,
         typer.Option(
-            help="Another trace: run nothing, and show the first step in which the two differ.",
+            help="Run nothing, and print the first step that differs from this other trace.",
             rich_help_panel=RUN,
             metavar="TRACE",
         ),
@@ -89,8 +89,7 @@ def replay(
     steps: Annotated[
         int,
         typer.Option(
-            help="Show the last so many steps before it stops; 0 is none, and all of a "
-            "counter-example.",
+            help="Print the last N steps. 0 prints none of a trace, and all of a counterexample.",
             rich_help_panel=OUTPUT,
             min=0,
         ),
@@ -98,8 +97,8 @@ def replay(
     diagram: Annotated[
         Path | None,
         typer.Option(
-            help="Draw the space-time diagram of the run, or of the part that --from and --to "
-            "give: nodes as lines, messages as arrows, who leads, what is decided, what fails.",
+            help="Draw the space-time diagram of the run, or of the range between --from and "
+            "--to: nodes, messages, leaders, decisions and faults.",
             rich_help_panel=DIAGRAM,
             metavar="FILE.svg",
         ),
@@ -119,7 +118,7 @@ def replay(
         str | None,
         typer.Option(
             "--to",
-            help="Where it ends. Default: the end, or --stop-at.",
+            help="Where the diagram ends. Default: the end, or --stop-at.",
             rich_help_panel=DIAGRAM,
             metavar="STEP|TIME",
             show_default=False,
@@ -128,8 +127,8 @@ def replay(
     nodes: Annotated[
         list[str] | None,
         typer.Option(
-            help="Nodes to draw, as in r1,r2,c3; clients means all of those. Default: all that "
-            "take part, more than two clients on one line.",
+            help="Nodes to draw, as in r1,r2,c3; 'clients' selects all clients. Default: all "
+            "active nodes; more than two clients share one line.",
             rich_help_panel=DIAGRAM,
             metavar="NODE,...",
             show_default=False,
@@ -139,7 +138,7 @@ def replay(
         list[str] | None,
         typer.Option(
             help="Messages, timers and observations to leave out, by name, as in "
-            "Heartbeat,HeartbeatAck; decided leaves out what is decided.",
+            "Heartbeat,HeartbeatAck; 'decided' leaves out decisions.",
             rich_help_panel=DIAGRAM,
             metavar="NAME,...",
             show_default=False,
@@ -167,7 +166,7 @@ def replay(
     if is_story(trace):
         from concur.cli.verify.replay import replay_story
 
-        reason = "is for traces of simulated runs, not for a counter-example"
+        reason = "applies to simulation traces, not to a counterexample"
         _reject_if_given({"--against": against, **filters}, reason)
         return replay_story(
             trace,
@@ -179,7 +178,7 @@ def replay(
             json=json,
         )
     if diagram is None:
-        _reject_if_given(filters, "says what to draw, expected --diagram FILE.svg with it")
+        _reject_if_given(filters, "applies to a diagram, expected --diagram FILE.svg with it")
     elif against is not None:
         raise BadInput(f"--diagram {diagram} and --against {against}: expected one of them")
     if against is not None:
@@ -325,8 +324,7 @@ def _check_range(
         late |= bound is first and bound is not None and bound.ns is not None and bound.ns > end_ns
         if late:
             raise BadInput(
-                f"{option} {bound}: the run, as far as it is replayed, ends at step {steps}, "
-                f"{end_ns / 1e9:.6f} s"
+                f"{option} {bound}: the replay ends at step {steps}, {end_ns / 1e9:.6f} s"
             )
 
 
@@ -397,7 +395,7 @@ def _draw(done: "Replay", collector: "DiagramRecorder", path: Path) -> None:
     if data.hidden:
         hidden = ", ".join(f"{count} {name}" for name, count in sorted(data.hidden.items()))
         facts.append(f"not shown: {hidden}")
-    facts.append("time runs down, and not to scale")
+    facts.append("time runs downwards and is not to scale")
     write_diagram(draw(data, title=title, note="; ".join(facts) + "."), path)
 
 

@@ -41,7 +41,7 @@ cdef class Agenda:
 
     cpdef take(self):
         if not self._length:
-            raise IndexError("nothing is to happen")
+            raise IndexError("the event queue is empty")
         self._length -= 1
         heap, end = self._heap, self._length
         cdef Entry first = heap[0], last = heap[end]

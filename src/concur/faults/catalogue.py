@@ -310,8 +310,8 @@ class OneWayPartition(_Blockage, frozen=True):
     def __str__(self) -> str:
         sources, targets = " ".join(self.sources), " ".join(self.targets)
         if not targets:
-            return f"{sources} cannot be heard"
-        return f"{targets} cannot hear {sources or 'anyone'}"
+            return f"{sources} cannot send to anyone"
+        return f"{targets} cannot receive from {sources or 'anyone'}"
 
 
 class Loss(Fault, frozen=True):
@@ -466,7 +466,7 @@ class MembershipChange(Fault, frozen=True):
 
     def __str__(self) -> str:
         learners = f", learners {' '.join(self.learners)}" if self.learners else ""
-        return f"order: members {' '.join(self.members)}{learners}"
+        return f"membership change to {' '.join(self.members)}{learners}"
 
 
 class LeadershipTransfer(Fault, frozen=True):
@@ -480,7 +480,7 @@ class LeadershipTransfer(Fault, frozen=True):
         return (host and cluster.order(Order(leader=host))) or None
 
     def __str__(self) -> str:
-        return f"order: {self.host} shall lead"
+        return f"leadership transfer to {self.host}"
 
 
 # --- faults that wait for an event ----------------------------------------------------------------

@@ -298,11 +298,11 @@ def _always(topology: Cast) -> str:
 def _needs_crash_recovery(topology: Cast) -> str:
     if topology.tags.durable or (topology.tags.recovers_wiped and topology.tolerance):
         return ""
-    return "it keeps nothing on disk, and cannot do without the memory of any replica"
+    return "it keeps nothing on disk and cannot recover a replica that lost its memory"
 
 
 def _needs_switch(topology: Cast) -> str:
-    return "" if topology.switches else "no node of it is in the network"
+    return "" if topology.switches else "it has no in-network node, such as a sequencer"
 
 
 def _needs_disk(topology: Cast) -> str:
@@ -312,18 +312,18 @@ def _needs_disk(topology: Cast) -> str:
 def _needs_wipe_recovery(topology: Cast) -> str:
     if not topology.tags.recovers_wiped:
         return "a replica that lost its disk cannot come back"
-    return "" if topology.tolerance else "no replica can be spared, so no disk may be lost"
+    return "" if topology.tolerance else "no replica may fail, so no disk may be lost"
 
 
 def _needs_reconfiguration(topology: Cast) -> str:
     if not topology.tags.membership:
         return "its members never change"
-    return "" if len(topology.universe) > MEMBERS_MIN else "there is nobody who could be exchanged"
+    return "" if len(topology.universe) > MEMBERS_MIN else "there is no spare replica to swap in"
 
 
 def _needs_transfer(topology: Cast) -> str:
     tags = topology.tags
-    return "" if tags.membership and tags.leader else "nobody can tell it who is to lead"
+    return "" if tags.membership and tags.leader else "it does not support leadership transfer"
 
 
 def _needs_tolerance_of(what: str) -> Callable[[Cast], str]:
@@ -348,24 +348,24 @@ KINDS: dict[str, Kind] = {
              _needs_crash_recovery, _crash),
         Kind("leader-crash", "the leader stops and restarts from its disk", 4, "crashes",
              _needs_crash_recovery, _leader_crash),
-        Kind("switch-crash", "a switch that orders messages is replaced by one that knows nothing",
+        Kind("switch-crash", "a sequencing switch is replaced by one without state",
              3, "switch crashes", _needs_switch, _switch_crash),
-        Kind("slow-switch", "the links of a switch that orders messages are slow", 2, "slow links",
+        Kind("slow-switch", "the links of a sequencing switch are slow", 2, "slow links",
              _needs_switch, _slow_switch),
         Kind("blackout", "all servers stop at once and restart from their disks", 1, "crashes",
              _needs_disk, _blackout),
         Kind("torn-write", "a replica crashes in the middle of a sync", 4, "torn writes",
              _needs_disk, _torn_write),
-        Kind("wipe", "a replica loses its disk and comes back knowing nothing", 3, "wiped",
+        Kind("wipe", "a replica loses its disk and restarts without state", 3, "wiped",
              _needs_wipe_recovery, _wipe),
-        Kind("amnesia", "a replica forgets all while its messages are on their way", 2, "amnesias",
+        Kind("amnesia", "a replica loses its state while messages are in flight", 2, "amnesias",
              _needs_wipe_recovery, _amnesia),
         Kind("pause", "a server's CPU stops for a while", 4, "pauses", _always, _pause),
         Kind("partition", "groups of hosts cannot talk to each other", 3, "dropped: partition",
              _always, _partition),
         Kind("leader-isolation", "the leader is cut off", 2, "dropped: partition",
              _always, _leader_isolation),
-        Kind("one-way-partition", "a server cannot hear, or cannot be heard", 3,
+        Kind("one-way-partition", "a server cannot send, or cannot receive", 3,
              "dropped: partition", _always, _one_way_partition),
         Kind("loss", "all links lose messages", 3, "dropped: loss",
              _needs_tolerance_of("loss"), _loss),
@@ -384,11 +384,11 @@ KINDS: dict[str, Kind] = {
              "clock faults", _always, _clock_drift),
         Kind("clock-jump", "a wall clock is set forward or back", 3, "clock faults",
              _needs_untrusted_clocks, _clock_jump),
-        Kind("client-crash", "a client stops with its command open", 3, "client crashes",
+        Kind("client-crash", "a client stops with a command pending", 3, "client crashes",
              _always, _client_crash),
-        Kind("membership-change", "an operator asks for other voting members", 4,
+        Kind("membership-change", "an operator changes the voting members", 4,
              "membership changes", _needs_reconfiguration, _membership_change),
-        Kind("leadership-transfer", "an operator asks for another leader", 2,
+        Kind("leadership-transfer", "an operator moves the leader", 2,
              "leadership transfers", _needs_transfer, _leadership_transfer),
     )
 }  # fmt: skip

@@ -107,7 +107,7 @@ class Schedule(msgspec.Struct, frozen=True):
             lasts = f", for {fault.for_s:g} s" if fault.for_s else ", until healed"
             text.append(f"{fault.at_s:9.3f} s  {fault}{'' if fault.momentary else lasts}")
         if self.faults:
-            rest = f", only {' '.join(self.core)} works from now on" if self.core else ""
+            rest = f", only {' '.join(self.core)} stay up from now on" if self.core else ""
             text.append(f"{self.heal_at_s:9.3f} s  healed{rest}")
         return text
 
@@ -229,7 +229,7 @@ def parse(spec: str) -> dict[str, int]:
     for part in spec.split(","):
         name, equals, number = part.strip().partition("=")
         if name in ("none", *RANDOM) and spec.strip() != name:
-            raise BadInput(f"faults {spec!r}: {name} stands alone, expected {_EXPECTED}")
+            raise BadInput(f"faults {spec!r}: {name} cannot be combined, expected {_EXPECTED}")
         if name.startswith("steered:"):
             raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(RANDOM[1:])}")
         if name.rstrip(": ") == REGION_DOWN:
@@ -296,8 +296,8 @@ def _validate(found: Schedule, topology: Cast, where: str) -> Schedule:
     down = [host for host in topology.universe if found.core and host not in found.core]
     if len(down) > topology.tolerance:
         raise BadInput(
-            f"{where}: the core leaves {', '.join(down)} down for ever, expected at most "
-            f"{topology.tolerance} of {len(topology.members)} members, or the protocol cannot go on"
+            f"{where}: the core leaves {', '.join(down)} down permanently, expected at most "
+            f"{topology.tolerance} of {len(topology.members)} members, to keep a quorum"
         )
     return found
 

@@ -432,11 +432,11 @@ class _Drawing:
                             'd="M18 -8l8 8m0 -8l-8 8"/></g>', "lost"))  # fmt: skip
         if any(arrow.late for arrow in self.arrows):
             entries.append(('<g class="late"><path class="way" d="M2 -7l22 7"/></g>',
-                            "sent, plays no part"))  # fmt: skip
+                            "sent, not relevant"))  # fmt: skip
         if BROKEN in kinds:
             entries.append(('<g class="broken"><path class="edge" d="M0 -4h26"/><circle '
                             'class="edge" cx="13" cy="-4" r="6"/></g>',
-                            "here it is broken"))  # fmt: skip
+                            "violation"))  # fmt: skip
         if self.data.leading:
             entries.append(('<rect x="8" y="-11" width="11" height="14" rx="4" fill="var(--hue0)" '
                             'opacity=".75"/>', "leads (ballot, term or view)"))  # fmt: skip
@@ -448,13 +448,13 @@ class _Drawing:
                             'class="mark" d="M13 -6.2v2.2h1.8"/></g>', "timer"))  # fmt: skip
         if kinds & {"seen", "asked", "answered", "unanswered"}:
             entries.append(('<rect class="mark" x="10" y="-7" width="6" height="6"/>',
-                            "what a node reports"))  # fmt: skip
+                            "observation or command"))  # fmt: skip
         if self.data.down:
-            entries.append(('<path class="cross" d="M8 -9l10 10m0 -10l-10 10"/>', "stops"))
+            entries.append(('<path class="cross" d="M8 -9l10 10m0 -10l-10 10"/>', "crash"))
         if "started" in kinds:
-            entries.append(('<path class="mark" d="M8 -7h10l-5 7z"/>', "starts again"))
+            entries.append(('<path class="mark" d="M8 -7h10l-5 7z"/>', "restart"))
         if self.heights.breaks:
-            entries.append(('<path class="quiet" d="M13 -13v18"/>', "a longer time, cut short"))
+            entries.append(('<path class="quiet" d="M13 -13v18"/>', "idle time, compressed"))
         found, x, rows = [], 20.0, 1
         for sign, words in entries:
             wide = 34 + width(words) + 22

@@ -132,7 +132,7 @@ def reject_node(name: str, nodes: Iterable[str], clients: tuple[str, ...]) -> No
     known += [f"{clients[0]} to {clients[-1]}"] if len(clients) > 1 else clients
     raise BadInput(
         f"--nodes {name}: no such node, expected some of {', '.join(known)}, or {CLIENTS} for all "
-        "of those"
+        "clients"
     )
 
 
@@ -264,7 +264,7 @@ class DiagramRecorder(Recorder):
             self._mark("timer", node, at, label, text, f"timer {text} fires")
         elif type(event) is Invoke:
             command = self._renderer.body(event.body)
-            self._mark("asked", node, at, "Invoke", command, f"is asked to {command}")
+            self._mark("asked", node, at, "Invoke", command, f"invokes {command}")
         elif type(event) is Start and event.kind != "new":
             self._on_restart(node, at, event.kind)
 
@@ -296,7 +296,7 @@ class DiagramRecorder(Recorder):
             arrow.copy = number > 0
             inside = self.from_ns <= at <= self.to_ns
             if lost:
-                arrow.lost = "lost on the way"
+                arrow.lost = "lost in the network"
             else:
                 key = (id(message), source, to)
                 self._in_flight.setdefault(key, deque()).append((arrow, inside))
@@ -348,7 +348,7 @@ class DiagramRecorder(Recorder):
         elif kind is Complete:
             text = self._renderer.outcome(effect.outcome)
             how = "answered" if type(effect.outcome) is Ok else "unanswered"
-            self._mark(how, node, at, "Complete", text, f"the client's command ends: {text}")
+            self._mark(how, node, at, "Complete", text, f"completes: {text}")
         elif kind is Observe:
             text = " ".join(map(self._renderer.value, effect.values))
             if effect.name == "leader":
@@ -400,7 +400,7 @@ class DiagramRecorder(Recorder):
         span = self._down.pop(node, None)
         if span is not None:
             span.to_ns = at
-        text = "starts, knows nothing" if kind == "wiped" else "restarts"
+        text = "restarts without state" if kind == "wiped" else "restarts"
         self._mark("started", node, at, "restart", text, f"{text} ({kind})")
 
     def _on_fault(self, argument: Any) -> None:
@@ -455,7 +455,7 @@ class DiagramRecorder(Recorder):
     def contents(self) -> Told:
         """Return the diagram's contents. Raises BadInput if they are empty or too large to read."""
         begin, end = self._first, self._last
-        ran = f"the run, as far as it was replayed, ends at step {self.steps}, {_s(self._time)} s"
+        ran = f"the replay ends at step {self.steps}, {_s(self._time)} s"
         if begin and (self.from_ns == NEVER or self.from_ns > self._time):
             raise BadInput(f"--from {begin}: {ran}")
         if end and end.step is not None and self.to_ns == NEVER:
@@ -474,15 +474,15 @@ class DiagramRecorder(Recorder):
         arrows = [arrow for arrow in self._arrows if arrow.sent_ns <= to_ns]
         if not arrows and not self._marks:
             raise BadInput(
-                f"diagram: nothing happens from {_s(self.from_ns)} to {_s(to_ns)} s at the nodes "
-                "that are shown, expected another part (--from, --to), more nodes or less to hide"
+                f"diagram: nothing happens from {_s(self.from_ns)} to {_s(to_ns)} s at the "
+                "selected nodes, expected another range (--from, --to), more --nodes or less --hide"
             )
         nodes = self._columns(arrows)
         lines = len({name for _, name in nodes})
         if lines > LINES_MAX:
             raise BadInput(
-                f"diagram: {lines} nodes take part, at most {LINES_MAX} lines can be read, "
-                "expected --nodes with those that matter"
+                f"diagram: {lines} nodes take part, at most {LINES_MAX} fit, "
+                "expected --nodes to select fewer"
             )
         for arrow in arrows:
             self._set_tooltip(arrow)
@@ -508,7 +508,7 @@ class DiagramRecorder(Recorder):
         if arrow.lost:
             outcome = arrow.lost
         elif arrow.arrived_ns == NEVER:
-            outcome = "on its way when the run ends" if self._ended else "on its way at the end"
+            outcome = "in flight when the run ends" if self._ended else "in flight at the end"
         else:
             outcome = f"arrives at {_s(arrow.arrived_ns)} s"
             if arrow.handled_step:
@@ -519,7 +519,7 @@ class DiagramRecorder(Recorder):
             content = content[:TITLE_MAX] + " ..."
         arrow.title = (
             f"{arrow.name} from {arrow.source} to {arrow.target}{copy}\n"
-            f"said in step {arrow.said_step}, sent at {_s(arrow.sent_ns)} s, {outcome}\n{content}"
+            f"sent in step {arrow.said_step}, leaves at {_s(arrow.sent_ns)} s, {outcome}\n{content}"
         )
 
     def _columns(self, arrows: list[Arrow]) -> tuple[tuple[str, str], ...]:
@@ -557,12 +557,12 @@ class DiagramRecorder(Recorder):
             if self.from_ns <= at <= to_ns
         ]
         more = f" and {len(elected) - 4} more" if len(elected) > 4 else ""
-        leaders = f"; leaders are elected: {', '.join(elected[:4])}{more}" if elected else ""
+        leaders = f"; leaders elected: {', '.join(elected[:4])}{more}" if elected else ""
         most = ", ".join(f"{name} ({n:,})" for name, n in self._counted.most_common(4))
         return (
             f"diagram: {self._items:,} arrows and marks from {_s(self.from_ns)} to {_s(to_ns)} s, "
-            f"at most {ITEMS_MAX} can be read; expected a shorter part (--from, --to: up to {fits} "
-            f"fits{leaders}), fewer --nodes, or --hide for what there is most of: {most}"
+            f"at most {ITEMS_MAX} fit; expected a shorter range (--from, --to: up to {fits} "
+            f"fits{leaders}), fewer --nodes, or --hide for the most frequent: {most}"
         )
 
 

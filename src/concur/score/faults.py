@@ -142,9 +142,9 @@ def withheld(
                 names += [protocol.label] if protocol.label not in names else []
     for kind, why in shared.items():
         if not any(known == kind for known, _ in reasons):
-            lines.append(f"{kind} on any: {why}")
+            lines.append(f"{kind} on any protocol: {why}")
     for (kind, why), names in reasons.items():
-        subject = f"any, because of {_and(names)}" if kind in shared else _and(names)
+        subject = f"any protocol, because of {_and(names)}" if kind in shared else _and(names)
         lines.append(f"{kind} on {subject}: {why}")
     return tuple(lines)
 

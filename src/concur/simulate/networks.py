@@ -293,7 +293,7 @@ def _check(network: Network) -> None:
     n = len(network.regions)
     region_names(f"{where}, regions", list(network.regions))
     if len(network.one_way_ns) != n or any(len(row) != n for row in network.one_way_ns):
-        reject(f"{where}, one_way_ns", "another shape", f"{n} rows of {n} delays")
+        reject(f"{where}, one_way_ns", "wrong shape", f"{n} rows of {n} delays")
     for row in network.one_way_ns:
         for delay_ns in row:
             if type(delay_ns) is not int or not 0 <= delay_ns <= to_ns(DELAY_MS_MAX):

@@ -89,7 +89,7 @@ class Shrunk(msgspec.Struct, frozen=True):
         ]
         rest = "" if self.exhausted else ", out of budget"
         lines = [
-            f"{self.failure.property} is broken{where}{when}",
+            f"{self.failure.property} is violated{where}{when}",
             f"  {self.failure.reason}",
             f"  {', '.join(sizes)}; seed {case.seed}; found in {self.runs} runs{rest}",
             *(self.schedule.lines() or ["  no fault is needed"]),

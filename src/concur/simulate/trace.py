@@ -221,8 +221,8 @@ def protocol_of(where: str, parameters: dict[str, Any], given: Protocol | str | 
     if given is None:
         if ":" in where:
             raise BadInput(
-                f"the file is of {where}, which is not one of Concur's protocols; "
-                f"expected --protocol {where} to say that importing it is meant"
+                f"the file names {where}, which is not one of Concur's protocols; "
+                f"expected --protocol {where} to allow importing it"
             )
         given = find_protocol(where)()
     given = as_protocol(given)
@@ -255,7 +255,7 @@ def _workload_as_plain(workload: Workload) -> dict[str, Any]:
     kind = type(workload).__name__
     if kind not in _WORKLOADS:
         raise BadInput(
-            f"workload {workload.name}: a {kind} cannot stand in a trace, expected one of "
+            f"workload {workload.name}: a {kind} cannot be stored in a trace, expected one of "
             f"{', '.join(_WORKLOADS)}"
         )
     fields = msgspec.structs.asdict(workload)
@@ -272,8 +272,8 @@ def workload_of(found: Header) -> Workload:
         raise BadInput(f"trace: unknown workload, expected one of {', '.join(_WORKLOADS)}")
     if ":" in str(fields.get("of", "")):
         raise BadInput(
-            f"the trace is of a workload for the machine {fields['of']}, which is not one of "
-            "Concur's; a trace does not decide which module is imported"
+            f"the trace's workload is for the machine {fields['of']}, which is not one of "
+            "Concur's; a trace is not allowed to import modules"
         )
     try:
         return msgspec.convert(fields, kind)
@@ -323,7 +323,7 @@ def _line(path: str | Path, file: IO[bytes], number: int) -> bytes:
     line = file.readline(LINE_BYTES_MAX)
     if not line.endswith(b"\n"):
         raise BadInput(
-            f"trace {path}, line {number}: the file is cut off, expected steps and a closing line"
+            f"trace {path}, line {number}: the file is truncated, expected steps and a closing line"
         )
     return line[:-1]
 
@@ -351,7 +351,7 @@ def lines(path: str | Path) -> Iterator[bytes]:
             yield line
         footer = parse_json(line, f"trace {path}, line {number}", Footer, expected="the end")
         if footer.digest != digest.hexdigest():
-            raise BadInput(f"trace {path}: damaged, its steps do not add up to its digest")
+            raise BadInput(f"trace {path}: damaged, its steps do not match its digest")
         if file.read(1):
             raise BadInput(f"trace {path}, line {number + 1}: more lines after the closing one")
 
@@ -366,8 +366,8 @@ def simulation_of(found: Header, protocol: Protocol | str | None = None) -> "Sim
 
     if ":" in found.machine:
         raise BadInput(
-            f"the trace is of the machine {found.machine}, which is not one of Concur's; a trace "
-            "does not decide which module is imported, so it can be replayed only from Python"
+            f"the trace uses the machine {found.machine}, which is not one of Concur's; a trace "
+            "is not allowed to import modules, so this one can be replayed only from Python"
         )
     return Simulation(
         protocol_of(found.protocol, found.parameters, protocol),
@@ -449,7 +449,7 @@ def replay(
             preload=found.preload,
         )
         if not divergence and next(recorded, None) is not None:
-            divergence = f"after step {steps}: the trace goes on, this run has ended"
+            divergence = f"after step {steps}: the trace continues, but this run has ended"
     except _Stop:
         pass
     recorded.close()  # type: ignore[attr-defined]

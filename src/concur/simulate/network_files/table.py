@@ -131,7 +131,7 @@ class _Reader:
             text.note(f"ignored {shown(footer[-1])} below the table")
         for line in (*table.title, *footer):
             if re.search("one_?way", fold(line)) and not re.search("rtt|round_?trip", fold(line)):
-                text.note("the title mentions one-way delays; head them one_way_ms if they are")
+                text.note("the title mentions one-way delays; if so, use the heading one_way_ms")
             units = {NS_PER_UNIT.get(fold(word)) for word in re.findall(r"\w+", line)}
             if re.search(_DELAY + "|values|numbers", fold(line)) and _MS not in units:
                 for word in _UNIT_IN_TITLE.findall(line):
@@ -298,7 +298,7 @@ class _Reader:
         for region in () if compact else columns:
             if region not in rows:
                 last = self.rows[-1][0] if self.rows else self.header_at
-                reject(last, "the end", f"a row for {region!r}, or no such column")
+                reject(last, "the table ends", f"a row for {region!r}, or no such column")
         return rows
 
     def _is_compact(self, columns: dict[str, int], labels: list[str]) -> bool:

@@ -41,7 +41,11 @@ def read_fields(fields: dict[str, Any], where: str, note: Callable[[str], None])
     else:
         _add_matrix(trips, where, fields["rtt_ms"])
         if intra_ns is not None and all(row[i] for i, row in enumerate(fields["rtt_ms"])):
-            reject(f"{where}, intra_region_rtt_ms", "beside a matrix", "the diagonal of rtt_ms")
+            reject(
+                f"{where}, intra_region_rtt_ms",
+                "given together with a matrix",
+                "the diagonal of rtt_ms",
+            )
     values = trips.fields(f"{where}, rtt_ms", note, intra_ns)
     for field in ("name", "distribution", "jitter", "loss", "duplicate", "reorder"):
         if field in fields:
