@@ -1,4 +1,9 @@
-"""Histories of what clients saw, and the checkers that judge them."""
+"""Record histories of client operations and check them for linearizability or weaker consistency.
+
+A `History` lists the invocation and the completion of each operation. Build one with a `Recorder`
+or load one with `read_history`. `check` returns a `Verdict`, `explain` reduces a violation to a few
+operations, and `assert_consistent` does both in a test. See docs/check.md.
+"""
 
 from concur.histories.asserting import assert_consistent
 from concur.histories.check import check

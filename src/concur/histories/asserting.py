@@ -1,12 +1,7 @@
-"""For the tests of one's own database: fail, and say why, if a history is not consistent.
+"""`assert_consistent`: fail a test, with an explanation, if a history is not consistent.
 
-    def test_a_partition_loses_nothing(cluster):
-        recorder = History.record("kv")
-        ...
-        assert_consistent(recorder.history, "kv")
-
-pytest shows the explanation in the place of a traceback through our code. Needs no pytest: it is an
-ordinary AssertionError.
+The failure is an ordinary AssertionError, so pytest is not required. Under pytest, the explanation
+is shown instead of a traceback through Concur.
 """
 
 import warnings
@@ -31,14 +26,44 @@ def assert_consistent(
     initial: Any = UNSET,
     failed_cas: str = DROPPED,
 ) -> Verdict:
-    """The verdict, if the history is linearizable, or has another `consistency` by its name in
-    `concur.histories.weaker`; AssertionError with the explanation if it has not, or if that could
-    not be decided within `budget_s` seconds of checking.
+    """Assert that a history is linearizable, or satisfies a weaker consistency model.
 
-    `model` is a specification or the name of one (`concur.histories.models`, which also says what
-    `initial` and `failed_cas` are); without it, the model that the history names. Raises BadInput
-    if there is none, or if an operation is not among the model's. An empty history passes, with an
-    InputWarning.
+    Parameters
+    ----------
+    history : History
+        The operations to check. An empty history passes, with an InputWarning.
+    model : Specification or str, optional
+        The sequential specification, or its name in `concur.histories.models`. Default:
+        `history.model`.
+    consistency : str, default "linearizable"
+        The name of a consistency model in `concur.histories.weaker`, such as "causal".
+    budget_s : float, default 10.0
+        Seconds for the check. Explaining a violation may take as long again.
+    initial : optional
+        The initial value, as in `model()`. Only allowed if `model` is a name.
+    failed_cas : {"dropped", "evidence"}, default "dropped"
+        How to interpret a failed compare-and-set, as in `model()`. Only allowed if `model` is a
+        name.
+
+    Returns
+    -------
+    Verdict
+        The verdict, which is valid.
+
+    Raises
+    ------
+    AssertionError
+        If the history is not consistent, or the check is undecided within `budget_s`.
+    BadInput
+        If no model is named, or the model does not define one of the operations.
+
+    Examples
+    --------
+    >>> recorder = History.record("kv")
+    >>> with recorder.operation("put", key="x", value=1):
+    ...     pass  # call the database here
+    >>> assert_consistent(recorder.history).valid
+    True
     """
     __tracebackhide__ = True
     if not history:

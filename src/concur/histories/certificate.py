@@ -1,18 +1,18 @@
-"""The proof that a history is linearizable: an order of its operations, for anybody to re-check.
+"""Write, read and verify certificates: orders of operations that prove a history linearizable.
 
-`verify` goes through such an order once: is every operation that happened in it, and none that did
-not; does none stand after one that was called only when it had returned; does the machine, from
-its initial state, give every outcome that was recorded? That needs none of the algorithms that
-found the order, O(n log n) comparisons at most and n steps of the machine. It is how a witness is
-tried, too: our protocols know in which order they executed what clients asked for.
+`verify` checks that an order contains every operation that happened and none that failed, that it
+respects real time, and that replaying it from the initial state gives every recorded outcome. It
+shares no algorithm with the checkers that find orders, and takes at most O(n log n) comparisons and
+n steps of the machine. `check` also uses it to test a witness, such as the order in which a
+protocol executed the commands.
 
-`merged` makes one order of those of the objects. An operation of an object takes effect no earlier
-than its call and the calls of all before it in that order; at the latest of these, its *point*, it
-has not returned yet, or else the order would be out of real time. So take all operations by their
-points. What returned before another was called has the earlier point. (This is the theorem of
-Herlihy and Wing, TOPLAS 12(3), 1990, theorem 1, that linearizability is local, by construction.)
+`merged` combines the orders of several objects. Define the *point* of an operation as the latest
+call time among itself and its predecessors in its object's order. The operation has not returned by
+its point, or that order would violate real time. So an operation that returned before another was
+called has the earlier point, and sorting by points respects real time. This is the construction
+behind the locality of linearizability (Herlihy and Wing, TOPLAS 12(3), 1990, theorem 1).
 
-A file is one JSON object: the model, how many operations the history has, its digest, the order.
+A certificate file is one JSON object: the model, the history's size and digest, and the order.
 """
 
 from collections.abc import Iterator, Sequence
@@ -34,12 +34,12 @@ from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
 
 SHOWN_MAX = 24
-"""Lines about the faults of a certificate."""
+"""The most lines that `verify` returns."""
 FILE_BYTES_MAX = 1 << 30
 
 
 def merged(orders: Sequence[Sequence[int]], timeline: Timeline) -> list[int]:
-    """One order of the positions in the orders of several objects."""
+    """Merge per-object orders of positions into one order that respects real time."""
     if len(orders) == 1:
         return list(orders[0])
     calls = timeline.calls
@@ -54,8 +54,9 @@ def merged(orders: Sequence[Sequence[int]], timeline: Timeline) -> list[int]:
 
 
 def verify(history: History, machine: Specification, order: Sequence[int]) -> list[str]:
-    """What is wrong with `order`, numbers of operations, as the proof that `history` is
-    linearizable; nothing if it proves it. Raises BadInput if an operation is none of the machine's.
+    """Return lines that describe why `order` is not a linearization; none if it is one.
+
+    `order` holds operation numbers. Raises BadInput if the machine does not define an operation.
     """
     operations = admitted(history, machine).operations()
     faults = _faults(operations, machine, order)
@@ -84,10 +85,13 @@ def _faults(
 
 
 def _out_of_time(operations: Sequence[Operation], order: Sequence[int]) -> Iterator[str]:
-    """Operations that stand before one that precedes them (it returned strictly earlier
-    than they were called, or is an earlier one of their process)."""
-    first: Operation | None = None  # to return, of those that come later in the order
-    next_of: dict[int, Operation] = {}  # of each process, in the order
+    """Describe operations that are ordered before one that must precede them.
+
+    `a` must precede `b` if it returned strictly before `b` was called, or is an earlier operation
+    of the same process.
+    """
+    first: Operation | None = None  # the earliest to return among those later in the order
+    next_of: dict[int, Operation] = {}  # each process's next operation in the order
     for number in reversed(order):
         op = operations[number]
         if first is not None and first.return_ns is not None and first.return_ns < op.call_ns:
@@ -123,7 +127,7 @@ def _unexplained(
         state = states.get(name, start)
         try:
             after, result = machine.apply(state, command)
-        except Exception as error:  # by contract: refused, and the state is unchanged
+        except Exception as error:  # by contract a rejection that leaves the state unchanged
             yield describe(op)
             yield f"  is refused there: {error}"
             continue
@@ -134,7 +138,7 @@ def _unexplained(
 
 
 class Certificate(msgspec.Struct, frozen=True, kw_only=True):
-    """What a file holds."""
+    """The content of a certificate file."""
 
     model: str
     operations: int
@@ -145,7 +149,7 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
 def write_certificate(
     path: Path, history: History, machine: Specification, order: Sequence[int]
 ) -> None:
-    """Write the proof that `history` is linearizable."""
+    """Write `order` to `path` as a certificate that `history` is linearizable."""
     certificate = Certificate(
         model=machine.name,
         operations=len(history),
@@ -156,7 +160,10 @@ def write_certificate(
 
 
 def read_certificate(path: Path, history: History, machine: Specification) -> tuple[int, ...]:
-    """The order in that file. Raises BadInput if it is malformed, or of another history."""
+    """Return the order in a certificate file.
+
+    Raises BadInput if the file is malformed, or belongs to another history or model.
+    """
     found: Certificate = read_json(
         path,
         str(path),

@@ -1,15 +1,15 @@
-"""`check`: is a history linearizable? Chooses the cheapest algorithm that decides it.
+"""`check`: decide whether a history is linearizable, with the cheapest algorithm that applies.
 
-1. What did not happen is dropped, and so are reads without an outcome. A refused compare-and-set
-   did not happen either, but may tell that the value differed, and then stays (`admission`).
-2. An order that somebody knows (a witness) is tried first: to see that it explains everything is
-   cheap (`certificate`). If it does not, nothing follows.
-3. Objects are checked one by one (Herlihy and Wing: linearizability is local), small ones first.
-   If an operation touches all of them, like a scan, there is only one object.
-4. Each goes to the polynomial algorithms of its data type (`polynomial`), which find out whether
-   they apply; if none does, to `search`.
-5. If events at the same instant make 3. an approximation, both sides of it are tried, and only if
-   they disagree the whole history is searched at once (`timeline` says why).
+1. Drop failed operations and reads without an outcome. A failed compare-and-set stays if it shows
+   that the value differed (`linearizability.admission`).
+2. If the caller supplies an order (a witness), verify it, which is cheap (`certificate`). A wrong
+   witness proves nothing, and the check continues.
+3. Check the objects one by one, smallest first, since linearizability is local (Herlihy and Wing).
+   If an operation such as a scan touches all objects, treat them as one.
+4. For each object, try the polynomial algorithms of its data type (`polynomial`), each of which
+   tests its own preconditions. If none applies, search (`linearizability.search`).
+5. Events with equal times can make step 3 an approximation (`linearizability.timeline`). Then check
+   the strict and the loose order, and search the whole history only if they disagree.
 """
 
 from collections.abc import Callable, Sequence
@@ -45,7 +45,7 @@ from concur.histories.verdict import Valid, Verdict
 from concur.machines.queue import Queue
 
 STEPS_MAX = 5_000_000
-"""A step takes about a microsecond and, when it finds something new, 300 bytes of memory."""
+"""The default step limit. A step that finds a new configuration takes about 300 bytes."""
 STEPS_PER_S = 2_000_000
 
 
@@ -64,15 +64,45 @@ def check(
     witness: Sequence[int] = (),
     certificate: bool = False,
 ) -> Verdict:
-    """Whether one order of all operations, within real time, explains every outcome.
+    """Check whether a history is linearizable.
 
-    The machine is the sequential specification, or the name of a model (`concur.histories.models`);
-    without it, the model that the history names. Past `steps_max` steps (the same on every
-    computer), `budget_s` seconds of search, or two million configurations remembered (600 MB), the
-    verdict is "unknown", and says which. `witness` is an order that
-    may be right: numbers of operations, as `History.invoke` gives them. With `certificate`, a valid
-    verdict holds such an order, which `concur.histories.certificate` re-checks. Raises BadInput
-    if an operation is none of the machine's.
+    A history is linearizable if some total order of its operations respects real time and gives
+    every recorded outcome. The verdict is "unknown", and names the limit, if the search exceeds
+    `budget_s`, `steps_max` or two million stored configurations.
+
+    Parameters
+    ----------
+    history : History
+        The operations to check.
+    machine : Specification or str, optional
+        The sequential specification, or its name in `concur.histories.models`. Default:
+        `history.model`.
+    budget_s : float, default 10.0
+        The time limit of the search, in seconds.
+    steps_max : int, default 5,000,000
+        The step limit of the search. Step counts are the same on every computer.
+    witness : sequence of int, optional
+        A candidate linearization to try first, as the numbers that `History.invoke` returns.
+    certificate : bool, default False
+        Whether a valid verdict includes a linearization, which
+        `concur.histories.certificate.verify` can check independently.
+
+    Returns
+    -------
+    Verdict
+
+    Raises
+    ------
+    BadInput
+        If the model is unknown, does not define one of the operations, or its `step` raises.
+
+    Examples
+    --------
+    >>> history = History("register")
+    >>> history.complete(history.invoke(0, "write", None, 1, time=0), "ok", None, time=10)
+    >>> history.complete(history.invoke(1, "read", None, None, time=20), "ok", 2, time=30)
+    >>> check(history).valid
+    False
     """
     started = perf_counter()
     if isinstance(machine, str):
@@ -117,7 +147,7 @@ Answer = tuple[Valid, str]  # valid, reason
 
 
 class Object(NamedTuple):
-    """What one key names, and the positions of the operations on it; or all objects in one."""
+    """A key and the positions of its operations. `whole` marks all keys treated as one object."""
 
     key: Any
     positions: list[int]
@@ -125,7 +155,7 @@ class Object(NamedTuple):
 
 
 class _Checker:
-    """One history. `wrong` is what decided it, if it is not linearizable."""
+    """The check of one history. If it is not linearizable, `wrong` holds the evidence."""
 
     def __init__(
         self,
@@ -140,7 +170,7 @@ class _Checker:
         self.deadline = deadline
         self.algorithms: set[str] = set()
         self.wrong = Decision()
-        self.orders: list[Callable[[], list[int]]] = []  # of the objects, on `timeline`
+        self.orders: list[Callable[[], list[int]]] = []  # one per object, on `timeline`
         relevant = Relevant(operations, machine)
         self.operations, self.commands = relevant.operations, relevant.commands
         self.numbers, self.several_machines = relevant.numbers, relevant.several
@@ -154,7 +184,7 @@ class _Checker:
         )
 
     def split(self, keys: list[Any]) -> list[Object]:
-        """The objects, smallest first."""
+        """Partition the operations into objects, smallest first."""
         operations = self.operations
         if self.several_machines:
             keys = [op.key for op in operations]
@@ -169,7 +199,7 @@ class _Checker:
         return sorted(objects.values(), key=lambda found: len(found.positions))
 
     def order(self) -> list[int]:
-        """Numbers of operations, in an order that explains a history that is linearizable."""
+        """Return a linearization of a valid history, as operation numbers."""
         orders = [order() for order in self.orders]
         return [self.numbers[position] for position in merged(orders, self.timeline)]
 
@@ -193,12 +223,14 @@ class _Checker:
         return self.search(everything, 1)
 
     def each(self) -> Answer:
-        """The objects one by one. An invalid one decides, an undecided one does not, and is tried
-        again with what the others left of the budget."""
+        """Check the objects one by one, and stop at the first invalid one.
+
+        Undecided objects are retried with the budget that the others left over.
+        """
         self.orders = []
         left = self.objects
         while True:
-            share = (self.steps_max - self.steps) // len(left)  # of the steps, for each of them
+            share = (self.steps_max - self.steps) // len(left)  # steps per object
             undecided: list[tuple[Object, Answer]] = []
             for number, found in enumerate(left):
                 answer = self.polynomial(found) or self.search(found, len(left) - number)
@@ -222,7 +254,7 @@ class _Checker:
         return None
 
     def search(self, found: Object, shares: int) -> Answer:
-        """`shares`: how many searches, this one included, the rest of the budget is for."""
+        """Search one object, using one of `shares` equal parts of the remaining budget."""
         self.algorithms.add("search")
         now = perf_counter()
         search = Search(
@@ -253,7 +285,9 @@ class _Checker:
         return LOOKAHEADS.get(type(self.machine))
 
     def prospects(self) -> Callable[[Sequence[Fact]], Prospect] | None:
-        """What a queue holds initially was never put into it, which a prospect argues from."""
+        """Return the machine's prospect, if any. A queue's prospect assumes that it starts
+        empty.
+        """
         if isinstance(self.machine, QueueModel):
             return None if self.machine.start else PROSPECTS[Queue]
         return PROSPECTS.get(type(self.machine))

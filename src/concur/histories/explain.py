@@ -1,4 +1,4 @@
-"""Operations in words, for the person who has to find out what went wrong."""
+"""Format values and operations for the anomaly lines of a verdict."""
 
 from typing import Any
 
@@ -8,13 +8,13 @@ PHRASE_CHARS_MAX = 60
 
 
 def phrase(value: Any) -> str:
-    """`value`, cut to a readable length."""
+    """Return the repr of `value`, truncated to a readable length."""
     text = repr(value)
     return text if len(text) <= PHRASE_CHARS_MAX else text[: PHRASE_CHARS_MAX - 3] + "..."
 
 
 def describe(op: Operation) -> str:
-    """One line: who did what, what came of it, when, and in which events of the history."""
+    """Describe an operation in one line: process, call, outcome, times and event numbers."""
     asked = ", ".join(phrase(v) for v in (op.key, op.value) if v is not None)
     if op.type == "ok":
         came = "ok" if op.result is None and op.value is not None else phrase(op.result)

@@ -1,8 +1,7 @@
-"""What clients asked, what they were told, and when: the record that every checker judges.
+"""`History`: the record of client operations, with their outcomes and times, that checkers take.
 
-A simulated run records two events per command, so the recorder keeps plain columns instead of
-objects: an event costs well under a microsecond, about 100 bytes per operation, and gives the
-garbage collector nothing to look at.
+A simulation records two events per command, so a history stores columns instead of objects. That
+keeps recording cheap and gives the garbage collector few objects to traverse.
 """
 
 from array import array
@@ -22,11 +21,11 @@ CompletionType = Literal["ok", "fail", "info"]
 
 
 PLAIN = frozenset({type(None), bool, int, str, bytes})
-"""Types of what a history holds, besides tuples of these."""
+"""The types that a history can hold, besides tuples of them."""
 
 
 def held(value: Any) -> Any:
-    """`value` as a history holds it: tuples in the place of lists. Raises BadInput."""
+    """Return `value` with lists converted to tuples. Raises BadInput for an unsupported type."""
     if value.__class__ in PLAIN:
         return value
     if isinstance(value, tuple | list):
@@ -37,10 +36,26 @@ def held(value: Any) -> Any:
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
-    """One line of a history: an invocation, or what its process was told.
+    """The invocation or the completion of an operation: one line of a history file.
 
-    `ok`: it happened. `fail`: it did not happen. `info`: nobody knows, ever. Times are
-    nanoseconds on one clock; only their order matters. `index` counts the events of the history.
+    Attributes
+    ----------
+    process : int
+        The client process, which runs one operation at a time.
+    type : {"invoke", "ok", "fail", "info"}
+        "ok": the operation happened. "fail": it did not. "info": its outcome will never be known.
+    f : str
+        The name of the operation, such as "put".
+    key
+        The object that the operation addresses; None if there is only one.
+    value
+        The argument of an invocation, or the result of a completion.
+    time : int
+        Nanoseconds on one clock. Only the order of times matters for linearizability.
+    index : int
+        The position of the event in the history, from 0.
+    error : str or None
+        Why the operation failed, or why its outcome is unknown.
     """
 
     process: int
@@ -54,11 +69,24 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
-    """An invocation together with its completion, if there ever was one.
+    """An invocation paired with its completion, if it has one.
 
-    `value` is as invoked, `result` as completed. `type` is "info" and `return_ns` is None if the
-    operation may take effect at any time after `call_ns`, or never. `index` is that of the
-    invoke event, `return_index` that of the completion (None if the history ends before it).
+    Attributes
+    ----------
+    process, f, key, value
+        As in the invoke `Event`.
+    type : {"ok", "fail", "info"}
+        The outcome. An "info" operation may take effect at any time after `call_ns`, or never.
+    result, error
+        The value and the error of the completion.
+    call_ns : int
+        The time of the invocation, in nanoseconds.
+    return_ns : int or None
+        The time of the completion; None if `type` is "info".
+    index : int
+        The index of the invoke event.
+    return_index : int or None
+        The index of the completion event; None if the history ends before it.
     """
 
     process: int
@@ -75,17 +103,22 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
 
 class History:
-    """An append-only record of operations, in the order in which the events happened.
+    """An append-only record of operations, in the order in which their events happened.
 
-        history = History("kv")
-        op = history.invoke(process=0, f="put", key="x", value=1, time=10)
-        history.complete(op, "ok", 1, time=25)
+    Keys and values are None, bool, int, str, bytes or tuples of these; lists become tuples. A
+    process has at most one open operation. After an "info" outcome it never returns, so its client
+    must continue under a new process number.
 
-    Keys and values are None, bool, int, str, bytes or tuples of these; anything else is refused by
-    BadInput, but that lists become tuples. A process has at most one
-    operation open, and after `info` it never returns: whoever records must then go on under a
-    new process number. Breaking either rule, or completing twice, is a ValueError. `model` names
-    the machine that specifies the operations; it may be empty, and a file does not hold it.
+    Parameters
+    ----------
+    model : str, optional
+        The name of the machine that specifies the operations. History files do not store it.
+
+    Examples
+    --------
+    >>> history = History("kv")
+    >>> op = history.invoke(process=0, f="put", key="x", value=1, time=10)
+    >>> history.complete(op, "ok", 1, time=25)
     """
 
     __slots__ = (
@@ -121,17 +154,17 @@ class History:
 
     @staticmethod
     def record(model: str = "") -> "Recorder":
-        """A recorder to put around the calls of one's own client, from threads and tasks."""
+        """Return a `Recorder` for the model named `model`, to wrap the calls of your own client."""
         from concur.histories.record import Recorder
 
         return Recorder(model)
 
     @classmethod
     def of(cls, operations: Iterable[Operation], model: str = "") -> Self:
-        """Those operations alone, each event at its old place among the others.
+        """Return a history of `operations` for `model`, keeping the order of their events.
 
-        One without an outcome never returns. If its process goes on all the same, as it may once
-        an outcome has been forgotten, that one has a process of its own.
+        An operation without an outcome never returns. If its process has later operations, as
+        happens when an outcome was erased, that operation is moved to a new process.
         """
         events: list[tuple[int, int]] = []
         chosen = sorted(operations, key=lambda op: op.index)
@@ -158,7 +191,11 @@ class History:
         return history
 
     def invoke(self, process: int, f: str, key: Any, value: Any, time: int) -> int:
-        """Record that `process` calls `f`. Returns the number to complete the operation with."""
+        """Record that `process` calls `f` on `key` with the argument `value` at `time` (ns).
+
+        Returns the operation's number, for `complete`. Raises ValueError if the process has an open
+        operation, and BadInput if the key or the value has an unsupported type.
+        """
         if process in self._open:
             raise ValueError(f"process {process} already has an operation that did not return")
         key = key if key.__class__ in PLAIN else self.held(key)
@@ -179,7 +216,12 @@ class History:
     def complete(
         self, op: int, type: CompletionType, value: Any, time: int, error: str | None = None
     ) -> None:
-        """Record what the process was told about operation `op`."""
+        """Record that operation `op` ends at `time` (ns) with outcome `type` and result `value`.
+
+        `error` is the reason for a "fail" or an "info". Raises ValueError if the operation is
+        already complete or was called after `time`, and BadInput if the value has an unsupported
+        type.
+        """
         if self._types[op] is not None:
             raise ValueError(f"operation {op} is completed twice")
         if time < self._calls[op]:
@@ -195,18 +237,18 @@ class History:
             del self._open[self._processes[op]]
 
     def __len__(self) -> int:
-        """The number of operations."""
+        """Return the number of operations."""
         return len(self._calls)
 
     def __repr__(self) -> str:
         return f"<History {self.model or 'of no model'}: {len(self)} operations>"
 
     def operation_names(self) -> set[str]:
-        """Which `f` occur."""
+        """Return the distinct values of `f`."""
         return set(self._fs)
 
     def operations(self) -> list[Operation]:
-        """All operations, in the order of their invocations."""
+        """Return all operations, in invocation order."""
         call_index = array("q", bytes(8 * len(self)))
         return_index: dict[int, int] = {}
         for index, op in enumerate(self._order):
@@ -245,7 +287,7 @@ class History:
         ]
 
     def events(self) -> Iterator[Event]:
-        """All events, in recorded order."""
+        """Yield all events, in recorded order."""
         for index, op in enumerate(self._order):
             if op >= 0:
                 yield Event(
@@ -271,7 +313,7 @@ class History:
                 )
 
     def digest(self) -> str:
-        """32 hexadecimal digits that two histories share only if their files are identical."""
+        """Return a hash of the history's JSON lines file, as 32 hexadecimal digits."""
         from concur.histories.formats.jsonl import encode_events
 
         digest = blake2b(digest_size=16)
@@ -280,7 +322,7 @@ class History:
         return digest.hexdigest()
 
     def write_jsonl(self, path: str) -> None:
-        """Write the history file; see `concur.histories.formats.jsonl.write_jsonl`."""
+        """Write the history to `path` as JSON lines, atomically. Raises BadInput on failure."""
         from concur.histories.formats.jsonl import write_jsonl
 
         write_jsonl(self, path)

@@ -1,7 +1,7 @@
 """Find the initial value from which an invalid history would be valid.
 
 Candidates come from what the first operations observed. Each is confirmed by a full check, so a
-value that is found is right; one may exist although none is found.
+value that is returned is correct, but the search may miss one.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -31,8 +31,8 @@ def find_initial(
 ) -> Any:
     """Return another initial value that makes `history` valid, or `UNSET` if none is found.
 
-    `verdict` is the violation found with `machine`. `decide` checks the history against another
-    model within so many seconds; all its calls share `budget_s`.
+    `verdict` is the violation found with `machine`. `decide(model, seconds)` checks the history
+    against another model; all its calls share `budget_s`.
     """
     if not isinstance(machine, models.Model) or type(machine) not in models.MODELS.values():
         return models.UNSET

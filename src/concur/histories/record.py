@@ -1,28 +1,18 @@
-"""A recorder to put around the calls of one's own client: what it asked, what it was told, when.
+"""`Recorder`: record a history by wrapping the calls of your own database client.
 
-    recorder = History.record("kv")
+Threads and asyncio tasks can record into one history concurrently. Times are read from a monotonic
+clock under a lock, so the order of the events is their order in time.
 
-    with recorder.operation("put", key="x", value=1):
-        client.put("x", 1)
-    with recorder.operation("get", key="x") as op:
-        op.ok(client.get("x"))
+**Processes.** Each thread and each task is a process. Within `with recorder.client():`, the block
+and the tasks that it starts are one process. A client continues under a new process number after an
+operation with an unknown outcome, as if it had crashed, and uses several numbers if it has several
+operations open at once. None of this affects linearizability. It does affect weaker models, in
+which a process is a session.
 
-    assert_consistent(recorder.history, "kv")
-
-Threads and asyncio tasks record into one history at the same time (`op.ok(await client.get("x"))`
-in a task). Times are those of the monotonic clock, read within a lock: the order of events in the
-history is their order in time.
-
-**Who is a process.** Each thread and each task is one of its own, unless `with recorder.client():`
-says that what is done in the block is done by one client, also by the tasks that it starts. One
-that was left without an answer goes on under a new number, as a process that crashed would, and so
-does one that has several operations open at a time. For linearizability all this does not matter;
-for weaker promises, where a process is a session, it does.
-
-**What an exception means.** Nobody knows whether the operation happened: it is recorded as `info`,
-and the exception goes on its way. Exceptions that say that it did not happen (the server refused;
-the connection was never made) are named in `fails` and recorded as `fail`. Take care: to say `fail`
-of something that did happen makes a right database look wrong. If in doubt leave it out.
+**Exceptions.** An exception leaves the outcome unknown: the operation is recorded as `info`, and
+the exception propagates. Exceptions listed in `fails` are recorded as `fail`. List only those that
+guarantee that the operation did not happen, such as a connection that was never established: a
+`fail` that did take effect makes a correct database look broken.
 """
 
 import asyncio
@@ -49,11 +39,32 @@ Failures = tuple[type[BaseException], ...]
 
 
 class Recorder:
-    """Records operations of many threads and tasks into `history`.
+    """Record the operations of many threads and tasks into one history.
 
-    Read `history` once they are done; an operation that is still open then counts as one without
-    an answer. `fails`: exceptions by which an operation did not happen. `clock` gives nanoseconds
-    that never go back. `silent` operations tell nothing: a put and the like, and those of `model`.
+    Parameters
+    ----------
+    model : str, optional
+        The name of the model, which becomes `history.model`.
+    fails : tuple of exception types, optional
+        Exceptions that guarantee that an operation did not happen.
+    clock : callable, default time.monotonic_ns
+        Returns the time in nanoseconds. It must never go backwards.
+
+    Attributes
+    ----------
+    history : History
+        Read it after the clients have finished. An operation that is still open has an unknown
+        outcome.
+    silent : frozenset of str
+        The operations that have no result, such as "put", including those of `model`.
+
+    Examples
+    --------
+    >>> store, recorder = {}, Recorder("kv")
+    >>> with recorder.operation("put", key="x", value=1):
+    ...     store["x"] = 1
+    >>> with recorder.operation("get", key="x") as op:
+    ...     op.ok(store["x"])
     """
 
     def __init__(
@@ -68,7 +79,7 @@ class Recorder:
         self._clock = clock
         self._lock = threading.Lock()
         self._processes = 0
-        # Free process numbers, of whoever records.
+        # The free process numbers of each client, task and thread.
         self._of_client: ContextVar[list[int] | None] = ContextVar("of_client", default=None)
         self._of_tasks: WeakKeyDictionary[asyncio.Task[Any], list[int]] = WeakKeyDictionary()
         self._of_thread = threading.local()
@@ -76,23 +87,35 @@ class Recorder:
     def operation(
         self, f: str, key: Any = None, value: Any = None, fails: Failures = ()
     ) -> "Recording":
-        """One call, for `with`: it begins as the block begins.
+        """Return a context manager that records one operation, invoked when the block begins.
 
-        Say how it ended with `ok(result)`, `fail(why)` or `info(why)`. A block that ends without
-        having said it is ok if there is nothing to be told (put, write, append, delete, add,
-        enqueue, and what tells nothing in the recorder's model, as push); otherwise RuntimeError is
-        raised. `fails` adds to those of the recorder. Raises
-        BadInput if a history cannot hold the key or the value.
+        Report the outcome with `ok(result)`, `fail(why)` or `info(why)`. If the block ends without
+        one, an operation in `silent` (put, write, append, delete, add, enqueue, or the model's own,
+        such as push) is ok, and any other raises RuntimeError.
+
+        Parameters
+        ----------
+        f : str
+            The name of the operation.
+        key, value : optional
+            The object that it addresses, and its argument.
+        fails : tuple of exception types, optional
+            Added to the recorder's `fails` for this operation.
+
+        Raises
+        ------
+        BadInput
+            If the key or the value has a type that a history cannot hold.
         """
         return Recording(self, f, held(key), held(value), self.fails + fails)
 
     @contextmanager
     def client(self) -> Iterator[None]:
-        """What is recorded in the block is done by one client, a process of its own.
+        """Attribute the operations recorded in the block to one client process.
 
-        So it is in the tasks that the block starts, by `asyncio.wait_for` or otherwise, and in
-        `asyncio.to_thread`. It is not in the threads of executors and in threads that the block
-        starts itself: there, begin the block in what they run.
+        This extends to tasks that the block starts, for example through `asyncio.wait_for`, and to
+        `asyncio.to_thread`. It does not extend to executor threads or to threads that the block
+        starts itself: open the block inside the function that those run.
         """
         before = self._of_client.set([])
         try:
@@ -103,15 +126,28 @@ class Recorder:
     def recorded(
         self, f: str | None = None, fails: Failures = ()
     ) -> Callable[[Callable[P, R]], Callable[P, R]]:
-        """Decorator of a function or coroutine function that is one operation.
+        """Return a decorator that records each call of a function or coroutine function.
 
-            @recorder.recorded(fails=(ConnectionRefusedError,))
-            def put(key, value): ...
+        The function's parameters `key` and `value` are recorded, or `old` and `new` as the value of
+        a compare-and-set. Its return value is the result. If that value is awaitable, the caller
+        gets a coroutine, and the operation completes when that has been awaited.
 
-        `f` is its name unless given. Its parameters called `key` and `value` are what is recorded,
-        `old` and `new` together are the value of a compare-and-set, and what it returns is the
-        result. If that can be awaited, the operation ends when it has been, and the caller gets a
-        coroutine. Raises TypeError for a generator function, of which nobody knows when it is done.
+        Parameters
+        ----------
+        f : str, optional
+            The name of the operation. Default: the function's name, with "-" for "_".
+        fails : tuple of exception types, optional
+            Added to the recorder's `fails` for this operation.
+
+        Raises
+        ------
+        TypeError
+            When applied to a generator function, whose operation would have no definite end.
+
+        Examples
+        --------
+        >>> @recorder.recorded(fails=(ConnectionRefusedError,))
+        ... def put(key, value): ...
         """
 
         def decorate(function: Callable[P, R]) -> Callable[P, R]:
@@ -155,7 +191,7 @@ class Recorder:
         return decorate
 
     def _begin(self, f: str, key: Any, value: Any) -> tuple[list[int], int, int]:
-        """Its thread's or task's free process numbers, the one it takes, and the operation."""
+        """Invoke an operation. Return the caller's free list, the process and the operation."""
         with self._lock:
             free = self._free()
             process = free.pop() if free else self._processes
@@ -186,7 +222,7 @@ class Recorder:
 
 
 class Recording:
-    """One operation while it goes on. Its outcome is said once; later ones raise RuntimeError."""
+    """An operation in progress. Reporting its outcome twice raises RuntimeError."""
 
     def __init__(self, recorder: Recorder, f: str, key: Any, value: Any, fails: Failures) -> None:
         self._recorder = recorder
@@ -198,11 +234,11 @@ class Recording:
         self._ended = False
 
     def ok(self, result: Any = None) -> None:
-        """It happened, and this is what the client was told.
+        """Report that the operation happened and returned `result`.
 
-        What a put, write, append, delete, add or enqueue returns is nothing that a checker could
-        use, and is not recorded. Of a compare-and-set, pass whether it was done: False is a `fail`
-        that tells that the value differed.
+        The result of a put, write, append, delete, add or enqueue is not recorded, since no checker
+        can use it. For a compare-and-set, pass whether it succeeded: False is recorded as a `fail`
+        with the error `mismatch`.
         """
         if self._f == "cas" and type(result) is bool:
             self._end("ok" if result else "fail", self._value, None if result else MISMATCH)
@@ -210,11 +246,11 @@ class Recording:
             self._end("ok", None if self._f in BLIND else held(result), None)
 
     def fail(self, why: str | None = None) -> None:
-        """It did not happen, for certain."""
+        """Report that the operation certainly did not happen. `why` is recorded as its error."""
         self._end("fail", self._value, why)
 
     def info(self, why: str | None = None) -> None:
-        """Nobody knows."""
+        """Report that the outcome is unknown. `why` is recorded as the operation's error."""
         self._end("info", None, why)
 
     def __enter__(self) -> Self:
@@ -254,7 +290,7 @@ class Recording:
 
 
 async def _ended(result: Awaitable[Any], op: Recording, block: ExitStack) -> Any:
-    """What `result` gives when awaited; then the operation ends, and the block that it is in."""
+    """Await `result`, complete `op` with it, and exit the operation's `with` block."""
     with block:
         answer = await result
         op.ok(answer)

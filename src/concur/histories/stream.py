@@ -1,34 +1,38 @@
-"""Linearizability of a history while it is read: as much memory as is open, however long it is.
+"""Check linearizability while a history is being read, without holding all of it in memory.
 
-Where no operation on an object is open, all that the future can know of its past is the states in
-which the past can have ended. So the operations on each object are kept until such a *quiescent
-point*; then all its possible states are computed, and the operations are forgotten. Herlihy and
-Wing's locality ("Linearizability: a correctness condition for concurrent objects", TOPLAS 12(3),
-1990, theorem 1) lets us do so object by object, each at its own points.
+At a *quiescent point*, no operation on an object is open, and the object's past matters only
+through the states in which it can have ended. The checker buffers each object's operations (a
+*piece*) until such a point, computes the possible end states (`linearizability.end_states`), and
+discards the piece. We call this compaction. Each object is compacted at its own points, which
+locality permits (Herlihy and Wing, "Linearizability: a correctness condition for concurrent
+objects", TOPLAS 12(3), 1990, theorem 1).
 
-What is computed there, and why it is not too much, is said in
-`concur.histories.linearizability.end_states`. What has no outcome may take effect at any later
-time, so it stays with its object until it must have. Where there are too many ways in which it may
-have, `ends` are more states than there are, and `sure` are some of them: if nothing is left of the
-former the history is wrong, if something is left of the latter in every object it is right, and
-else nobody knows.
+An operation without an outcome may take effect at any later time, so it stays with its object until
+every order has used it. If such operations allow too many possibilities, the checker approximates:
+`ends` is a superset of the possible states, and `sure_ends` is a subset. The history is invalid if
+`ends` becomes empty, valid if every object has `sure_ends` left, and otherwise undecided.
 
-**What it costs.** Linear in the history, times the configurations, which are few as long as few
-operations overlap; they are bounded by a budget, after which the object is undecided. An object
-that is never quiet (or not long enough for a piece to fill up) is not cut at all; nor is one that
-could be in too many states, like a queue into which many put at once. So one operation that has
-neither an outcome nor an `info` keeps its object whole. At the end `check` gets it, with all its
-algorithms. Then memory grows with that object. Else it holds KEPT_MAX operations, those without an
-outcome, and for each object that is not as it was at first its states: about a kilobyte.
+**Cost.** Time is linear in the length of the history times the number of configurations, which is
+small while few operations overlap. An object that exceeds the budget is undecided. An object is not
+compacted if it is never quiescent once its piece is full, or if it has too many possible states,
+like a queue with many concurrent producers. One operation that never completes, not even with
+`info`, is enough to prevent compaction. Such an object stays in memory and goes to `check`, with
+all its algorithms, at the end. Apart from that, memory holds BUFFERED_MAX operations, those without
+an outcome, and the end states of each object that is not in its initial state.
 
-**Traps.** Events at the same time are concurrent, so a piece ends only if the next call is strictly
-later than every return. Events may come a little out of order: so many are held back and sorted.
-What comes later than that is refused, also if the history is wrong without it: so all of it is
-read. If two processes both return and call again in the same instant, locality fails
-(`concur.histories.linearizability.timeline`): then `ends` are those that the loose order allows,
-and no less; what is wrong for them is wrong. `sure` are those that the strict order allows, which
-is one for all objects; if every object has one, the history is right. And an operation that touches
-all objects, like a scan, joins them, which is too late once one has been cut.
+**Edge cases.**
+
+* Events with equal times are concurrent, so a piece ends only if the next call is strictly later
+  than every return.
+* Events may arrive slightly out of order, so LATE_MAX of them are held back and sorted. A later
+  event is an input error even if the history is invalid without it, so reading continues after a
+  violation.
+* If two processes both return and call again in the same instant, locality fails
+  (`linearizability.timeline`). Then `ends` follows the loose order, in which a violation is a real
+  one. `sure_ends` follows the strict order, which is common to all objects, so the history is valid
+  if every object has such a state.
+* An operation that touches all objects, such as a scan, merges them. If one of them has already
+  been compacted, the history is undecided.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -57,19 +61,20 @@ from concur.histories.models import model
 from concur.histories.verdict import Valid, Verdict
 
 PIECE_MIN = 256
-"""Operations of an object that are kept at least before it is cut: a cut costs a little."""
+"""The fewest operations of an object that are compacted at once, to amortise the fixed cost."""
 LATE_MAX = 4096
-"""An event may come so many others too late; several threads that write down what they do are never
-quite in order of time. With more disorder the history is refused."""
+"""By how many events an event may be late. Threads that log their operations are never quite in
+time order. More disorder is an input error.
+"""
 KEPT_MAX = 1_000_000
-"""Operations that are kept in all, about 500 MB; with more, every quiet object is cut."""
+"""With this many operations buffered in total, every quiescent object is compacted."""
 CONFIGS_MAX = 512
-"""With more on the way or at the end of a piece, the object is not cut there."""
+"""A piece is not compacted if it has more configurations than this, on the way or at its end."""
 LONG_AGO = -(1 << 63)
-"""No event is earlier."""
+"""The earliest possible time."""
 EASY_S = 0.0001
 EASY_STEPS = 20
-"""For each operation, on top of the budgets: a history in which little overlaps needs less."""
+"""Added to the budgets for each operation read. A history with little concurrency needs less."""
 
 
 def check_stream(
@@ -80,24 +85,50 @@ def check_stream(
     piece_min: int = PIECE_MIN,
     progress: Callable[[int], None] | None = None,
 ) -> Verdict:
-    """Whether the history is linearizable, as `check` says, from events that come one by one.
+    """Check linearizability like `check`, from a stream of events that need not fit in memory.
 
-    Every process must keep to one operation at a time, as readers see to. `budget_s` and
-    `steps_max` bound the search, not the time that reading takes, and grow a little with every
-    operation that was read. `progress` is told, now and then, how many there were. Raises BadInput
-    if an operation is none of the machine's, or events are too far from the order of their times.
+    Parameters
+    ----------
+    events : iterable of Event
+        The events, nearly in time order. Each process must run one operation at a time, which the
+        file readers ensure.
+    machine : Specification or str
+        The sequential specification, or its name in `concur.histories.models`.
+    budget_s : float, default 10.0
+        The time limit of the search in seconds, excluding reading. It grows slightly with each
+        operation read.
+    steps_max : int, default 5,000,000
+        The step limit of the search, which grows likewise.
+    piece_min : int, default 256
+        The fewest operations of one object to buffer before they are checked and discarded.
+    progress : callable, optional
+        Called periodically with the number of operations read.
+
+    Returns
+    -------
+    Verdict
+
+    Raises
+    ------
+    BadInput
+        If the machine does not define an operation, or the events are too far out of time order.
+
+    Examples
+    --------
+    >>> with open_history("history.jsonl.gz") as (source, events):  # doctest: +SKIP
+    ...     print(check_stream(events, "kv"))
     """
     started = perf_counter()
     if isinstance(machine, str):
         machine = model(machine)
-    if getattr(machine, "admit_history", None) is not None:  # it needs to see the end first
+    if getattr(machine, "admit_history", None) is not None:  # this model needs the whole history
         return check(history_of(events), machine, budget_s, steps_max)
     stream = _Stream(machine, budget_s, steps_max, piece_min)
     for index, event in _by_time(admitted_events(events, machine)):
         if stream.too_late:
             break
         if stream.wrong is not None:
-            continue  # it is, if nothing that was earlier comes later
+            continue  # read on: the violation stands only if no earlier event arrives late
         stream.take(event, index)
         if progress is not None and stream.count % 4096 == 0:
             progress(stream.count)
@@ -114,10 +145,9 @@ def check_stream(
 
 
 def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
-    """All events with their numbers, in order of time. Raises BadInput if one is too late for that.
+    """Yield (index, event) in time order. Raises BadInput if an event arrives too late.
 
-    What happens in one instant stays in the order in which it is told, and so does what a process
-    does, since it does not go back in time.
+    The sort is stable, so it preserves the order within an instant and within a process.
     """
     held: list[tuple[int, Event]] = []
     latest = LONG_AGO
@@ -142,7 +172,11 @@ def _time(numbered: tuple[int, Event]) -> int:
 
 
 class _Kept:
-    """An operation of a piece. `called` and `returned`: its process went on in that instant."""
+    """An operation in a piece.
+
+    `called` (`returned`) is True if its process returned and called again in the instant of the
+    operation's call (return).
+    """
 
     __slots__ = ("called", "command", "op", "returned")
 
@@ -154,12 +188,13 @@ class _Kept:
 
 
 Ends = tuple[tuple[Any, frozenset[int]], ...]
-"""States in which an object can be; and for each the numbers of those operations without an outcome
-that were used on the way there, and may not be used again."""
+"""An object's possible states, each with the event indices of the pending operations that were used
+to reach it and cannot be used again.
+"""
 
 
 class _Open(NamedTuple):
-    """An operation that did not return."""
+    """An operation that has been invoked and has not completed."""
 
     thing: "_Object"
     event: Event
@@ -183,21 +218,21 @@ class _Stream:
         self.first: Ends = ((machine.initial(), frozenset()),)
         self.open: dict[int, _Open] = {}
         self.objects: dict[Any, _Object] = {}
-        self.alone = True  # there was never more than one
+        self.alone = True  # there has never been more than one object
         self.wrong: tuple[_Object, list[str]] | None = None
-        self.joined = False  # something touches all objects: there is only one
-        self.keyed = self.unkeyed = False  # commands have had keys, and have had none
+        self.joined = False  # an operation touches all objects, so they are treated as one
+        self.keyed = self.unkeyed = False  # whether commands with a key, and without one, were seen
         self.kept = 0
         self.sweep_at = KEPT_MAX
         self.seconds = 0.0
-        self.too_late = ""  # why nothing can be said, if so
+        self.too_late = ""  # the reason, if the whole history is undecided
         self.instant = LONG_AGO
-        self.returned: dict[int, _Kept | None] = {}  # by processes, in this instant
-        self.chained: set[int] = set()  # processes that returned and called again in it
+        self.returned: dict[int, _Kept | None] = {}  # by process, in this instant
+        self.chained: set[int] = set()  # processes that returned and called again in this instant
         self.entangled = False
 
     def take(self, event: Event, index: int) -> None:
-        """Events come in order of time, and `index` is the number of this one."""
+        """Process event number `index`. Events arrive in time order."""
         process = event.process
         if event.time > self.instant:
             self.instant = event.time
@@ -232,7 +267,7 @@ class _Stream:
         self.returned[process] = kept
 
     def chain(self, process: int) -> bool:
-        """Whether the process returned in this very instant. Notice it if two do."""
+        """Return whether `process` returned in this instant; set `entangled` if two such call."""
         if process not in self.returned:
             return False
         kept = self.returned[process]
@@ -243,8 +278,7 @@ class _Stream:
         return True
 
     def object(self, event: Event, command: Any) -> "_Object":
-        """What the operation is on. Tells machines of their own and one for all apart as `check`
-        does."""
+        """Return the object that an operation addresses, partitioning by key as `check` does."""
         machine = self.machine
         key = None
         if not self.joined:
@@ -266,7 +300,7 @@ class _Stream:
         return thing
 
     def sweep(self, now: int) -> None:
-        """Cut every object that is quiet now. One that is as it was at first need not be known."""
+        """Compact every quiescent object, and drop those that are back in their initial state."""
         for name, thing in list(self.objects.items()):
             quiet = thing.open == 0 and thing.quiet < now
             if quiet and len(thing.piece) > thing.tried and self.wrong is None:
@@ -287,7 +321,7 @@ class _Stream:
         self.objects = {None: whole}
 
     def pending(self, begun: _Open) -> None:
-        """It may take effect at any later time, but does not keep others from being cut off."""
+        """Keep an operation without an outcome. It may take effect later, but is no longer open."""
         if not self.machine.read_only(begun.command):
             op = _operation(begun, None, None)
             begun.thing.lost.append(_Kept(op, begun.command, begun.chained))
@@ -299,7 +333,7 @@ class _Stream:
         return self.steps_max + EASY_STEPS * self.count - self.steps
 
     def spender(self, deadline: float) -> Callable[[], None]:
-        """What a walk calls at each step. Raises OutOfBudget."""
+        """Return the function that a walk calls at each step, which raises OutOfBudget."""
 
         def spend() -> None:
             self.steps += 1
@@ -350,7 +384,7 @@ class _Stream:
 
 
 class _Object:
-    """One object: the piece that is not yet forgotten, and how what came before can have ended."""
+    """One object: its current piece, and the states in which its earlier pieces can have ended."""
 
     __slots__ = (
         "ends",
@@ -372,15 +406,15 @@ class _Object:
         self.stream = stream
         self.key = key
         self.open = 0
-        self.quiet = LONG_AGO  # the last time at which something returned
-        self.piece: list[_Kept] = []  # those with an outcome
-        self.lost: list[_Kept] = []  # those without; they stay
-        self.full = stream.piece_min  # how long a piece is before the next cut is tried
-        self.tried = 0  # how long it was at the last try, if that came to nothing
+        self.quiet = LONG_AGO  # the time of the latest return
+        self.piece: list[_Kept] = []  # operations with an outcome
+        self.lost: list[_Kept] = []  # operations without one, which survive compaction
+        self.full = stream.piece_min  # the piece's length at which compaction is tried next
+        self.tried = 0  # its length at the last attempt, if that failed
         self.undecided = ""
-        self.was_cut = False  # and is not back in the state in which it was at first
+        self.was_cut = False  # and the object has not returned to its initial state
         self.ends = self.sure = stream.first
-        self.exact = True  # `ends` are no more than there are
+        self.exact = True  # `ends` is not an over-approximation
 
     def untouched(self) -> bool:
         return not (self.was_cut or self.piece or self.lost or self.undecided)
@@ -398,7 +432,7 @@ class _Object:
         self.full, self.tried = self.stream.piece_min + len(self.lost), 0
 
     def cut(self) -> None:
-        """Go on from the states in which the piece can have ended, unless they are too many."""
+        """Replace the piece by its possible end states, unless there are too many."""
         try:
             self.advance(CONFIGS_MAX)
         except TooMany:
@@ -406,7 +440,7 @@ class _Object:
             self.full = 2 * self.tried
             return
         spent = frozenset.intersection(*(used for _, used in self.ends + self.sure))
-        if spent:  # in every order; what else has no outcome may be used later
+        if spent:  # used in every order; the other pending operations may still be used
             same = self.sure is self.ends
             self.lost = [one for one in self.lost if one.op.index not in spent]
             self.ends = tuple((state, used - spent) for state, used in self.ends)
@@ -419,7 +453,7 @@ class _Object:
                 self.was_cut = False
 
     def end(self) -> None:
-        """Decide what is left. An object that was never cut is as good as a history of its own."""
+        """Decide the last piece. An object that was never compacted goes to `check` as a whole."""
         if self.was_cut:
             self.advance()
             return
@@ -436,7 +470,7 @@ class _Object:
             self.sure = ()
 
     def check(self, history: History) -> Verdict:
-        """What `check` says, within what is left of the budgets."""
+        """Run `check` within the remaining budgets."""
         stream = self.stream
         verdict = check(
             history,
@@ -450,9 +484,9 @@ class _Object:
         return verdict
 
     def advance(self, configs_max: int | None = None) -> None:
-        """Move `ends` and `sure` from before the piece to after it, both or none of them.
+        """Advance `ends` and `sure_ends` across the piece, both or neither.
 
-        Raises Wrong, OutOfBudget, or TooMany.
+        Raises Wrong, OutOfBudget or TooMany.
         """
         stream = self.stream
         stream.algorithms.add("frontier")
@@ -482,7 +516,7 @@ def _after(walk: Walk, ends: Ends) -> Ends:
 
 
 def _surely(walk: Walk, ends: Ends) -> Ends:
-    """What the walk leads to; nothing if it leads nowhere."""
+    """Return the end states of the walk; none if there is no valid order."""
     try:
         return _after(walk, ends) if ends else ()
     except Wrong:
@@ -490,9 +524,10 @@ def _surely(walk: Walk, ends: Ends) -> Ends:
 
 
 def _strict(kept: list[_Kept]) -> Timeline:
-    """Ranks that are those of `concur.histories.linearizability.timeline.strict` for all objects
-    together, as far as this object goes: calls, then what a process does on both sides of an
-    instant, then returns.
+    """Rank one object's events as `timeline.strict` would rank them among all objects.
+
+    Within an instant, calls come first, then the events of processes that return and call again,
+    then returns.
     """
     events: list[tuple[int, int, int, int]] = []
     for position, one in enumerate(kept):
@@ -509,7 +544,7 @@ def _strict(kept: list[_Kept]) -> Timeline:
 
 
 def _strict_history(kept: list[_Kept]) -> History:
-    """Those operations alone, with their strict ranks for times: nothing is at the same time."""
+    """Return a history of these operations whose times are their strict ranks, all distinct."""
     ranks = _strict(kept)
     operations = []
     for one, call, end in zip(kept, ranks.calls, ranks.returns, strict=True):
@@ -520,7 +555,7 @@ def _strict_history(kept: list[_Kept]) -> History:
 
 
 def _operation(begun: _Open, event: Event | None, index: int | None) -> Operation:
-    """`event` is its completion; None if it has no outcome."""
+    """Build an operation. `event` is its completion, or None if it has no outcome."""
     asked = begun.event
     kind = "info" if event is None else event.type
     assert kind != "invoke"

@@ -1,4 +1,4 @@
-"""What a checker answers."""
+"""`Verdict`: the result of a consistency check."""
 
 from typing import Literal
 
@@ -8,15 +8,31 @@ Valid = bool | Literal["unknown"]
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of a checker.
+    """The result of a consistency check.
 
-    `valid` is True, False or "unknown"; do not use it as a condition without comparing, since
-    "unknown" is a true string. `reason` is one line. `algorithm` names what decided, `operations`
-    counts what the history held, `steps` what a search tried (the same on every machine), and
-    `seconds` is wall time. `anomaly` says, line by line, what cannot be explained, if anything;
-    `core` has the numbers of operations that cannot be explained together whatever became of all
-    others, if the algorithm knows them. `certificate` has, on demand, the numbers of operations in
-    an order that explains all.
+    Attributes
+    ----------
+    valid : True, False or "unknown"
+        Compare it explicitly (`valid is True`): the string "unknown" is truthy.
+    reason : str
+        A one-line summary.
+    algorithm : str
+        The algorithms that decided, joined by "+".
+    operations : int
+        The number of operations in the history.
+    steps : int
+        The number of search steps, which is the same on every computer.
+    seconds : float
+        The wall time of the check.
+    anomaly : tuple of str
+        Lines that describe the violation, if any.
+    core : tuple of int
+        The numbers of operations that contradict each other regardless of all other outcomes. Empty
+        if the algorithm does not identify them.
+    certificate : tuple of int or None
+        A linearization as operation numbers, if one was requested or a witness was accepted.
+    consistency : str
+        The consistency model that was checked.
     """
 
     valid: Valid
@@ -32,12 +48,12 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def headline(self) -> str:
-        """One line: whether it is so, and why."""
+        """The validity and the reason, in one line."""
         names = {True: "valid", False: "INVALID", "unknown": "unknown"}
         return f"{names[self.valid]}: {self.reason}"
 
     def details(self) -> tuple[str, ...]:
-        """The lines that follow."""
+        """Return the lines to print after the headline."""
         return self.anomaly
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""`concur check`: is a history consistent? Of ours, of Jepsen, of anybody's database."""
+"""`concur check`: check a history file from Concur, Jepsen or any other tool for consistency."""
 
 import re
 import shlex
@@ -48,7 +48,7 @@ UNDECIDED = 3
 INTERRUPTED = 130
 
 HELD_EVENTS_MAX = 4_000_000
-"""About 500 MB. A longer history is checked while it is read."""
+"""The most events that are held in memory. A longer history is checked while it is read."""
 CHUNK_EVENTS = 4096
 
 BUDGET_S_MAX = 1e6
@@ -174,10 +174,11 @@ def check(
     ] = None,
     json: Json = False,
 ) -> int:
-    """Check that a history is linearizable, or keeps a weaker promise, and say why if not.
+    """Check that a history is linearizable, or meets a weaker model, and explain any violation.
 
-    Exit status 0: it is. 1: it is not. 2: the file is malformed or empty. 3: undecided within the
-    budget. A spectrum has the status of linearizable.
+    Exit status: 0 if it is valid, 1 if it is invalid, 2 if the file is malformed or empty, 3 if it
+    is undecided within the budget. With --consistency spectrum, the status is that of
+    linearizability.
     """
     from concur._internal.output import check_target, write_whole
     from concur.histories.formats import writer
@@ -238,7 +239,7 @@ def check(
 
 
 class _Case:
-    """One file and its verdict."""
+    """The check of one file: reads it, decides it and explains the verdict."""
 
     def __init__(self, file: str, format: str, keyed: bool | None, question: Question) -> None:
         self.file = file
@@ -248,7 +249,7 @@ class _Case:
         self.source: Source | None = None
         self.valid_initial: str | None = None  # as JSON
         self.copy: HistoryWriter | None = None
-        self.history: History | None = None  # as long as it is held
+        self.history: History | None = None  # None if it is streamed
         self.events = 0
         self.read_seconds = 0.0
         self.streamed = False
@@ -256,7 +257,7 @@ class _Case:
 
     @property
     def notes(self) -> list[str]:
-        """What the reader ignored or guessed."""
+        """The reader's notes on input that it ignored or guessed."""
         return [] if self.source is None else self.source.report()
 
     def run(self) -> "Verdict":
@@ -290,7 +291,7 @@ class _Case:
     def counted(
         self, source: "Source", events: "Iterator[Event]", advance: Advance
     ) -> "Iterator[Event]":
-        """The same events, copied to `--write` on the way."""
+        """Yield the events, while counting them, reporting progress and copying to `--write`."""
         while chunk := list(islice(events, CHUNK_EVENTS)):
             self.events += len(chunk)
             if self.copy is not None:
@@ -301,7 +302,7 @@ class _Case:
 
     @contextmanager
     def working(self, what: str) -> "Iterator[None]":
-        """Says what goes on, on a terminal. BadInput about an event gets its place in the file."""
+        """Show a status on a terminal, and add the file position to a BadInput about an event."""
         from concur.cli.terminal import err
         from concur.histories.formats import plain
 
@@ -317,21 +318,21 @@ class _Case:
             raise BadInput(plain(self.place(int(of_event[1])) + rest)) from None
 
     def place(self, event: int) -> str:
-        """Where that event is in the file, of which as much as it takes is read once more."""
+        """Return the position of an event in the file, which is read again up to that event."""
         from concur.histories.formats import open_history
 
         if self.file == "-":
             return f"standard input, event {event}"
-        if not Path(self.file).is_file():  # what comes through a pipe cannot be read again
+        if not Path(self.file).is_file():  # a pipe cannot be read again
             return f"{self.file}, event {event}"
         with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
             next(islice(events, event, None), None)
             return f"{self.file}, line {source.line} (event {event})"
 
     def explain(self, verdict: "Verdict") -> "Explanation | None":
-        """Return why the history is invalid, and set `valid_initial`.
+        """Return the explanation of a violation, and set `valid_initial`.
 
-        None if it is not invalid, was too long to be held, or after Ctrl-C.
+        Returns None if there is no violation, if the history was streamed, or after Ctrl-C.
         """
         if self.history is None or self.interrupted:
             return None
@@ -359,7 +360,7 @@ class _Case:
             events = chain(history.events(), rest)
             verdict = check_stream(events, machine, asked.budget_s, asked.steps_max)
         if self.copy is not None:
-            for _ in rest:  # a copy is of all that was read, also behind what is wrong
+            for _ in rest:  # finish the copy, which includes the events after a violation
                 pass
         return verdict
 

@@ -1,4 +1,4 @@
-"""What `concur check` can ask of a history: one class a kind of question."""
+"""The modes of `concur check`, one class each, and their selection from the options."""
 
 import sys
 from pathlib import Path
@@ -16,7 +16,7 @@ SPECTRUM = "spectrum"
 
 
 class Asked(NamedTuple):
-    """The options of the command line that say what is asked."""
+    """The command-line options that select and configure the mode."""
 
     model: str
     checker: str
@@ -36,10 +36,10 @@ class Asked(NamedTuple):
 
 
 class Question:
-    """Is it linearizable? With a path for a certificate, which is written if it is."""
+    """Check linearizability. This is the default mode and the base class of the others."""
 
     streams = True
-    """Whether it can be decided while the history is read."""
+    """Whether the mode can check a history while it is read."""
 
     def __init__(self, asked: Asked, machine: "Specification") -> None:
         self.asked = asked
@@ -68,7 +68,7 @@ class Question:
         return None if found is UNSET else json_text(found)
 
     def explain(self, history: "History", verdict: "Verdict") -> "Explanation | None":
-        """Why it is not so; None if it is."""
+        """Return the explanation of a violation; None if the verdict is not one."""
         from concur.histories.explanation import explain
 
         if verdict.valid is not False:
@@ -76,12 +76,12 @@ class Question:
         return explain(history, self.machine, verdict, self.asked.budget_s)
 
     def keys(self) -> dict[str, Any]:
-        """What JSON has besides the verdict."""
+        """Return the mode's additional keys for `--json`."""
         return {}
 
 
 class Certified(Question):
-    """Is it linearizable, and what is the proof?"""
+    """`--certificate`: check linearizability, and write the linearization if there is one."""
 
     streams = False
 
@@ -101,7 +101,7 @@ class Certified(Question):
 
 
 class Proof(Question):
-    """Does that certificate prove that it is linearizable?"""
+    """`--verify-certificate`: verify a given linearization instead of searching for one."""
 
     streams = False
 
@@ -129,7 +129,7 @@ class Proof(Question):
 
 
 class Weaker(Question):
-    """Does it keep that weaker promise?"""
+    """`--consistency NAME`: check one weaker consistency model."""
 
     streams = False
 
@@ -141,7 +141,7 @@ class Weaker(Question):
 
 
 class Placed(Question):
-    """Which promises does it keep?"""
+    """`--consistency spectrum`: check every consistency model."""
 
     streams = False
     spectrum: "Spectrum"
@@ -165,7 +165,7 @@ class Placed(Question):
         )
 
     def explain(self, history: "History", verdict: "Verdict") -> "Explanation | None":
-        """Of the weakest model that is broken."""
+        """Explain the violation of the weakest model that is violated."""
         broken = self.spectrum.first_broken
         if broken is None or broken.verdict is None:
             return None
@@ -180,7 +180,7 @@ class Placed(Question):
 
 
 class Counted(Question):
-    """What do Jepsen's smaller checkers count?"""
+    """`--checker`: run one of Jepsen's checkers, which count anomalies."""
 
     streams = False
 
@@ -201,17 +201,17 @@ class Counted(Question):
         return tally
 
     def explain(self, history: "History", verdict: "Verdict") -> None:
-        """Return nothing: the figures are the explanation."""
+        """Return None: the counts are the explanation."""
 
     def valid_initial(self, history: "History", verdict: "Verdict") -> None:
-        """Return nothing: these checkers take no initial value."""
+        """Return None: these checkers take no initial value."""
 
     def keys(self) -> dict[str, Any]:
         return {"figures": self.figures}
 
 
 def question(asked: Asked) -> Question:
-    """Raises BadInput if the options do not go together."""
+    """Return the mode that the options select. Raises BadInput if they conflict."""
     from concur.histories.models import DROPPED
     from concur.histories.models import model as named
     from concur.histories.weaker import parse

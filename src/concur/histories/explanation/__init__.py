@@ -1,4 +1,4 @@
-"""Why a history is not linearizable: `explain` finds the few operations that show it."""
+"""Explain a violation: `explain` reduces an invalid history to a few conflicting operations."""
 
 from concur.histories.explanation.explanation import Explanation, Shown, explain
 

@@ -1,10 +1,9 @@
-"""An explanation as a picture of text: processes are rows, operations bars, time goes right.
+"""Draw an explanation as a text timeline, with one row per process and one bar per operation.
 
-Time keeps its order and not its measure: the next event is as far to the right as the labels need.
-A dotted line stands where the longest linearizable prefix ends, just before the return of the
-operation that has no place; `╞═` and `═╡` mark that one.
-
-A picture that is wider than the page is cut into bands, one below the other.
+Time runs to the right, in order but not to scale: events are as far apart as the labels require. A
+dotted line marks the end of the longest linearizable prefix, just before the return of the
+operation that cannot be linearized (the culprit), which is drawn as `╞═ ═╡`. A timeline that is
+wider than the page wraps into bands.
 """
 
 from textwrap import wrap
@@ -20,19 +19,19 @@ if TYPE_CHECKING:
 
 WIDTH_MIN = 40
 UNBROKEN = "\N{NO-BREAK SPACE}"
-"""A space within a label, until it is printed: no band ends there."""
+"""Replaces the spaces in a label until it is printed, so that no band ends there."""
 BAND_LEAST = 0.6
-"""The share of the page that a band fills at least; within the rest, it ends between two bars."""
+"""The least fraction of the page that a band fills. It ends at the best break after that."""
 
 
 class Layout:
-    """Where bars begin and end, in columns: in the order of the events, `room` apart at least."""
+    """The horizontal extent of each bar: at least `rooms[number]` wide, with events `gap` apart."""
 
     def __init__(self, shown: "tuple[Shown, ...]", rooms: dict[int, float], gap: float) -> None:
         self.begin: dict[int, float] = {}
         self.end: dict[int, float] = {}
         self.cut: float | None = None
-        events: list[tuple[int, int, int, int]] = []  # calls of an instant first, returns last
+        events: list[tuple[int, int, int, int]] = []  # within an instant: calls first, returns last
         for one in shown:
             events.append((one.op.call_ns, 0, one.op.index, one.number))
             if one.op.return_ns is not None:
@@ -44,10 +43,10 @@ class Layout:
                 t == time and k != kind and busy[m][0] == process and m != number
                 for t, k, _, m in events
             )
-            if chained:  # a process that goes on at once: its return comes before its call
+            if chained:  # the process returns and calls again in this instant: keep that order
                 events[i] = (time, 1, index, number)
         at = -gap
-        free: dict[int, float] = {}  # process -> where its row is free
+        free: dict[int, float] = {}  # process -> first free column of its row
         for _, _, _, number in sorted(events):
             process, one = busy[number]
             if number not in self.begin:
@@ -71,7 +70,7 @@ def _by_number(shown: "tuple[Shown, ...]") -> "dict[int, Shown]":
 
 
 def chosen(found: "Explanation") -> "tuple[Shown, ...]":
-    """The operations that are drawn: the last ones, if there are too many."""
+    """Return the operations to draw: only the last ones, if there are too many."""
     from concur.histories.explanation.explanation import DRAWN_IF_MANY, DRAWN_MAX
 
     return found.shown if len(found.shown) <= DRAWN_MAX else found.shown[-DRAWN_IF_MANY:]
@@ -113,7 +112,7 @@ def _label(one: "Shown", *, key: bool) -> str:
 
 
 def _row(some: "list[Shown]", labels: dict[int, str], layout: Layout, columns: int) -> list[str]:
-    """One cell a column. A wide character is followed by an empty cell."""
+    """Return one cell per column. A double-width character is followed by an empty cell."""
     cells = [" "] * columns
     if layout.cut is not None:
         cells[int(layout.cut)] = "┊"
@@ -136,7 +135,7 @@ def _row(some: "list[Shown]", labels: dict[int, str], layout: Layout, columns: i
 
 
 def _bands(lines: dict[int, list[str]], columns: int, room: int) -> list[tuple[int, int]]:
-    """Where each band begins and ends: in no label, and through as few bars as possible."""
+    """Split the columns into bands, breaking outside labels and through the fewest bars."""
 
     def through(at: int) -> tuple[int, int, int]:
         cut = [cells[at] for cells in lines.values()]
@@ -155,7 +154,7 @@ def _bands(lines: dict[int, list[str]], columns: int, room: int) -> list[tuple[i
 
 
 def _foot(found: "Explanation", column: int, width: int) -> list[str]:
-    """What the dotted line means, below it."""
+    """Return the caption of the dotted line, placed below it."""
     lines = [part for line in foot(found) for part in wrap(plain(line), max(width, WIDTH_MIN))]
     longest = max(map(cell_len, lines))
     pad = " " * max(0, min(column, width - longest))
@@ -163,7 +162,7 @@ def _foot(found: "Explanation", column: int, width: int) -> list[str]:
 
 
 def foot(found: "Explanation") -> tuple[str, str]:
-    """What the dotted line means."""
+    """Return the two lines of the dotted line's caption."""
     culprit = next(one.number for one in found.shown if one.culprit)
     alone = "these alone have an order" if found.others else "these have an order"
     there = "there is an order" if found.whole and found.others else alone

@@ -1,4 +1,4 @@
-"""Why a history is not consistent: the few operations that show it, in words and as a picture."""
+"""`explain`: show why a history is invalid with a few operations, as text and as a timeline."""
 
 import re
 from collections.abc import Sequence
@@ -26,23 +26,38 @@ from concur.machines.counter import Counter
 from concur.machines.lock import Lock
 
 DRAWN_MAX = 60
-"""Operations that a picture shows."""
+"""The most operations that a timeline shows."""
 TOLD_MAX = 24
-"""Operations that are told one by one."""
+"""The most operations in one list of the text."""
 ORDERED_MAX = 8
-"""With more operations, it is not said which ended before which began."""
+"""With more operations, their real-time order is not spelled out."""
 DRAWN_IF_MANY = 16
-"""And that it shows if no small contradiction was found."""
+"""The operations that a timeline shows if there are more than DRAWN_MAX."""
 REPEATED_MAX = 20
-"""Lines of the verdict that an explanation repeats."""
+"""The most anomaly lines that an explanation copies from the verdict."""
 STATES_SHARE = 0.1
-"""Of the budget, for what there was to see at the operation that has no place."""
+"""The share of the budget for finding the states that the culprit could have seen."""
 EVENTS = re.compile(r"\(events? (\d+)")
 
 
 class Shown(msgspec.Struct, frozen=True):
-    """An operation of an explanation. `number` counts those shown, from 1, by their calls;
-    `position` is its number in the history. `op` may be `recorded` without its outcome."""
+    """One operation of an explanation.
+
+    Attributes
+    ----------
+    number : int
+        Its number in the explanation, from 1, in invocation order.
+    position : int
+        Its number in the history.
+    op : Operation
+        The operation as shown, possibly without its outcome.
+    recorded : Operation
+        The operation as recorded.
+    essential : bool
+        Whether it is part of the contradiction rather than context.
+    culprit : bool
+        Whether the longest linearizable prefix ends just before its return.
+    """
 
     number: int
     position: int
@@ -53,23 +68,45 @@ class Shown(msgspec.Struct, frozen=True):
 
 
 class Explanation(msgspec.Struct, frozen=True, kw_only=True):
-    """Why a history is not consistent.
+    """The reason why a history is not consistent, as returned by `explain`.
 
-    `minimal` holds operations of the history that are still wrong, whatever became of the others:
-    the `essential` ones, of which none could be left out, and the `supporting` ones, without which
-    one would not understand these (numbers of operations, as `History.invoke` gives them). Of a
-    supporting one the outcome may be missing, where it plays no part. `others` counts those that
-    were left out; of `alike` of them, writes that had been overwritten like one of the essential
-    ones, it matters that they had ended. If `ended`, that matters of all of them, and only what
-    they were told does not. `complete` is False if nobody knows whether it could be smaller: the
-    budget ran out, or a question was too hard.
+    `str()` gives the text and the timeline. Operation numbers are those that `History.invoke`
+    returns.
 
-    `shown` are the operations of `minimal`; if those are too many, what the checker names. The
-    longest prefix that is linearizable ends just before the `culprit` among them returns, which in
-    any order of that prefix meets the `subject` in one of `states`, and so could only have had one
-    of `outcomes`: six of each at most, and none if it would take too long to find out. `whole`
-    tells whether that is so with all operations of the object, or with those shown alone. `lines`
-    say all that in words.
+    Attributes
+    ----------
+    title : str
+        A heading that names the consistency model, and the key if there is only one.
+    minimal : History
+        The essential and supporting operations. They are not linearizable, regardless of the
+        outcomes of all others.
+    essential : tuple of int
+        The operations that form the contradiction. None of them can be omitted.
+    supporting : tuple of int
+        Operations shown as context. Their outcomes are omitted where they play no part.
+    others : int
+        The number of operations that were left out.
+    alike : int
+        How many of the others are writes that had been overwritten, like an essential one. The
+        contradiction relies on their having returned.
+    ended : bool
+        Whether it relies on the return times of all the others, and ignores only their results.
+    complete : bool
+        False if a smaller contradiction may exist, because the budget ran out or a check was
+        undecided.
+    shown : tuple of Shown
+        The operations of `minimal` or, if those are too many, the ones that the verdict names. The
+        longest linearizable prefix ends just before the return of the culprit among them.
+    subject : str
+        The name of the object in the text, such as "the register".
+    whole : bool
+        Whether `states` and `outcomes` hold for all operations on the object, or only for the shown
+        ones.
+    states, outcomes : tuple of str
+        The states that the culprit can see in a linearization of that prefix, and the outcomes that
+        it could have had. At most six of each, and none if finding them takes too long.
+    lines : tuple of str
+        The explanation as text.
     """
 
     title: str
@@ -88,19 +125,19 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     lines: tuple[str, ...] = ()
 
     def timeline(self, width: int = 100) -> str:
-        """A picture of text, at most `width` columns wide: processes are rows, time goes right."""
+        """Return a text timeline at most `width` columns wide, with one row per process."""
         from concur.histories.explanation.bars import draw
 
         return draw(self, width)
 
     def svg(self) -> str:
-        """The same picture as an SVG file that needs nothing else, for light and dark."""
+        """Return the timeline as a self-contained SVG file, for light and dark themes."""
         from concur.histories.explanation.picture import svg
 
         return svg(self)
 
     def html(self) -> str:
-        """Words and picture as one HTML file that needs nothing else and has no scripts."""
+        """Return the text and the timeline as a self-contained HTML file without scripts."""
         from concur.histories.explanation.picture import html
 
         return html(self)
@@ -115,12 +152,38 @@ def explain(
     verdict: Verdict | None = None,
     budget_s: float = 10.0,
 ) -> Explanation:
-    """Why the history is not what `verdict`, or else `check`, says that it is not. `machine` is as
-    `check` takes it.
+    """Reduce an invalid history to a few operations that contradict each other.
 
-    Takes about `budget_s` seconds at most, and as long again for the verdict if there is none; if
-    that is enough, it is the same explanation on every computer. Raises ValueError if nothing is
-    known to be wrong, and BadInput if an operation is none of the machine's.
+    Parameters
+    ----------
+    history : History
+        The invalid history.
+    machine : Specification or str, optional
+        The sequential specification, or its name. Default: `history.model`.
+    verdict : Verdict, optional
+        The violation to explain. Default: the result of `check`.
+    budget_s : float, default 10.0
+        The approximate time limit in seconds. Without a `verdict`, the check gets as long again. If
+        the budget suffices, the explanation is the same on every computer.
+
+    Returns
+    -------
+    Explanation
+
+    Raises
+    ------
+    ValueError
+        If the verdict is not a violation.
+    BadInput
+        If the machine does not define one of the operations.
+
+    Examples
+    --------
+    >>> history = History("register")
+    >>> history.complete(history.invoke(0, "write", None, 1, time=0), "ok", None, time=10)
+    >>> history.complete(history.invoke(1, "read", None, None, time=20), "ok", None, time=30)
+    >>> explain(history).outcomes
+    ('read → 1',)
     """
     if isinstance(machine, str):
         machine = model(machine or history.model)
@@ -177,8 +240,10 @@ ALONE = "these alone"
 def _seen(
     reduction: Reduction, reduced: Reduced, last: int, others: int
 ) -> tuple[list[Operation], str]:
-    """The operations of which it is said what the last one could have met, and what these are. The
-    essential ones alone, unless one would take it for more than that."""
+    """Return the operations from which to compute the culprit's states, and their description.
+
+    These are the shown operations, unless a reader would take the claim to cover the whole object.
+    """
     if others and len(reduced.essential) > 1 and not reduced.ended:
         return reduction.alone(reduced.shown), ALONE
     seen = reduction.whole(last)
@@ -195,7 +260,7 @@ def _as_recorded(operations: Sequence[Operation], numbers: Sequence[int]) -> tup
 
 
 def _repeated(verdict: Verdict) -> tuple[str, ...]:
-    """What the checker said, if that is not too long."""
+    """Return the verdict's anomaly lines, truncated to REPEATED_MAX."""
     lines = verdict.anomaly[:REPEATED_MAX]
     more = len(verdict.anomaly) - len(lines)
     return (*lines, f"and {counted(more, 'more line')}") if more else lines
@@ -224,7 +289,7 @@ def _title(shown: Sequence[Shown], consistency: str) -> str:
     return plain(title)
 
 
-# --- in words -------------------------------------------------------------------------------------
+# --- text -----------------------------------------------------------------------------------------
 
 
 def _lines(
@@ -292,7 +357,7 @@ def _told(some: Sequence[Shown], shown: Sequence[Shown], clock: words.Clock) -> 
 
 
 def _before(a: Shown, b: Shown) -> bool:
-    """Real time, as `concur.histories.linearizability.timeline` has it."""
+    """Return whether `a` precedes `b` in real time, as in `linearizability.timeline`."""
     if a.op.return_ns is None:
         return False
     if a.recorded.process == b.recorded.process:
@@ -301,7 +366,7 @@ def _before(a: Shown, b: Shown) -> bool:
 
 
 def _precedence(shown: Sequence[Shown]) -> list[str]:
-    """Which of them ended before which others began, without what follows from that."""
+    """Describe the real-time order, omitting pairs that follow by transitivity."""
     pairs = [(a, b) for a in shown for b in shown if _before(a, b)]
     direct = [(a, b) for a, b in pairs if not any(_before(a, c) and _before(c, b) for c in shown)]
     ends: dict[int, list[str]] = {}
@@ -312,7 +377,7 @@ def _precedence(shown: Sequence[Shown]) -> list[str]:
 
 
 def _no_place(culprit: Shown, subject: str, among: str, found: Stuck) -> list[str]:
-    """What there was to see for it, and what it could have been told, `among` which operations."""
+    """Describe the states that the culprit could see, and its possible outcomes in them."""
     number = culprit.number
     states = words.listed(found.states, "or") + (" or something else" if found.more_states else "")
     lines = [
@@ -333,7 +398,7 @@ def _no_place(culprit: Shown, subject: str, among: str, found: Stuck) -> list[st
 def _elsewhere(
     history: History, machine: Specification, culprit: Shown, clock: words.Clock
 ) -> list[str]:
-    """Where the value that it saw came from."""
+    """Point out that the value the culprit saw was never written, or was written only later."""
     op, value = culprit.op, culprit.op.result
     if value is None or isinstance(value, bool) or op.value is not None or op.f == "length":
         return []
@@ -349,11 +414,11 @@ def _elsewhere(
     return []
 
 
-# --- weaker promises ------------------------------------------------------------------------------
+# --- weaker consistency models --------------------------------------------------------------------
 
 
 def _weaker(history: History, machine: Specification, verdict: Verdict) -> Explanation:
-    """What the checker said, and the operations that it named. These alone need not be wrong."""
+    """Show the verdict's lines and the operations it names, which alone may be consistent."""
     named = _named(verdict, admitted(history, machine).operations())
     raw = history.operations()
     shown = _as_recorded(raw, named)
@@ -371,7 +436,7 @@ def _weaker(history: History, machine: Specification, verdict: Verdict) -> Expla
 
 
 def _named(verdict: Verdict, operations: Sequence[Operation]) -> list[int]:
-    """The operations that the lines of the verdict describe."""
+    """Return the numbers of the operations that the verdict's anomaly lines describe."""
     number_of = {op.index: number for number, op in enumerate(operations)}
     named = set()
     for line in verdict.anomaly:

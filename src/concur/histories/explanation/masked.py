@@ -1,9 +1,9 @@
-"""Operations of which one knows that they returned, and when, but not what they were told.
+"""Operations whose return time is kept and whose result is masked.
 
-That says less of an operation than its record does and more than nothing: whatever explains a
-history also explains it with such operations in it, for an outcome that is not asked for cannot be
-wrong. A lock needs it. Of a release that is forgotten altogether nobody knows when it acts, so it
-may free a lock long after it returned, and a contradiction then needs every release there ever was.
+Masking only weakens a history: a masked result matches any outcome, so every linearization of the
+original is still one. It keeps more than erasing the whole outcome does, and locks need that. A
+release with no return time could free the lock long after it actually returned, so a contradiction
+would have to include every earlier release.
 """
 
 from typing import Any
@@ -20,7 +20,7 @@ class _NotTold:
 
 
 UNTOLD: Any = _NotTold()
-"""The result of an operation that is ok, whatever it was told."""
+"""The result of an `ok` operation that matches any outcome."""
 
 
 def untold(op: Operation) -> Operation:
@@ -28,8 +28,10 @@ def untold(op: Operation) -> Operation:
 
 
 class Untold:
-    """A specification that takes UNTOLD for an outcome that says nothing. Of a type of its own: the
-    polynomial algorithms, which know the results of their operations, do not apply."""
+    """Wrap a specification so that it accepts `UNTOLD` for any result.
+
+    The wrapper is a distinct type, so `check` skips the polynomial algorithms, which need results.
+    """
 
     def __init__(self, machine: Specification) -> None:
         self.machine = machine

@@ -1,4 +1,4 @@
-"""Operations, times and states in words, for somebody who has never heard of the algorithm."""
+"""Describe operations, times and states in plain English, for explanations and their timelines."""
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
@@ -22,15 +22,15 @@ from concur.machines.register import Register
 from concur.values import Map
 
 LABEL_CHARS_MAX = 28
-"""Characters of a bar's label."""
+"""The most characters in a bar's label."""
 SHORT_CHARS_MAX = 12
-"""Characters of a value there."""
+"""The most characters of one value in a label."""
 WRITE_STEPS = ("w", "write")
 UNITS = ((1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "µs"), (1, "ns"))
 
 
 class Clock:
-    """Times in one unit for all, with as many digits as it takes to tell them apart."""
+    """Format times in one common unit, with enough digits to distinguish them."""
 
     def __init__(self, times: Iterable[int]) -> None:
         known = sorted(set(times))
@@ -49,11 +49,11 @@ class Clock:
 # --- values ---------------------------------------------------------------------------------------
 
 NOTHING = "nothing"
-"""What null is called: a register without a value, an empty queue's answer."""
+"""The word for null: the value of an unwritten register, or the result of an empty dequeue."""
 
 
 def value(of: Any, most: int = PHRASE_CHARS_MAX) -> str:
-    """A value, `most` characters long at most."""
+    """Format a value in at most `most` characters."""
     return _cut(_whole(of), most)
 
 
@@ -70,7 +70,7 @@ def _whole(of: Any) -> str:
 
 
 def _holder(of: Any) -> str:
-    """Who holds a lock: a process, an owner, or an owner with a token."""
+    """Name the holder of a lock: a process, an owner, or an owner with a token."""
     if of is None:
         return "nobody"
     if type(of) is int:
@@ -111,7 +111,7 @@ def _released(op: Operation) -> str:
 
 
 def _steps(op: Operation) -> str:
-    """A transaction: what it read and wrote, one after the other."""
+    """Describe the reads and writes of a transaction, in order."""
     steps = op.value if op.result is None else op.result
     return "in one instant " + listed(
         [
@@ -149,7 +149,7 @@ WORDS: dict[str, Callable[[Operation], str]] = {
     "release": _released,
     "holder": lambda op: f"saw that {_holder(op.result)} held the lock",
 }
-"""What was done and what came of it. A `key` that these do not name is added."""
+"""By `f`: describes the call and its outcome. The key is appended unless `f` is in NAMES_KEY."""
 NAMES_KEY = frozenset({"read", "get", "write", "put", "append", "delete", "cas"})
 
 
@@ -165,7 +165,7 @@ YES = {True: "yes", False: "no"}
 
 
 def refused(op: Operation) -> bool:
-    """Whether it was told that it did not happen: another value, somebody else's lock."""
+    """Return whether the operation was rejected, as by a mismatch or a lock that is held."""
     if op.type == "fail":
         return True
     if op.f == "acquire" and type(op.value) is str and op.result is None:
@@ -174,14 +174,14 @@ def refused(op: Operation) -> bool:
 
 
 def told(op: Operation) -> str:
-    """What the process did and was told: `read 4 from 'x'`."""
+    """Describe the call and its outcome, such as `read 4 from 'x'`."""
     if op.type == "info":
         return f"called {asked(op)}"
     words = WORDS.get(op.f)
     if words is not None and (op.type == "ok" or op.f == "cas"):
         try:
             said = words(op)
-        except (TypeError, ValueError):  # the value is not what such an operation takes
+        except (TypeError, ValueError):  # the value has the wrong shape for this operation
             pass
         else:
             return said if op.f in NAMES_KEY else f"{said}{_of(op, ' of')}"
@@ -191,7 +191,7 @@ def told(op: Operation) -> str:
 
 
 def asked(op: Operation) -> str:
-    """The call: `put('x', 4)`."""
+    """Format the call, such as `put('x', 4)`."""
     if op.f == "txn" and (steps := _txn(op.value, None, PHRASE_CHARS_MAX)):
         return f"txn({steps})"
     given = [op.key] if op.key is not None else []
@@ -199,7 +199,7 @@ def asked(op: Operation) -> str:
 
 
 def _values(op: Operation) -> list[Any]:
-    """What it was called with."""
+    """Return the operation's argument as a list of zero or one values."""
     return [op.value] if op.value is not None or op.f in WRITES_NULL else []
 
 
@@ -207,8 +207,10 @@ WRITES_NULL = frozenset({"write", "put"})
 
 
 def sentence(op: Operation, recorded: Operation, clock: Clock, end: int | None = None) -> str:
-    """One line. `op` may be `recorded` without its outcome; `end` is when all that is told of has
-    returned."""
+    """Describe an operation in one line.
+
+    `op` is `recorded`, possibly without its outcome. `end` is the last time in the explanation.
+    """
     start = f"process {recorded.process} {told(op)}"
     if op.return_ns is None:
         why = "nobody knows what came of it"
@@ -221,7 +223,7 @@ def sentence(op: Operation, recorded: Operation, clock: Clock, end: int | None =
 
 
 def _txn(asked: Any, told: Any, most: int) -> str:
-    """The steps of a transaction, nothing if they are none: `'x' → 1, 'y' := 2`."""
+    """Format a transaction's steps as `'x' → 1, 'y' := 2`; "" if they are malformed."""
     try:
         return ", ".join(
             f"{value(key, most)} := {value(of, most)}"
@@ -234,7 +236,7 @@ def _txn(asked: Any, told: Any, most: int) -> str:
 
 
 def label(op: Operation, *, key: bool, most: int = SHORT_CHARS_MAX) -> str:
-    """What is written on a bar: `get → 4`. Values have `most` characters at most."""
+    """Return a bar's label, such as `get → 4`, with at most `most` characters per value."""
     if op.f == "txn" and (steps := _txn(op.value, op.result, most)):
         return _cut(f"txn {steps}", LABEL_CHARS_MAX + 2 * (most - SHORT_CHARS_MAX))
     given = [op.key] if key and op.key is not None else []
@@ -250,7 +252,7 @@ def label(op: Operation, *, key: bool, most: int = SHORT_CHARS_MAX) -> str:
 
 
 def _answer(op: Operation, most: int) -> str:
-    """What it was told, nothing if that says no more than that it happened."""
+    """Format the result; "" if it is only an acknowledgement."""
     if op.type == "info":
         return ""
     if refused(op):
@@ -272,7 +274,7 @@ READERS = frozenset({"read", "get", "dequeue", "pop", "peek", "delete-min", "fin
 ANSWERED = frozenset({"fetch-add", "txn", "acquire", "scan"})
 CHANGES = frozenset({"add", "remove", "contains"})
 NAMELESS = frozenset({"acquire", "release"})
-"""With an integer they are of the process that calls, which is the row."""
+"""An integer argument of these is the calling process, which the row already shows."""
 
 
 # --- states ---------------------------------------------------------------------------------------
@@ -287,12 +289,12 @@ THINGS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (Queue, "queue"),
     (Register, "register"),
 )
-"""What a machine is called; its states are those of one object, or of a map of them."""
+"""The noun for each kind of machine. A state is one such object, or a map of them."""
 COLLECTIONS = (SetModel, StackModel, PriorityQueueModel)
 
 
 def subject(machine: Specification, keys: Sequence[Any]) -> str:
-    """What it is that has a state, if operations have these keys."""
+    """Name the object that operations with these keys address, such as `the register 'x'`."""
     thing = next((name for kinds, name in THINGS if isinstance(machine, kinds)), "")
     named = [key for key in keys if key is not None]
     if len(keys) == 1 and named:
@@ -301,7 +303,7 @@ def subject(machine: Specification, keys: Sequence[Any]) -> str:
 
 
 def state(machine: Specification, of: Any, command: Any) -> str:
-    """A state as a person would write it: of a map with one object, what that object is."""
+    """Format a state. If it is a map and `command` addresses one key, format only that object."""
     if isinstance(of, Map):
         key = machine.key(command)
         if key is None:
@@ -316,7 +318,7 @@ def _absent(machine: Specification) -> Any:
 
 
 def _one(machine: Specification, of: Any) -> str:
-    """One object."""
+    """Format the state of one object."""
     if isinstance(of, LockState):
         if of.owner is not None:
             token = f" with token {of.token}" if of.token else ""
@@ -337,7 +339,7 @@ HELD = (type(None), bool, int, str, bytes, tuple)
 
 
 def _everything(machine: Specification, of: Map[Any, Any]) -> str:
-    """All objects of a map."""
+    """Format all objects of a map."""
     bound = [f"{_key(name)}: {_one(machine, one)}" for name, one in sorted(of.items(), key=repr)]
     absent = _absent(machine)
     if absent is not None and absent != ():
@@ -346,7 +348,7 @@ def _everything(machine: Specification, of: Map[Any, Any]) -> str:
 
 
 def _key(name: Any) -> str:
-    """The key that `name_of` has given that name."""
+    """Invert `name_of`, and format the key."""
     return name[1:] if type(name) is str and name.startswith("\0") else repr(name)
 
 
@@ -354,19 +356,19 @@ def _key(name: Any) -> str:
 
 
 def listed(items: Sequence[str], last: str = "and") -> str:
-    """`1, 2 and 3`."""
+    """Join items as in `1, 2 and 3`."""
     if len(items) < 2:
         return "".join(items)
     return f"{', '.join(items[:-1])} {last} {items[-1]}"
 
 
 def distinct(keys: Iterable[Any]) -> list[Any]:
-    """Each of them once."""
+    """Return the keys without duplicates, distinguishing 1 from True."""
     return list({identity(key): key for key in keys}.values())
 
 
 def carries(op: Operation, key: Any, of: Any) -> bool:
-    """Whether the operation brings that value to that key: writes it, adds it, changes to it."""
+    """Return whether the operation writes, adds or swaps in the value `of` at `key`."""
     if op.f == "txn" and isinstance(op.value, tuple):
         return any(
             isinstance(step, tuple)

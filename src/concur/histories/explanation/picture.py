@@ -1,9 +1,9 @@
-"""An explanation as SVG and as HTML, in the look of our other pictures and reports.
+"""Render an explanation as SVG and as HTML, in the style of Concur's other reports.
 
-The picture is that of `bars` with room for colours: a row for each process, a bar for each
-operation, left to right in the order of time. The shaded part is the longest linearizable prefix.
-What rests under the mouse is told in full. Nothing is loaded from anywhere, nothing runs, and equal
-explanations give equal files.
+The layout is that of `bars`: one row per process, one bar per operation, and time running to the
+right. The longest linearizable prefix is shaded, and each bar has a tooltip with its full
+description. The files have no scripts or external resources, and equal explanations give equal
+files.
 """
 
 from html import escape
@@ -24,7 +24,7 @@ LEFT, RIGHT = 20.0, 24.0
 GAP = 14.0
 """Pixels between two events."""
 LETTERS = 12.0
-"""Pixels of a bar's label are those of letters of that size."""
+"""The font size of a bar's label, in pixels."""
 PAGE = 640.0
 STYLE = """
 text { font: 12px system-ui, -apple-system, "Segoe UI", Roboto, "DejaVu Sans", sans-serif;
@@ -48,14 +48,14 @@ ol { padding-left: 0; list-style: none; } li { margin: 4px 0; max-width: 88ch; }
 
 
 def svg(found: "Explanation") -> str:
-    """The picture as the text of an SVG file."""
+    """Return the timeline as the text of an SVG file."""
     return _drawn(
         found, (files("concur._internal.drawing") / "palette.css").read_text("utf-8") + STYLE
     )
 
 
 def html(found: "Explanation") -> str:
-    """Words and picture as the text of an HTML file, which is well-formed XML as well."""
+    """Return the text and the timeline as an HTML document, which is also well-formed XML."""
     import concur
 
     told = "\n".join(_paragraphs(found))
@@ -181,10 +181,10 @@ def _bar(
 
 
 def _n(number: float) -> str:
-    """A coordinate, to a tenth of a pixel and no longer than it has to be."""
+    """Format a coordinate compactly, to a tenth of a pixel."""
     return f"{number:.1f}".removesuffix(".0")
 
 
 def _escaped(text: str) -> str:
-    """Text as XML takes it; what no XML may hold is written out."""
+    """Escape text for XML, including the control characters that XML forbids."""
     return escape(plain(text))

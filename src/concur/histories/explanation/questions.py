@@ -1,4 +1,8 @@
-"""Operations with and without their outcomes, and whether they contradict each other."""
+"""Test whether a subset of a history's operations is contradictory, for use by `reduction`.
+
+The subset is *kept*. The other operations are *forgotten*: their outcomes and return times are
+erased, so each may take effect at any time after its call, or never.
+"""
 
 from collections.abc import Iterable, Sequence
 from time import perf_counter
@@ -19,31 +23,31 @@ from concur.histories.models.set import SetModel
 from concur.histories.verdict import Verdict
 
 ASK_STEPS_MAX = 20_000
-"""Steps of the search for one question. What remains is small, so more would seldom help."""
+"""The step limit of one check. The subsets are small, so more would seldom help."""
 
 
 def forgotten(op: Operation) -> Operation:
-    """The operation without its outcome."""
+    """Return the operation without its outcome and return time."""
     return msgspec.structs.replace(
         op, type="info", result=None, error=None, return_ns=None, return_index=None
     )
 
 
 class Questions:
-    """A history, by the numbers of its operations. `within` bounds all questions, in seconds.
+    """Check weakened versions of one history, in `within` seconds in total.
 
-    Of operations that are not kept nobody knows anything but their calls; if `ended`, also when
-    those returned that did.
+    Operations are identified by their numbers. Those that are not kept retain only their calls or,
+    if `ended` is set, their calls and return times.
     """
 
     def __init__(self, history: History, machine: Specification, within: float) -> None:
         self.end = perf_counter() + within
-        self.deadline = self.end - within / 8  # the rest is for what they rest on
+        self.deadline = self.end - within / 8  # the rest is reserved for the supporting operations
         self.machine = machine
         self.raw = history.operations()
         self.operations = admitted(history, machine).operations()
         self.commands: dict[int, Any] = {}
-        self.vague = False  # a question had no answer
+        self.vague = False  # whether a check was undecided
         for number, op in enumerate(self.operations):
             if not dropped(op):
                 command = machine.command(op.f, op.key, op.value)
@@ -55,18 +59,22 @@ class Questions:
         self.ended = False
         self._forgotten: dict[int, Operation] = {}
         self._untold: dict[int, Operation] = {}
-        self._wrong: dict[Any, bool] = {}  # known answers
+        self._wrong: dict[Any, bool] = {}  # cached results
 
     def out_of_time(self) -> bool:
-        """Whether it is too late for another question, which then has no answer."""
+        """Return whether the deadline has passed, and if so set `vague`."""
         if perf_counter() < self.deadline:
             return False
         self.vague = True
         return True
 
     def objects(self) -> list[list[int]]:
-        """Operations by object, small ones first; all in one if something touches all. In a set,
-        each value is an object, if nobody reads the whole; reading it can be forgotten."""
+        """Partition the operations by object, smallest first; one object if an operation touches
+        all.
+
+        Each element of a set is an object once reads of the whole set are forgotten. All operations
+        together follow as the last candidate.
+        """
         numbers = list(self.commands)
         if isinstance(self.machine, SetModel):
             found: dict[Any, list[int]] = {}
@@ -87,31 +95,36 @@ class Questions:
         return sorted(found.values(), key=len)
 
     def enter(self, scope: list[int]) -> None:
-        """Look at these only from now on."""
+        """Restrict further checks to the operations in `scope`."""
         self.scope = scope
         self.know(ended=False)
         if len({identity(self.operations[p].key) for p in scope}) == 1:
             self.register = OneRegister(self.machine, self.operations, scope, self.timeline)
 
     def know(self, *, ended: bool) -> None:
-        """Of the others, from now on. (What is left out of a register is so if they are open.)"""
+        """Set whether the other operations keep their return times.
+
+        Also disables the register rule, which is only sound for forgotten operations.
+        """
         self.ended = ended
         self.register = None
         self._wrong.clear()
 
     def whole(self, last: int) -> list[Operation]:
-        """All of the object until that return, as recorded. Of a set, that is more than the scope,
-        which may be one value."""
+        """Return all operations on the object as of the return of `last`.
+
+        For a set this exceeds the scope, which may be a single element.
+        """
         scope = self.commands if isinstance(self.machine, SetModel) else self.scope
         end = self.timeline.returns[last]
         return [self.cut(p, last) for p in scope if self.timeline.calls[p] < end]
 
     def alone(self, shown: dict[int, bool]) -> list[Operation]:
-        """These, each with its outcome or without."""
+        """Return the operations in `shown`, forgetting those that map to False."""
         return [self.operations[p] if told else self.forget(p) for p, told in shown.items()]
 
     def until(self, last: int) -> list[int]:
-        """What was called before that return."""
+        """Return the operations in scope that were called before `last` returned."""
         end = self.timeline.returns[last]
         return [p for p in self.scope if self.timeline.calls[p] < end]
 
@@ -119,13 +132,12 @@ class Questions:
         return [self.cut(p, last) for p in self.until(last)]
 
     def changes(self, number: int) -> bool:
-        """Whether the operation can matter once it is forgotten."""
+        """Return whether the operation can still affect others once it is forgotten."""
         op = self.operations[number]
         return op.type != "fail" and not self.machine.read_only(self.commands[number])
 
     def others(self, kept: Sequence[int], *, overwritten: bool = False) -> list[int]:
-        """Of the operations that are not kept, those that can matter to them although nobody knows
-        what became of them."""
+        """Return the operations outside `kept` that can affect it even when they are forgotten."""
         end = max((self.timeline.returns[p] for p in kept), default=0)
         known = set(kept)
         needed = None
@@ -138,14 +150,14 @@ class Questions:
     def ask(
         self, kept: Iterable[int], others: Iterable[int], steps_max: int = ASK_STEPS_MAX
     ) -> Verdict:
-        """What `check` says of these operations, of the others without what nobody knows."""
+        """Check `kept` as recorded, together with `others` forgotten or masked."""
         if self.out_of_time():
             return _undecided()
         less = self.untell if self.ended else self.forget
         known = [self.operations[p] for p in kept]
         machine: Any = Untold(self.machine) if self.ended else self.machine
         operations = [*known, *map(less, others)]
-        if self.ended:  # nothing makes it shorter, but it is easy
+        if self.ended:  # the history stays long, but each operation is cheap to check
             steps_max = max(steps_max, 4 * len(operations))
         return self.judge(operations, steps_max, machine)
 
@@ -164,8 +176,10 @@ class Questions:
         return verdict
 
     def wrong(self, kept: Sequence[int], *, overwritten: bool = False) -> bool:
-        """Whether these contradict each other, whatever became of the others; of those that were
-        overwritten, it is known that they had ended, unless they are to be forgotten as well."""
+        """Return whether `kept` is contradictory regardless of the other operations' outcomes.
+
+        Overwritten writes are assumed to have returned, unless `overwritten` forgets them too.
+        """
         if not kept or self.out_of_time():
             return False
         name = overwritten, *kept
@@ -177,21 +191,21 @@ class Questions:
         return self._wrong[name]
 
     def returned(self, number: int, last: int) -> bool:
-        """Whether it had returned when `last` did."""
+        """Return whether the operation had returned when `last` did."""
         return self.timeline.returns[number] <= self.timeline.returns[last]
 
     def cut(self, number: int, last: int) -> Operation:
-        """As it was when `last` returned."""
+        """Return the operation as of the return of `last`: forgotten if it was still open."""
         return self.operations[number] if self.returned(number, last) else self.forget(number)
 
     def forget(self, number: int) -> Operation:
-        """As the checkers see it if nobody knows what came of it."""
+        """Return the admitted operation without its outcome and return time."""
         if number not in self._forgotten:
             self._forgotten[number] = forgotten(self.unanswered(number))
         return self._forgotten[number]
 
     def untell(self, number: int) -> Operation:
-        """As they see it if nobody knows what it was told, but when it returned."""
+        """Return the admitted operation with its return time and a masked result."""
         op = self.operations[number]
         if op.type == "info":
             return self.forget(number)
@@ -200,7 +214,7 @@ class Questions:
         return self._untold[number]
 
     def unanswered(self, number: int) -> Operation:
-        """With a command that does not know the answer, as those of some models do."""
+        """Undo the admission of nondeterministic models, which puts the result into the command."""
         op = self.operations[number]
         if isinstance(self.machine, Nondeterministic):
             return msgspec.structs.replace(op, value=self.raw[number].value)

@@ -1,44 +1,40 @@
-"""Which few operations of a history that is not linearizable show that it is not?
+"""Reduce a non-linearizable history to a minimal set of operations that contradict each other.
 
-Leaving out an operation must not be what makes a history wrong: a read whose write has been
-deleted is always wrong. So an operation is not deleted but *forgotten*: nothing is known of its
-outcome any more, so that it may take effect at any time after its call, or never. Whatever
-explains a history also explains it with some of it forgotten. So if a history is still wrong with
-some operations forgotten, it was wrong whatever became of these. We look for as few others as
-possible, the *essential* ones. Each step keeps "if the old one is linearizable, so is the new":
+Deleting an operation can create a violation: a read is always invalid once its write is gone. So
+the reduction *forgets* operations instead. It erases the outcome, and the operation may then take
+effect at any time after its call, or never. Every linearization of a history is also one of the
+weakened history. So if the weakened history is invalid, the original is invalid regardless of the
+forgotten outcomes. The goal is to keep as few operations as possible, the *essential* ones. Each
+step maps a linearizable history to a linearizable one:
 
-* An object alone (Herlihy and Wing, TOPLAS 12(3), 1990, theorem 1), and the history up to some
-  return (linearizability is prefix-closed).
-* Forgetting an operation. An operation that only observes, or was refused, then says nothing and
-  is not there at all.
-* Leaving out a forgotten write of a register that cannot matter (`registers`).
+* Restricting it to one object (Herlihy and Wing, TOPLAS 12(3), 1990, theorem 1), or to the prefix
+  up to a return (linearizability is prefix-closed).
+* Forgetting an operation. A forgotten read or failure constrains nothing and is removed.
+* Removing a forgotten register write that cannot matter (`registers`).
 
-In an object that is not long, binary search finds the first return that cannot be, and the last few
-operations before it are tried, twice as many each time. In a long one, we begin with what the
-algorithm of the verdict found, or else with the last few operations before those that it names.
-What is left is minimised by delta debugging (Zeller and Hildebrandt,
-"Simplifying and isolating failure-inducing input", IEEE TSE 28(2), 2002): chunks are forgotten,
-half as large each time, until no single operation can be. Since more outcomes never make a wrong
-history right, no set of several can be either, except where registers have repeated values. Of two
-that would do, one that changes something is kept rather than one that observes it.
+For a short object, binary search finds the first return that cannot be linearized, and windows of
+doubling size before it are tried. For a long one, the reduction starts from the verdict's core, or
+from a window before the operations that the verdict names. Delta debugging then minimises the set
+(Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", IEEE TSE 28(2), 2002):
+it forgets chunks of halving size until no single operation can be forgotten. More outcomes never
+make an invalid history valid, so no larger set can be forgotten either, except in registers with
+repeated values. Given a choice, it keeps a mutation rather than an observer.
 
-**Known to have ended.** Some contradictions need nearly everything: if nobody knows what came of an
-old release of a lock, it may still be on its way and free the lock today. Then we say less: of the
-others it is not known what they were told, but still that they returned, and when (`untold`). That
-is a weaker history than the recorded one as well, so if it is wrong with few operations kept, these
-contradict each other, whatever the others were told.
+**Keeping return times (`ended`).** Some contradictions need nearly every operation: a forgotten
+release of a lock could still be in flight and free the lock much later. In that case the other
+operations keep their return times, and only their results are masked (`masked`). This also weakens
+the history, so the kept operations contradict each other regardless of the other results.
 
-**What essential operations rest on.** A read of 4 and a certain write of 5 may be all that is
-essential; shown alone, one would think that nobody wrote 4. So a few of the forgotten operations
-are shown besides, the *supporting* ones: so many that what is shown goes wrong with the *last* of
-the essential ones to return and not before, and that this one could be explained if it were not for
-the other essential ones. They are shown as they were recorded, if that leaves it so. Of the writes
-that were left out since all who saw such a value came after an overwrite, one is shown if it is
-needed for that. It counts as essential, for it matters that it had ended; of the others like it
-we say how many there are.
+**Supporting operations.** A read of 4 and a completed write of 5 may be all that is essential, but
+shown alone they suggest that 4 was never written. So a few forgotten operations are shown as
+context. There are enough of them that the shown history first becomes invalid when the *last*
+essential operation returns, and that this operation would be valid without the other essential
+ones. They keep their recorded outcomes if both conditions still hold. If context requires one of
+the writes that were removed as overwritten, it is shown and counts as essential, because the
+contradiction relies on its having returned. Similar writes are only counted.
 
-Everything is decided by `check`, with a budget of steps for each question, so the answer is the
-same on each computer; "unknown" means that an operation stays.
+Every decision is a call of `check` with a step limit, so the result is the same on every computer.
+If a check is undecided, the operation stays.
 """
 
 from collections.abc import Callable, Sequence
@@ -53,26 +49,29 @@ from concur.histories.models.nondeterministic import Nondeterministic
 from concur.histories.opaque import FileHistory
 
 SHORT = 5_000
-"""Operations of an object in which it does not take long to find the first contradiction."""
+"""Up to this many operations on an object, binary search for the first violation is fast."""
 MANY = 16
-"""With more essential operations, it is tried what is known if the others had ended."""
+"""With more essential operations than this, try again with return times kept."""
 CHUNKS = 8
-"""In so many parts operations are forgotten, to see whether many are essential."""
+"""The number of chunks that are forgotten in turn to estimate whether most are essential."""
 SUPPORTING_MAX = 300
-"""With more candidates, those are taken that an order happens to use."""
+"""With more candidates for context, use only those that occur in one linearization."""
 FEW = 60
-"""So many can be looked at once more after the budget has run out, for GRACE_S seconds at most."""
+"""Up to this many operations are checked once more after the budget ends, for at most GRACE_S."""
 GRACE_S = 0.5
 WINDOW_MAX = 1024
-"""Operations before one that the verdict names, among which a contradiction is looked for."""
+"""The largest window, in operations, in which a contradiction is sought before a named one."""
 
 
 class Reduced(NamedTuple):
-    """Numbers of operations. `shown` has the essential and the supporting ones, and whether their
-    outcomes are to be shown. `last` is the essential one that returned last, up to whose return
-    they have an order; None if nobody knows which one that is. `alike` counts writes
-    that had been overwritten, like an essential one. `ended`: it matters that all others had ended.
-    `certain`: no single essential operation could be forgotten; else nobody knows."""
+    """The result of a reduction, as operation numbers.
+
+    `shown` maps the essential and supporting operations to whether their outcomes are shown. `last`
+    is the last essential one to return, before which the rest are linearizable, or None if that is
+    not established. `alike` counts the writes that were overwritten like an essential one. `ended`
+    is True if the others keep their return times. `certain` is True if the set is known to be
+    minimal.
+    """
 
     essential: tuple[int, ...]
     supporting: tuple[int, ...]
@@ -88,9 +87,11 @@ def minimise(
     test: Callable[[list[int]], bool],
     stop: Callable[[], bool] = lambda: False,
 ) -> list[int]:
-    """The items without as many as possible, `test` being true of them all the time. The last ones
-    go first. No single one can go in the end, if `test` had an answer to everything and nothing
-    made it stop."""
+    """Remove as many items as possible, last ones first, while `test` stays true.
+
+    No single item of the result can be removed, provided that `test` was always decisive and `stop`
+    did not end the loop.
+    """
     size = max(1, len(items) // 2)
     while items:
         gone = False
@@ -110,13 +111,14 @@ def minimise(
 
 
 class Reduction(Questions):
-    """The search for what is essential."""
+    """The search for the essential and the supporting operations."""
 
     def run(self, core: Sequence[int], named: Sequence[int], *, hard: bool = False) -> Reduced:
         """Reduce a history that is known to be invalid.
 
-        `core` and `named` are the operations that its verdict found and mentions. `hard`: only the
-        search can show that a prefix is valid, so looking for the first violation may take long.
+        `core` and `named` are the operations that its verdict identifies and mentions. `hard` means
+        that only the search can show a prefix to be valid, so finding the first violation may be
+        slow.
         """
         ways: list[Callable[[], list[int]]] = [
             lambda: self.from_core(core),
@@ -142,12 +144,14 @@ class Reduction(Questions):
         return self.undecided(kept)
 
     def undecided(self, kept: list[int]) -> Reduced:
-        """Not enough budget to find out what they rest on: these if they speak for themselves, or
-        else all that there was."""
+        """Fall back when the budget does not suffice to choose supporting operations.
+
+        Shows `kept` alone if it is small and invalid by itself, and otherwise the whole prefix.
+        """
         last = max(kept, key=self.timeline.returns.__getitem__)
         self.deadline = perf_counter() + GRACE_S
         fits = len(kept) <= FEW and self.fits(kept, last, {})
-        if fits or (len(kept) <= FEW and not self.ended):  # which are wrong, whatever is shown
+        if fits or (len(kept) <= FEW and not self.ended):  # invalid whatever else is shown
             at = last if fits else None
             return Reduced(tuple(kept), (), dict.fromkeys(kept, True), at, 0, self.ended, False)
         shown = {p: self.returned(p, last) for p in self.until(last)}
@@ -155,7 +159,7 @@ class Reduction(Questions):
         return Reduced(tuple(kept), rest, shown, None, 0, False, False)
 
     def few(self, kept: list[int]) -> Reduced | None:
-        """If many of these are essential: fewer, for which it matters that all others had ended."""
+        """If many of `kept` are essential, look for a smaller set by keeping return times."""
         if len(kept) <= MANY or self.ended:
             return None
         returns = self.timeline.returns
@@ -175,13 +179,13 @@ class Reduction(Questions):
         return found
 
     def of_ended(self, done: list[int]) -> Reduced | None:
-        """The last few of these that are essential if it matters that all others had ended."""
+        """Reduce a window at the end of `done`, with the other operations' return times kept."""
         self.know(ended=True)
         kept = self.window(done[-WINDOW_MAX:])
         return self.explained(kept) if kept else None
 
     def dense(self, kept: list[int]) -> bool:
-        """Whether it seems that most of these are essential, or it would take long to find out."""
+        """Return whether most of `kept` seem essential, or there are too many to find out."""
         size = -(-len(kept) // CHUNKS)
         chunks = range(0, len(kept), size)
         return len(kept) > SHORT or not any(
@@ -189,7 +193,9 @@ class Reduction(Questions):
         )
 
     def explained(self, kept: list[int]) -> Reduced | None:
-        """As few of these as possible, and what they rest on; None if that cannot be told."""
+        """Minimise `kept` and add supporting operations. Return None if no valid choice is
+        found.
+        """
         last = max(kept, key=self.timeline.returns.__getitem__)
         kept = self.minimal(kept, last)
         if self.least is None or len(kept) < len(self.least[0]):
@@ -220,7 +226,7 @@ class Reduction(Questions):
         return Reduced(essential, rest, shown, last, len(alike), self.ended, minimal)
 
     def is_minimal(self, kept: list[int]) -> bool:
-        """Whether it is known that none of these can be forgotten."""
+        """Return whether it is proven that no operation in `kept` can be forgotten."""
         self.vague = False
         for one in kept:
             if self.out_of_time() or self.wrong(_without(kept, one)):
@@ -233,7 +239,7 @@ class Reduction(Questions):
         last: int,
         wrong: Callable[[list[int]], bool] | None = None,
     ) -> list[int]:
-        """None of the kept ones can be forgotten. Those that only observe go first."""
+        """Forget operations of `kept` while the contradiction remains, observers first."""
         test = wrong or self.wrong
         changing = [last, *(p for p in kept if p != last and self.changes(p))]
         known = set(changing)
@@ -242,22 +248,21 @@ class Reduction(Questions):
         observing = minimise(observing, lambda some: test(sorted([*changing, *some])), late)
         return sorted(minimise([*changing, *observing], lambda some: test(sorted(some)), late))
 
-    # --- where to begin ---------------------------------------------------------------------------
+    # --- starting sets ----------------------------------------------------------------------------
 
     def home(self, some: Sequence[int]) -> list[int]:
-        """The object of these operations, nothing if they are none."""
+        """Return the operations of the object that contains all of `some`; [] if there is none."""
         known = {number for number in some if number in self.commands}
         return next((found for found in self.objects() if known and known <= set(found)), [])
 
     def from_core(self, core: Sequence[int]) -> list[int]:
-        """What the algorithm of the verdict has found, if it is as it says."""
+        """Start from the verdict's core, if it is confirmed to be contradictory."""
         kept = [p for p in sorted(core) if p in self.commands and self.operations[p].type != "info"]
         self.enter(self.home(kept))
         return kept if kept and self.wrong(kept) else []
 
     def from_named(self, named: Sequence[int], *, ended: bool = False) -> list[int]:
-        """A few operations before the last of those that the verdict names; perhaps only if it
-        matters that all others had ended."""
+        """Start from a window that ends at the last operation that the verdict names."""
         returns = self.timeline.returns
         known = [p for p in named if p in self.commands and returns[p] < NEVER]
         self.enter(self.home(known))
@@ -268,7 +273,7 @@ class Reduction(Questions):
         return self.window(done[-WINDOW_MAX:]) if done else []
 
     def from_prefix(self) -> list[int]:
-        """The first object that is wrong, up to where it is, and of that as much as is needed."""
+        """Start from a window at the end of the shortest invalid prefix of an invalid object."""
         objects = self.objects()
         for found in objects if len(objects) > 1 else []:
             if self.ask(found, (), STEPS_MAX).valid is False:
@@ -276,7 +281,7 @@ class Reduction(Questions):
                 break
         returns = self.timeline.returns
         done = sorted((p for p in self.scope if returns[p] < NEVER), key=returns.__getitem__)
-        low, high = 0, len(done) - 1  # the first return that cannot be is in between
+        low, high = 0, len(done) - 1  # bounds on the first invalid return
         while low < high:
             middle = (low + high) // 2
             if self.out_of_time():
@@ -289,10 +294,11 @@ class Reduction(Questions):
         return self.window(done[: high + 1]) or sorted(done[: high + 1])
 
     def window(self, done: list[int]) -> list[int]:
-        """The last few of these that contradict each other, if any do."""
-        # A refusal is seldom what matters, and with it, so may much else: first without.
+        """Return a short contradictory suffix of `done`; [] if there is none."""
+        # Try without failures first: they seldom matter, and they make many other operations
+        # relevant.
         certain = [p for p in done[:-1] if self.operations[p].type != "fail"]
-        grows = 2 if len(self.scope) <= SHORT else 8  # each question takes long
+        grows = 2 if len(self.scope) <= SHORT else 8  # checks of a long object are slow
         for tried in ([*certain, done[-1]], done):
             size = 1
             while True:
@@ -303,10 +309,10 @@ class Reduction(Questions):
                 size *= grows
         return []
 
-    # --- what else to show ------------------------------------------------------------------------
+    # --- supporting operations --------------------------------------------------------------------
 
     def supporting(self, kept: list[int], last: int) -> list[int]:
-        """Those without which one would not understand it, as few as possible."""
+        """Return a minimal set of other operations that `kept` needs as context."""
         found = self.others(kept, overwritten=True)
 
         def recorded(some: list[int]) -> bool:
@@ -330,15 +336,18 @@ class Reduction(Questions):
         return minimise(found, open_, self.out_of_time) if found and open_(found) else found
 
     def last_few(self, found: list[int], test: Callable[[list[int]], bool]) -> list[int]:
-        """The last few of these that do, none if none do."""
+        """Return a short suffix of `found`, in return order, that passes `test`; else []."""
         by_end = sorted(found, key=self.timeline.returns.__getitem__)
         sizes = [0, *(1 << n for n in range(SUPPORTING_MAX.bit_length()) if 1 << n < len(found))]
         tries = [sorted(by_end[len(found) - size :]) for size in (*sizes, len(found))]
         return next((some for some in tries if len(some) <= SUPPORTING_MAX and test(some)), [])
 
     def fits(self, kept: list[int], last: int, supporting: dict[int, Operation]) -> bool:
-        """Whether with these, the kept ones are right but for the last, and the last is but for
-        what is known of all others; and all of it is wrong."""
+        """Return whether `supporting` is adequate context for `kept`.
+
+        With it, the kept operations other than `last` must be linearizable, `last` must be
+        linearizable once all others are forgotten, and all together must be invalid.
+        """
         if self.out_of_time():
             return False
         rest = _without(kept, last)
@@ -346,15 +355,18 @@ class Reduction(Questions):
         if self.judge([*known, *self.open_of([last])]).valid is not True:
             return False
         if self.ended and self.judge([*known, self.operations[last]]).valid is not False:
-            return False  # otherwise it is wrong whatever is shown besides
+            return False  # without `ended`, it is invalid whatever else is shown
         alone = [*self.open_of(rest), *self.open_of(supporting), self.operations[last]]
         return len(kept) == 1 or self.judge(alone).valid is True
 
     def as_recorded(
         self, kept: list[int], supporting: list[int], ended: list[int], last: int
     ) -> dict[int, bool] | None:
-        """All that is shown, and whether its outcome is: of the supporting ones it is, unless it
-        would be wrong itself. What `ended` keeps its outcome. None if nothing fits."""
+        """Map each shown operation to whether its outcome is shown; None if no choice fits.
+
+        A supporting operation keeps its outcome unless that would be a violation of its own. Those
+        in `ended` always keep theirs.
+        """
         essential = dict.fromkeys(kept, True)
         recorded = {p: self.returned(p, last) for p in supporting}
         if self.fits(kept, last, self.forms(recorded)):
@@ -370,8 +382,12 @@ class Reduction(Questions):
         return {p: self.operations[p] if told else self.forget(p) for p, told in shown.items()}
 
     def history(self, shown: dict[int, bool], model: str) -> History:
-        """What is shown, as a history of its own. A lock knows its processes by their numbers, so
-        it is in the words of the model, unless only the model can read these."""
+        """Return the shown operations as a history.
+
+        They are in admitted form, because a lock identifies holders by process number and processes
+        may be renumbered. A nondeterministic model's admitted form is private, so it gets the raw
+        operations.
+        """
         own = self.raw if isinstance(self.machine, Nondeterministic) else self.operations
         return FileHistory.of(
             (own[p] if told else forgotten(own[p]) for p, told in shown.items()), model

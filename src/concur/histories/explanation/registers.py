@@ -1,27 +1,27 @@
-"""Which writes of a register cannot matter to some of its operations, whatever their outcome.
+"""Find the forgotten writes of a register that can be removed without affecting the kept
+operations.
 
-Some operations of a register are kept, with their outcomes. The others are forgotten, which means
-that each may take effect at any time after its call, or never. Of those, most can be left out
-altogether, and a search that need not try them is short.
+During a reduction, some operations are kept with their outcomes. The others are forgotten: each may
+take effect at any time after its call, or never. Removing most of those keeps the search short.
 
 **Rule.** An *observer* of a value is a kept read of it, a compare-and-set from it that is kept or
-may take effect, and an append to it that may lead to a value which has an observer. A write, append
-or compare-and-set W that is not kept is left out if for each observer O of what it leaves behind
-there is a kept overwrite B (write, delete, done compare-and-set) that was called after W returned
-and returned before O was called. In particular if nothing observes its value.
+may take effect, or an append to it that may produce a value that has an observer. A forgotten
+write, append or compare-and-set W is removed if, for each observer O of the value that W produces,
+a kept overwrite B (a write, delete or successful compare-and-set) was called after W returned and
+returned before O was called. In particular, W is removed if its value has no observer.
 
-**Why it is right.** Take an order that explains a history with W in it, all its other operations as
-they are here. From W to the next overwrite Z in the order there are only reads and appends. None of
-the reads, nor Z if it is a compare-and-set, saw what W left behind, or that with the appends added:
-going back from what it saw, append by append, each would be an observer of what was before it, and
-the first of W. Then B would be between W and that observer, and so Z would be B or earlier. So take
-W out: between it and Z nobody notices, behind Z nothing changes. If there is an order with W, there
-is one without; if there is none without, there is none with it. (Observers only become fewer, so
-the others can be taken out after it.)
+**Proof.** Take a linearization of the history with W, its other operations unchanged. Between W and
+the next overwrite Z there are only reads and appends. Suppose that one of those reads, or Z if it
+is a compare-and-set, saw W's value, possibly with the appends added. Going back append by append,
+each is an observer of the value before it, and the first is an observer of W. Then B lies between W
+and that observer, so Z is B or earlier, a contradiction. So removing W is unobserved up to Z and
+changes nothing after Z. A linearization with W therefore gives one without it, and if there is none
+without W, there is none with it. Removal only reduces the set of observers, so further writes can
+be removed in turn.
 
-That holds as long as nothing observes that a value was *not* there, so it is not used if a refused
-compare-and-set is kept; and as long as no append is refused because of the type of what it meets,
-so it is not used if there are appends and values of several types.
+The proof requires that no operation observes the *absence* of a value, so the rule is not used if a
+failed compare-and-set is kept. It also requires that no append fails on a value of the wrong type,
+so the rule is not used if there are appends and values of several types.
 """
 
 from bisect import bisect_left
@@ -42,11 +42,11 @@ KINDS = (Register, RegisterModel, CasRegisterModel, KeyValue, KvModel)
 READS = frozenset({"read", "get"})
 OVERWRITES = frozenset({"write", "put", "delete", "cas"})
 NEEDED_MAX = 10_000
-"""Values that are followed; with more, nothing is left out."""
+"""If more values than this have observers, no write is removed."""
 
 
 class OneRegister:
-    """The operations of one object, of which some are kept and some forgotten. Positions."""
+    """The writes and appends of one register, as positions indexed by value."""
 
     def __init__(
         self,
@@ -58,8 +58,8 @@ class OneRegister:
         self.operations = operations
         self.calls, self.returns = timeline.calls, timeline.returns
         self.absent = identity(getattr(machine, "start", None))
-        self.writers: dict[Any, list[int]] = {}  # value -> who leaves it behind
-        self.appends: dict[Any, list[int]] = {}  # text -> who appends it
+        self.writers: dict[Any, list[int]] = {}  # value -> the operations that produce it
+        self.appends: dict[Any, list[int]] = {}  # suffix -> the operations that append it
         self.applies = type(machine) in KINDS
         kinds = set()
         for position in positions:
@@ -84,8 +84,10 @@ class OneRegister:
         return identity(op.value[1] if op.f == "cas" else op.value)
 
     def needed(self, kept: Sequence[int], *, overwritten: bool = False) -> set[int] | None:
-        """Those of the others that may matter to the kept ones; None for all of them. With
-        `overwritten`, also those that would but for an overwrite in between."""
+        """Return the other operations that may affect `kept`; None if all may.
+
+        With `overwritten`, include those that only an intervening overwrite rules out.
+        """
         operations = self.operations
         if not self.applies or any(operations[position].type == "fail" for position in kept):
             return None
@@ -93,8 +95,11 @@ class OneRegister:
 
 
 class _Needs:
-    """Values with observers. For each the least rank such that a write that returned earlier was
-    overwritten for all its observers."""
+    """The transitive closure of the values that have observers.
+
+    `since[value]` is the rank before which a write of the value must have returned to be
+    overwritten for all its observers.
+    """
 
     def __init__(self, register: OneRegister, kept: Sequence[int], overwritten: bool) -> None:
         self.register = register

@@ -1,9 +1,8 @@
-"""What the operation that has no place could have been told instead, and what there was to see.
+"""Find the states that the culprit could have seen, and the outcomes that it could have had.
 
-The operations given have an order if nobody asks what that one was told. We want to know of all
-such orders which state it meets there, and what it is told. So we ask `check` for an order, look
-into it, and ask for another, in which that one meets none of the states that we have seen, until
-there is none. What is found is then all there is.
+The culprit is the operation that cannot be linearized. With its result masked, the operations are
+linearizable. `stuck` calls `check` for a linearization, notes the state at the culprit, and repeats
+with all noted states forbidden until no linearization remains. The enumeration is then complete.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,16 +22,15 @@ from concur.histories.models.nondeterministic import Nondeterministic
 from concur.machines.base import Refused
 
 STEPS_MAX = 100_000
-"""Steps of the search for one order."""
+"""The step limit of the search for one linearization."""
 SHOWN_MAX = 6
-"""States and outcomes that are listed."""
+"""The most states, and the most outcomes, that are listed."""
 SOUGHT = "sought "
-"""Before the f of the operation that has no place."""
+"""The prefix that marks the culprit's `f`."""
 
 
 class Stuck(msgspec.Struct, frozen=True):
-    """`states` that it could meet and `outcomes` that it could have, as labels, SHOWN_MAX at most,
-    and whether there are more of them."""
+    """The culprit's possible states and outcomes, at most SHOWN_MAX each, and if more exist."""
 
     states: tuple[str, ...]
     outcomes: tuple[str, ...]
@@ -47,21 +45,24 @@ def stuck(
     recorded: Operation,
     deadline: float,
 ) -> Stuck | None:
-    """Of the `culprit`, one of these operations of one object; all of them are admitted, `recorded`
-    is not. None if they have no order even if nobody asks what it was told, or if it takes too long
-    to find out."""
+    """Enumerate the states and outcomes of `culprit`, which is one of `operations`.
+
+    The operations belong to one object and are admitted; `recorded` is the culprit before
+    admission. Returns None if they are invalid even with its result masked, or if the budget runs
+    out.
+    """
     sought = msgspec.structs.replace(untold(culprit), f=SOUGHT + culprit.f)
-    if isinstance(machine, Nondeterministic):  # its commands know their results
+    if isinstance(machine, Nondeterministic):  # its commands include their results
         sought = msgspec.structs.replace(sought, value=recorded.value)
     asked = sorted([sought, *(op for op in operations if op is not culprit)], key=_index)
     watched = _Watched(machine, recorded)
     try:
         seen, more = _each(asked, watched, 0, deadline)
         states = sorted({state for state, _ in seen})
-        if more:  # as many again may be told the same
+        if more:  # the further states may have the same outcomes
             told, more_told = _each(asked, watched, 1, deadline)
             outcomes = sorted({outcome for _, outcome in told} - {""})
-        else:  # a state tells the outcome
+        else:  # each state determines the outcome
             more_told, outcomes = False, sorted({outcome for _, outcome in seen} - {""})
     except _Unknown:
         return None
@@ -77,13 +78,13 @@ def _index(op: Operation) -> int:
 
 
 class _Unknown(Exception):
-    """Whether there is another order."""
+    """The budget ran out before the enumeration was complete."""
 
 
 def _each(
     operations: list[Operation], watched: "_Watched", part: int, deadline: float
 ) -> tuple[list[tuple[str, str]], bool]:
-    """What was met and told in orders that differ in one of the two; whether there is more."""
+    """Return (state, outcome) pairs that differ in component `part`, and whether more exist."""
     seen: list[tuple[str, str]] = []
     watched.admits = lambda met: all(one[part] != met[part] for one in seen)
     history = Admitted.of(operations)
@@ -103,13 +104,13 @@ def _each(
 
 
 class _Sought(msgspec.Struct, frozen=True):
-    """The command of the operation that has no place."""
+    """A wrapper that marks the culprit's command."""
 
     command: Any
 
 
 class _Watched(Untold):
-    """A machine that refuses the sought command where it would meet or be told what is known."""
+    """A machine that rejects the culprit's command in the states that are already enumerated."""
 
     def __init__(self, machine: Specification, recorded: Operation) -> None:
         super().__init__(machine)
@@ -143,7 +144,7 @@ class _Watched(Untold):
         return after, None
 
     def told(self, state: Any, command: Any) -> tuple[Any, str]:
-        """The state after it, and in words what it is told."""
+        """Return the next state and the label of the outcome."""
         try:
             after, result = self.machine.apply(state, command)
         except Exception as refused:  # by contract an error result; the state is unchanged
@@ -155,7 +156,7 @@ class _Watched(Untold):
         return after, words.label(told, key=False, most=PHRASE_CHARS_MAX)
 
     def met(self, operations: Sequence[Operation], order: Sequence[int]) -> tuple[str, str]:
-        """What the sought command meets in that order, and what it is told."""
+        """Replay `order`, and return the labels of the culprit's state and outcome."""
         state = self.machine.initial()
         for number in order:
             op = operations[number]

@@ -1,9 +1,9 @@
-"""Readers of history files: ours, Jepsen's, Porcupine's; and which one a file needs.
+"""Read and write history files in the formats of Concur, Jepsen and Porcupine.
 
-`read_history` finds the format out by looking at the first bytes, and unpacks gzip. A format
-that you name is believed. All readers are alike: bounded, streaming, strict about what a process
-may do (`concur.histories.formats.base`); what is malformed is a BadInput of one line with the file,
-the line in it, and what was expected.
+`read_history` decompresses gzip and detects the format from the first bytes, unless the caller
+names one. All readers stream their input, bound its size, and enforce that a process runs one
+operation at a time. Malformed input raises a one-line BadInput with the file, the line number and
+what was expected.
 """
 
 import os
@@ -75,7 +75,7 @@ FORMATS: dict[str, Format] = {
         Format("cobra", "a folder of Cobra's logs", looks_like_cobra, None),
     )
 }
-"""By name, in the order in which they are tried."""
+"""The formats by name, in the order in which detection tries them."""
 
 WRITERS: dict[str, type[HistoryWriter]] = {".jsonl": JsonlWriter, ".edn": EdnWriter}
 
@@ -83,12 +83,29 @@ WRITERS: dict[str, type[HistoryWriter]] = {".jsonl": JsonlWriter, ".edn": EdnWri
 def read_history(
     path: str, format: str = "", model: str = "", *, keyed: bool | None = None
 ) -> History:
-    """Return the history in the file at `path`, plain or gzip; `-` is standard input.
+    """Read a history file into memory.
 
-    `format` is a name in FORMATS, detected by default. `model` becomes `History.model`. `keyed`
-    says whether values are `[key value]` pairs, which is guessed by default in Jepsen's formats.
-    Whatever is ignored or guessed gives an InputWarning. Raises BadInput, in one line that names
-    the file, the line in it and what was expected.
+    Input that is ignored or guessed is reported with an InputWarning.
+
+    Parameters
+    ----------
+    path : str
+        A plain or gzip file, or "-" for standard input.
+    format : str, optional
+        A name in `FORMATS`. Default: detected from the content.
+    model : str, optional
+        Becomes `History.model`.
+    keyed : bool, optional
+        Whether values are `[key value]` pairs. Default: guessed in Jepsen's formats.
+
+    Raises
+    ------
+    BadInput
+        If the file is unreadable, malformed or too large.
+
+    Examples
+    --------
+    >>> check(read_history("store/latest/history.edn"), "register")  # doctest: +SKIP
     """
     with open_history(path, format, keyed=keyed) as (source, events):
         return whole(source, events, model)
@@ -98,9 +115,10 @@ def read_history(
 def open_history(
     path: str, format: str = "", *, keyed: bool | None = None
 ) -> Iterator[tuple[Source, Iterator[Event]]]:
-    """Give the source and the events of a file while it is read, for a history beyond memory.
+    """Open a history file for streaming, as a context manager that gives `(source, events)`.
 
-    The arguments are those of `read_history`. `Source.report` has the notes. Raises BadInput.
+    `path`, `format` and `keyed` are as in `read_history`. `source.report()` lists what was ignored
+    or guessed. Raises BadInput if the file is unreadable or malformed.
     """
     if path != "-" and os.path.isdir(path):
         if any(name.startswith("T") and name.endswith(".log") for name in os.listdir(path)):
@@ -111,7 +129,10 @@ def open_history(
 
 
 def events_of(source: Source, format: str = "") -> Iterator[Event]:
-    """The events as the file has them, before anything is known about what processes do."""
+    """Return the raw events of `source`, without validating the behaviour of processes.
+
+    `format` is a name in `FORMATS`, detected by default. Raises BadInput for malformed input.
+    """
     found = format_of(source, format)
     if found.events is None:
         raise _transactions(source.name, found)
@@ -119,7 +140,7 @@ def events_of(source: Source, format: str = "") -> Iterator[Event]:
 
 
 def format_of(source: Source, name: str = "") -> Format:
-    """The format that is called `name`, or, without a name, that the file seems to have."""
+    """Return the format called `name`, or else detect that of `source`. Raises BadInput if none."""
     if name:
         if name not in FORMATS:
             raise BadInput(f"format {plain(name)!r}: unknown, expected one of {', '.join(FORMATS)}")
@@ -135,13 +156,16 @@ def format_of(source: Source, name: str = "") -> Format:
 
 
 def write_history(history: History, path: str) -> None:
-    """Write a file as the end of its name says, .jsonl or .edn. Raises BadInput."""
+    """Write `history` to `path` atomically, in the format of its suffix: .jsonl or .edn.
+
+    Raises BadInput for another suffix, or if the file cannot be written.
+    """
     with writer(path) as out:
         out.write(history.events())
 
 
 def writer(path: str) -> HistoryWriter:
-    """What writes a file as the end of its name says, .jsonl or .edn. Raises BadInput."""
+    """Return a writer for `path` by its suffix, .jsonl or .edn. Raises as `write_history` does."""
     for ending, kind in WRITERS.items():
         if path.endswith(ending):
             return kind(path)

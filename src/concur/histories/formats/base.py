@@ -1,11 +1,10 @@
-"""What every reader of histories shares: bounded input, complaints, and the rules of processes.
+"""The input layer of all history readers: size limits, decompression and error reporting.
 
-A file is a stranger's word. So nothing in it decides how much is read at once: lines, events and
-names have a longest, nesting has a deepest, integers have a widest, and all of it is streamed.
-While it is read, a small compressed file that unpacks to a huge one costs time, but no more memory
-than one event of the greatest length: 270 MB, measured, if it is all brackets. What is kept of a
-history is bounded by `reading`. What is wrong is said in one line that names the file and the line
-in it; characters that would control a terminal are written out (`plain`).
+History files are untrusted. All input is streamed, and the length of lines, events and names, the
+depth of nesting and the width of integers are bounded. A small compressed file that expands to a
+huge one costs time, but no more memory than one event of the maximum length. `reading` bounds what
+is retained. Each error is one line that names the file and the line number, with terminal control
+characters escaped (`plain`).
 """
 
 import codecs
@@ -27,37 +26,51 @@ from concur.histories.history import Event
 from concur.histories.identity import identity
 
 LINE_BYTES_MAX = 4 << 20
-"""A longer line or event is nothing that a person or a client would produce."""
+"""The longest line or event. No real client produces more."""
 NAME_CHARS_MAX = 1000
-"""Of the name of an operation."""
+"""The longest name of an operation or a process."""
 NESTING_MAX = 64
-"""Arrays in arrays. A list of transactions needs four."""
+"""The deepest nesting of arrays. A list of transactions needs four levels."""
 INTEGER_DIGITS_MAX = 4000
-"""Python itself refuses to convert text of more than 4300, since that takes quadratic time."""
+"""Python rejects more than 4300 digits, because the conversion takes quadratic time."""
 COMPLAINT_CHARS_MAX = 300
 HEAD_BYTES = 4096
-"""How much of a file its format is recognised by."""
+"""The number of leading bytes from which the format is detected."""
 BLOCK_BYTES = 1 << 20
 TIME_MIN, TIME_MAX = -(1 << 63), (1 << 63) - 1
 HALF_A_PAIR = re.compile("[\ud800-\udfff]")
-"""In a text that has one, no file can hold it: half of a surrogate pair is no character."""
+"""Matches a lone surrogate, which is not a character and cannot be written to a file."""
 
 
 def plain(text: str) -> str:
-    """`text` with whatever would move a cursor or change a terminal written out as an escape."""
+    """Return `text` with unprintable characters escaped, so that it cannot control a terminal."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 class Source:
-    """An open history file: its text in bounded pieces, and what the reader has to report.
+    """An open history file, read in bounded pieces, and the notes that its reader has collected.
 
-    `line` counts from 1; a reader keeps it at the line of the event that it has just given.
-    `keyed` says whether pairs are `[key value]`; None leaves that to the reader. Once the file is
-    read, `nemesis_events` counts the events that were left out, `file_order` tells whether the
-    order of the file stands in for times, `process_names` has the name behind each number that
-    was assigned to a process, and `report()` lists everything else that was ignored or guessed.
+    Parameters
+    ----------
+    name : str
+        The file's name in messages.
+    file : binary file
+        Plain or gzip text in UTF-8, or in UTF-16 or UTF-32 with a byte order mark.
+    keyed : bool, optional
+        Whether values are `[key value]` pairs. Default: the reader guesses.
+
+    Attributes
+    ----------
+    line : int
+        The line of the latest event, from 1.
+    nemesis_events : int
+        The number of nemesis events that were skipped.
+    file_order : bool
+        Whether positions in the file are used as times.
+    process_names : dict of int to str
+        The original name of each process that was assigned a number.
     """
 
     def __init__(self, name: str, file: BinaryIO, keyed: bool | None = None) -> None:
@@ -95,7 +108,7 @@ class Source:
         ]
 
     def lines(self) -> Iterator[bytes]:
-        """The lines, their ends included. Keeps `line`."""
+        """Yield the lines with their terminators, and update `line`."""
         while line := self._file.readline(LINE_BYTES_MAX + 1):
             self.line += 1
             if len(line) > LINE_BYTES_MAX:
@@ -103,23 +116,23 @@ class Source:
             yield line
 
     def blocks(self) -> Iterator[bytes]:
-        """The bytes, in pieces."""
+        """Yield the content in blocks of at most BLOCK_BYTES."""
         while block := self._file.read(BLOCK_BYTES):
             yield block
 
     def progress(self) -> tuple[int, int]:
-        """Bytes read of the file as it lies there, and all that it has; 0 if nobody knows."""
+        """Return the bytes read and the file's size on disk; (0, 0) if the size is unknown."""
         return (self._raw.tell() if self._size else 0), self._size
 
     def bad(self, what: str, line: int | None = None) -> BadInput:
-        """The complaint about the line where the reader is."""
+        """Return a BadInput that reports `what` at `line`, by default the current line."""
         if len(what) > COMPLAINT_CHARS_MAX:
             what = what[: COMPLAINT_CHARS_MAX - 3] + "..."
         return BadInput(plain(f"{self.name}, line {line or self.line}: {what}".replace("\n", " ")))
 
 
 class _Resumed(io.RawIOBase):
-    """A file from which `head` was taken already; its failures are complaints about the file."""
+    """A stream of `head` followed by the rest of `file`. Turns gzip errors into BadInput."""
 
     def __init__(self, source: Source, head: bytes, file: Any) -> None:
         self._source = source
@@ -176,7 +189,7 @@ def _size(file: BinaryIO) -> int:
 
 @contextmanager
 def opened(path: str, keyed: bool | None = None) -> Iterator[Source]:
-    """The file at `path`, unpacked if it is gzip; `-` is standard input. Raises BadInput."""
+    """Open `path` as a `Source`; "-" is standard input. Raises BadInput if it cannot be read."""
     try:
         if path == "-":
             yield Source("standard input", sys.stdin.buffer, keyed)
@@ -192,10 +205,19 @@ Events = Callable[[Source], Iterator[Event]]
 
 
 class Format(msgspec.Struct, frozen=True):
-    """A way to write histories into files.
+    """A history file format.
 
-    `detects` looks at the first bytes. `events` reads a file; None if it holds transactions
-    without times, which are recognised so that one can say so, and which no checker takes yet.
+    Attributes
+    ----------
+    name : str
+        The value of `--format`.
+    summary : str
+        A short description.
+    detects : callable
+        Takes the first bytes of a file and returns whether it has this format.
+    events : callable or None
+        Takes a `Source` and returns its events. None for formats of transactions without times,
+        which no checker supports and which are detected only for the error message.
     """
 
     name: str
@@ -205,7 +227,7 @@ class Format(msgspec.Struct, frozen=True):
 
 
 class Rules:
-    """Holds every process to its one open operation. `admit` raises BadInput."""
+    """Validate that each process runs one operation at a time. `admit` raises BadInput if not."""
 
     def __init__(self, source: Source) -> None:
         self.source = source
@@ -263,7 +285,7 @@ class Rules:
 
 
 def text(value: Any) -> str:
-    """`value` as JSON would have it, cut to a readable length."""
+    """Return `value` as JSON, truncated to a readable length."""
     from concur.histories.formats.values import json_text
 
     shown = json_text(value)

@@ -1,23 +1,23 @@
-"""Jepsen's and Knossos' histories: EDN, an event a map, one by one or in one vector or list.
+"""Read and write the EDN histories of Jepsen and Knossos.
+
+Each event is a map. The maps follow one another, or are wrapped in one vector or list:
 
     {:process 3, :type :invoke, :f :put, :key "x", :value 1, :time 1200, :index 0}
     {:process 3, :type :ok, :f :put, :key "x", :value 1, :time 5300, :index 1}
 
-What the members mean is said in `concur.histories.formats.jepsen`. This module parses all of EDN,
-and what Clojure prints beyond it: namespaced maps, `##Inf`, ratios, regular expressions and
-`#object[...]`. A keyword that is a value keeps its colon, so that `:x` and `"x"` stay two values.
-Bytes are `#base64 "AAEC"`. See `concur.histories.formats.values` for the other values.
+`formats.jepsen` interprets the members. This module parses all of EDN, plus what Clojure prints
+beyond it: namespaced maps, `##Inf`, ratios, regular expressions and `#object[...]`. A keyword value
+keeps its colon, so that `:x` and `"x"` stay distinct. Bytes are `#base64 "AAEC"`. See
+`formats.values` for the other values.
 
-**Why a reader of our own.** There is one library that is kept up, edn_format 0.8.0. It took 333 us
-of processor time for a line like the ones above, where this one takes 10 (100,000 events: 33 s and
-1 s; Python 3.11, a 2-core machine), puts no bound on nesting, and brings two dependencies. What a
-history needs of EDN is small: one regular expression finds all tokens of a piece of text at the
-speed of C, and a loop over them with a stack of its own builds the events. Most tokens (keywords,
-small integers) repeat, so their values are remembered. Nothing is recursive, nothing is evaluated.
+The parser is our own because the one maintained library, edn_format 0.8.0, is much slower, does not
+bound nesting, and adds two dependencies. One regular expression tokenises a block of text, and a
+loop with an explicit stack builds the events, without recursion or evaluation. Most tokens
+(keywords, small integers) repeat, so their values are cached.
 
-The text is read in blocks, cut at the last newline, or the last `}` if a block has none: a history
-printed on one line is as good as any other. A string or comment that goes on beyond the cut is
-found by its missing end; then more is read before anything is believed.
+The text is read in blocks, each split at its last newline, or at its last `}` if it has none, so a
+history on a single line works too. If a string or comment continues past the split, the parser
+reads more before it uses any token of the block.
 """
 
 import base64
@@ -48,7 +48,7 @@ from concur.histories.opaque import Opaque
 
 CHUNK_EVENTS = 4096
 ATOMS_MAX = 50_000
-"""Tokens whose values are remembered."""
+"""The most tokens whose values are cached."""
 ATOM_CHARS_MAX = 40
 
 TOKENS = re.compile(
@@ -56,7 +56,7 @@ TOKENS = re.compile(
     r"""[^\s,()\[\]{}";\\]+|["\\]""",
     re.DOTALL,
 )
-"""Whatever lies between tokens is blank. A lone quote begins a string that does not end."""
+"""Text between tokens is whitespace. A lone quote starts an unterminated string."""
 INTEGER = re.compile(r"[+-]?[0-9]+N?")
 FLOAT = re.compile(r"[+-]?[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?")
 DECIMAL = re.compile(r"[+-]?[0-9]+\.[0-9]*M")
@@ -77,29 +77,32 @@ _DISCARD: Any = object()
 
 
 class _Tag(str):
-    """`#name`, which says something about the form that follows it."""
+    """A tag, `#name`, which applies to the next form."""
 
     __slots__ = ()
 
 
 def looks_like_edn(head: bytes) -> bool:
-    """A map with a keyword in it, perhaps within a vector or list; or nothing but comments."""
+    """Detect a map with a keyword, possibly inside a vector or list, or a file of only comments."""
     return HEAD.match(head) is not None or (bool(head) and EMPTY.match(head) is not None)
 
 
 def read_edn(path: str, model: str = "") -> History:
-    """Read a history file. Raises BadInput, in one line, that names the file and the line."""
+    """Read the EDN file at `path` into a history whose model is named `model`.
+
+    Raises BadInput, with the file and the line number, if it is unreadable or malformed.
+    """
     with opened(path) as source:
         return whole(source, admitted(source, edn_events(source)), model)
 
 
 def edn_events(source: Source) -> Iterator[Event]:
-    """The events of a file, as they come."""
+    """Return the events of a file, which are read on demand."""
     return jepsen_events(source, _Parser(source).maps())
 
 
 def parse_edn(source: Source, text: str) -> Any:
-    """The one form that `text` is. Raises BadInput, about the line where `source` is."""
+    """Parse `text` as exactly one form. Raises BadInput at the current line of `source`."""
     parser = _Parser(source, one=True)
     found = list(parser.forms(TOKENS.findall(text)))
     if len(found) != 1 or parser.stack:
@@ -108,22 +111,24 @@ def parse_edn(source: Source, text: str) -> Any:
 
 
 class _Parser:
-    """Turns tokens into forms. Between calls it may be anywhere, even within an event."""
+    """An incremental parser from tokens to forms. Input may pause anywhere, even inside an
+    event.
+    """
 
     def __init__(self, source: Source, one: bool = False) -> None:
         self.source = source
-        self.line = source.line  # of the token
+        self.line = source.line  # of the current token
         self.begun = 1  # line where the event begins
         self.outer = ""  # the bracket around all events; ")" once it is closed
-        self.one = one  # any form will do, not events alone
-        self.marked = False  # there was a tag or a discard within this event
-        self.held = 0  # bytes of the event that is open
+        self.one = one  # accept any form, not only events
+        self.marked = False  # the current event contains a tag or a discard
+        self.held = 0  # bytes of the current, unfinished event
         self.items: list[Any] = []
         self.stack: list[tuple[str, list[Any]]] = []
         self.atoms: dict[str, Any] = dict(WORDS)
 
     def maps(self) -> Iterator[dict[str, Any]]:
-        """The events of the whole file. `source.line` is where the event begins."""
+        """Yield each event's map, and set `source.line` to the line where it begins."""
         self.line = 1
         carry = b""
         blocks = self.source.blocks()
@@ -153,7 +158,7 @@ class _Parser:
             raise self.bad(f"expected the {self.outer} around the events to be closed")
 
     def tokens(self, text: bytes, last: bool) -> list[str] | None:
-        """None if the text ends within a string or comment."""
+        """Tokenise `text`. Return None if it ends inside a string or a comment."""
         try:
             tokens: list[str] = TOKENS.findall(text.decode())
         except UnicodeDecodeError as error:
@@ -242,7 +247,7 @@ class _Parser:
         return members
 
     def fold(self, items: list[Any]) -> list[Any]:
-        """Without what `#_` discards, and with tags applied."""
+        """Remove the forms that `#_` discards, and apply tags."""
         kept: list[Any] = []
         for item in reversed(items):
             if item is not _DISCARD and type(item) is not _Tag:
@@ -338,7 +343,7 @@ class _Parser:
 
 
 class EdnWriter(HistoryWriter):
-    """Writes a history as EDN; otherwise like `JsonlWriter`."""
+    """Write events to `path` as EDN. It is used in the same way as `JsonlWriter`."""
 
     def encode(self, events: Iterable[Event]) -> Iterator[bytes]:
         lines = (edn_line(event) for event in events)
@@ -353,8 +358,7 @@ def write_edn(history: History, path: str) -> None:
 
 
 def edn_line(event: Event) -> str:
-    """One line. `:key` is always there: without it a pair as value might be taken for a key and
-    a value."""
+    """Format an event. `:key` is always written, so that a pair is not read as `[key value]`."""
     parts = [
         f"{{:process {event.process}, :type :{event.type}, :f {_name(event.f)}",
         f":key {to_edn(event.key)}",
@@ -368,12 +372,12 @@ def edn_line(event: Event) -> str:
 
 
 def _name(f: str) -> str:
-    """A keyword if it can be one."""
+    """Format `f` as a keyword if possible, and otherwise as a string."""
     return f":{f}" if re.fullmatch(r"[A-Za-z][\w\-]*", f, re.ASCII) else _quoted(f)
 
 
 def _quoted(text: str) -> str:
-    """A string where a reader takes a keyword for a string, and so takes a colon away."""
+    """Format a string for a member from which the reader strips one leading colon."""
     return to_edn(f":{text}" if text.startswith(":") else text)
 
 

@@ -1,17 +1,17 @@
-"""What the members of Jepsen's operations mean, in EDN and in its JSON twin.
+"""Convert Jepsen's operation maps, parsed from EDN, JSON or text, into events.
 
-* `:process` is an integer or a name (`members`). Only `:nemesis` is left out, and counted.
-* `:type`, `:f`, `:value` as in our own files. Without an `:f`, a value that is a list of reads and
-  writes makes a transaction, `txn`. What is done in a micro-operation loses its colon.
-* `:key` is optional. Without it, values may be `[key value]` (`keys`).
-* A set becomes a sorted tuple, so that equal sets are equal values. After an `add` it keeps the
-  order of the file: the set checkers ignore the order, and their reads are large.
-* `:time` in nanoseconds. If the first event has none, no event needs one, and an event comes after
-  all those before it in the file: no two are at the same time. Jepsen stamps an event in the
-  process's own thread, so a time that goes back within one process is taken for the time before.
-* `:error` may be anything and is kept as text. An `info` whose value is a keyword, as `:timed-out`
-  in old logs, has that as its error, unless there is a `:key`.
-* `:index` is not used: the file has its own order. Other members are ignored, with a note.
+* `:process` is an integer or a name (`members`). Only `:nemesis` is skipped, and counted.
+* `:type`, `:f` and `:value` are as in Concur's own format. Without an `:f`, a list of reads and
+  writes is a transaction, `txn`. The keyword of each micro-operation loses its colon.
+* `:key` is optional. Without it, values may be `[key value]` pairs (`keys`).
+* A set becomes a sorted tuple, so that equal sets are equal values. After the first `add`, sets
+  keep their file order: the set checkers ignore order, and their reads are large.
+* `:time` is in nanoseconds. If the first event has none, file order is used and no two events are
+  simultaneous. Jepsen timestamps an event in the process's own thread, so a time that goes
+  backwards within one process is replaced by the previous time.
+* `:error` may be any value and is kept as text. An `info` whose value is a keyword, such as
+  `:timed-out` in old logs, has that keyword as its error, unless there is a `:key`.
+* `:index` is not used, since the file has its own order. Other members are ignored, with a note.
 """
 
 from collections.abc import Iterable, Iterator
@@ -33,7 +33,7 @@ ABSENT: Any = object()
 
 
 def jepsen_events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
-    """Yield the events that `maps` stand for; their members are called `:process` and so on."""
+    """Yield the events for `maps`, whose keys are `:process`, `:type` and so on."""
     yield from guess_keys(source, _events(source, maps))
 
 
@@ -112,7 +112,7 @@ def _f(source: Source, members: dict[str, Any]) -> str:
 
 
 def _earlier_time(source: Source, time: Any, before: int) -> int:
-    """Return `before` for a time that goes back. Raises BadInput for one that is no time."""
+    """Return `before` for a time that goes backwards. Raises BadInput for an invalid time."""
     if type(time) is not int or not TIME_MIN <= time <= TIME_MAX:
         raise source.bad(f"expected nanoseconds, in 64 bits, as :time, found {repr(time)[:40]}")
     source.note("times that go back within a process are read as the time before")
@@ -137,7 +137,7 @@ def _error(error: Any) -> str:
 
 
 def from_json_members(members: Any) -> dict[str, Any]:
-    """A JSON object as the maps that `jepsen_events` takes. Raises BadInput."""
+    """Convert a JSON object into a map for `jepsen_events`. Raises BadInput."""
     if type(members) is not dict:
         raise BadInput("expected an event, an object")
     found: dict[str, Any] = {}

@@ -1,12 +1,12 @@
-"""The JSON twin of Jepsen's EDN: one array of objects, however it is broken into lines.
+"""Read Jepsen's histories in JSON: one array of objects, with any line breaks.
 
     [{"process": 3, "type": "invoke", "f": "write", "value": 1},
      {"process": 3, "type": "ok", "f": "write", "value": 1}]
 
-The members mean what they mean in EDN (`concur.histories.formats.jepsen`), and none may be there
-twice. Objects are decoded one at a time out of a buffer that is refilled in blocks, so the array
-may be longer than memory. What is wrong well before the end of the buffer is wrong however it goes
-on, unless it is a string that does not end.
+The members have the same meaning as in EDN (`formats.jepsen`), and duplicates are rejected. Objects
+are decoded one at a time from a buffer that is refilled in blocks, so the array may exceed memory.
+A syntax error well before the end of the buffer is reported at once, since more input cannot repair
+it, unless it is an unterminated string.
 """
 
 import json
@@ -32,7 +32,7 @@ def looks_like_json_array(head: bytes) -> bool:
 
 
 def json_array_events(source: Source) -> Iterator[Event]:
-    """The events of a file, as they come."""
+    """Return the events of a file, which are read on demand."""
     return jepsen_events(source, _objects(source))
 
 
@@ -60,7 +60,7 @@ def _objects(source: Source) -> Iterator[dict[str, Any]]:
 
 
 class _Text:
-    """What was read of the file, and where in it we are."""
+    """A buffer of decoded text, with the current position in it."""
 
     def __init__(self, source: Source) -> None:
         self._source = source
@@ -72,7 +72,7 @@ class _Text:
         source.line = 1
 
     def next(self) -> str:
-        """The next character that is not blank, which stays; nothing at the end."""
+        """Skip whitespace and return the next character without consuming it; "" at the end."""
         while True:
             start = self._at
             self._at = BLANK.match(self._text, start).end()  # type: ignore[union-attr]
@@ -117,7 +117,7 @@ class _Text:
         return members
 
     def _torn(self, error: json.JSONDecodeError) -> bool:
-        """Whether there might be no error if more of the file had been read."""
+        """Return whether the error may only be due to the end of the buffer."""
         rest = self._text[error.pos :]
         return len(rest.rstrip()) < TORN_CHARS or error.msg.startswith("Unterminated string")
 

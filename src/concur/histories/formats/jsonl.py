@@ -1,19 +1,19 @@
-"""History files: JSON lines, one event a line, in the order in which the events happened.
+"""Read and write Concur's own history format: JSON lines, one event per line.
 
     {"process":3,"type":"invoke","f":"put","key":"x","value":1,"time":1200,"index":0}
     {"process":3,"type":"ok","f":"put","key":"x","value":1,"time":5300,"index":1}
 
-* `type` is invoke, ok, fail or info. `time` is in nanoseconds; `index` counts the events.
-* No `key` (or null) means that there is only one object. Keys and values differ if their JSON
-  types do: `1`, `true` and `"1"` are three keys.
-* A value is any JSON value (`values`); an array is a tuple here. Bytes are `{"base64": "AAEC"}`.
-* `process` is an integer or a name (`members`). If the first event has no `time`, the order of the
-  file decides.
-* `error` is optional and tells why an operation failed or why its outcome is unknown.
+* `type` is invoke, ok, fail or info. `time` is in nanoseconds, and `index` numbers the events.
+* A missing or null `key` means that there is only one object. Keys and values of different JSON
+  types differ: `1`, `true` and `"1"` are three keys.
+* A value is any JSON value (`values`). An array becomes a tuple. Bytes are `{"base64": "AAEC"}`.
+* `process` is an integer or a name (`members`). If the first event has no `time`, file order is
+  used.
+* `error` is optional, and gives the reason for a failure or an unknown outcome.
 
-A reader takes events in any order of time across processes, but within one process the file's
-order is the order of events: an operation at a time, time never backwards, and nothing after an
-`info`. Members that this version does not know are ignored, with a note; `index` is optional.
+Events of different processes may be in any time order. Within one process, file order is event
+order: one operation at a time, time never going backwards, and no event after an `info`. Unknown
+members are ignored, with a note, and `index` is optional.
 """
 
 import base64
@@ -41,7 +41,7 @@ from concur.histories.history import Event, EventType, History
 from concur.histories.opaque import Opaque
 
 NAMES_MAX = 1000
-"""Of so many different names of operations one copy is kept; a real history has a handful."""
+"""The most operation names that are interned. A real history has a handful."""
 CHUNK_EVENTS = 4096
 PLAIN_NAME = re.compile(r"[\w?./:@ -]+")
 """msgspec cannot give a field a name that JSON would escape."""
@@ -50,7 +50,7 @@ _Time = Annotated[int, msgspec.Meta(ge=TIME_MIN, le=TIME_MAX)]
 
 
 class _Line(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """An event as a line has it: `value` always, `key` and `error` only if there is one."""
+    """One line of a file. `value` is always written, `key` and `error` only if they are set."""
 
     process: int | str
     type: EventType
@@ -81,12 +81,22 @@ _encoder = msgspec.json.Encoder()
 
 
 class JsonlWriter(HistoryWriter):
-    """Writes a history file event by event; the file appears whole at the end or not at all.
+    """Write events to a JSON lines file, which appears atomically when the block ends.
 
-        with JsonlWriter("run.jsonl") as out:
-            out.write(history.events())
+    Parameters
+    ----------
+    path : str
+        The file to create or replace.
 
-    Raises BadInput if the file cannot be written.
+    Raises
+    ------
+    BadInput
+        If the file cannot be written.
+
+    Examples
+    --------
+    >>> with JsonlWriter("run.jsonl") as out:  # doctest: +SKIP
+    ...     out.write(history.events())
     """
 
     def encode(self, events: Iterable[Event]) -> Iterator[bytes]:
@@ -100,7 +110,7 @@ def write_jsonl(history: History, path: str) -> None:
 
 
 def encode_events(events: Iterable[Event]) -> Iterator[bytes]:
-    """The lines of a history file, some thousand events at a time."""
+    """Yield the content of a history file, CHUNK_EVENTS lines at a time."""
     lines = (
         _Line(
             process=event.process,
@@ -122,7 +132,10 @@ def encode_events(events: Iterable[Event]) -> Iterator[bytes]:
 
 
 def read_jsonl(path: str, model: str = "") -> History:
-    """Read a history file. Raises BadInput, in one line, that names the file and the line."""
+    """Read the JSON lines file at `path` into a history whose model is named `model`.
+
+    Raises BadInput, with the file and the line number, if it is unreadable or malformed.
+    """
     with opened(path) as source:
         return whole(source, admitted(source, jsonl_events(source)), model)
 
@@ -199,7 +212,7 @@ def _events(source: Source) -> Iterator[Event]:
 
 
 def looks_like_jsonl(head: bytes) -> bool:
-    """A JSON object, or nothing at all: a history without events."""
+    """Detect a JSON object, or an empty file, which is a history without events."""
     return not head or head.lstrip().startswith((b'{"', b"{ ", b"{}"))
 
 

@@ -1,13 +1,14 @@
-"""Split values `[key value]`, as `jepsen.independent` writes them, into a key and a value.
+"""Split `[key value]` pairs, as `jepsen.independent` writes them, into a key and a value.
 
-A file does not say whether its pairs are meant that way. Unless `Source.keyed` does, the first
-invocation that tells decides:
+A file does not declare whether its pairs are keyed. Unless `Source.keyed` is set, the first
+conclusive invocation decides:
 
-* one whose value is no pair means that pairs are plain values;
-* a read, which takes no argument, with a pair means keys; so do a compare-and-set with
-  `[key [old new]]` or `[key old new]`, and a transaction with `[key steps]`.
+* An invocation whose value is not a pair means that pairs are plain values.
+* A read with a pair means that they are keyed, since a read takes no argument. So does a
+  compare-and-set with `[key [old new]]` or `[key old new]`, or a transaction with `[key steps]`.
 
-If no invocation tells, all have pairs, and those are taken as keys. The guess is reported.
+If no invocation is conclusive, all of them have pairs, which are read as keyed. The guess is
+reported.
 """
 
 from collections.abc import Iterator
@@ -75,7 +76,7 @@ def _bare(name: Any) -> Any:
 
 
 def split_keys(source: Source, events: Iterator[Event]) -> Iterator[Event]:
-    """Yield the events with their pairs split. Raises BadInput for one that needs a pair."""
+    """Yield the events with their pairs split. Raises BadInput if a required pair is missing."""
     for event in events:
         if event.key is not None:
             raise source.bad(f"expected [key value] and no other key, found {text(event.key)}")

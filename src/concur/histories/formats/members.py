@@ -1,4 +1,4 @@
-"""What all formats do about named processes, unknown members and missing values."""
+"""Handle named processes, unknown members and missing values, in the same way for all formats."""
 
 import re
 from collections.abc import Collection
@@ -23,7 +23,7 @@ RETURNS_VALUE = frozenset({
 
 TIMES_IGNORED = "times are ignored, since the first event has none"
 IGNORED_MAX = 20
-"""Unknown members that are reported by name."""
+"""The most unknown members that are reported by name."""
 NUMBER = re.compile(r"[0-9]{1,18}\Z")
 
 

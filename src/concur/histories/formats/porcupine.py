@@ -1,15 +1,15 @@
-"""Jepsen's histories as text: `history.txt`, and the etcd logs that come with Porcupine.
+"""Read Jepsen's text histories: `history.txt`, and the etcd logs that come with Porcupine.
 
     3	:invoke	:cas	[1 4]
     3	:info	:cas	[1 4]	:timeout
     INFO  jepsen.util - 3	:fail	:cas	[1 4]
 
-The columns are process, type, f, value and an optional error. There are no times, so file order
-decides. Jepsen prints an error as it is, which may take several lines. Lines of other loggers are
+The columns are process, type, f, value and an optional error. There are no times, so file order is
+used. Jepsen prints an error verbatim, possibly over several lines. Lines of other loggers are
 skipped and counted.
 
-In Porcupine's logs a failed compare-and-set without an error found another value, which is
-evidence: it gets the error `mismatch`, as in our own files.
+In Porcupine's logs, a failed compare-and-set without an error found another value. That is
+evidence, so it gets the error `mismatch`, as in Concur's own files.
 """
 
 import re

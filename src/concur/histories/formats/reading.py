@@ -1,4 +1,4 @@
-"""From events to a history, as long as there is room for it in memory."""
+"""Validate a stream of events and collect it into a history, within a memory limit."""
 
 import warnings
 from collections import deque
@@ -15,13 +15,13 @@ from concur.histories.history import Event, History
 from concur.histories.opaque import FileHistory
 
 PEEK_EVENTS_MAX = 1_000_000
-"""Events that are read ahead to find out what times and pairs mean: about 200 MB."""
+"""The most events that are read ahead to determine the meaning of times and pairs."""
 
 
 def admitted(source: Source, events: Iterable[Event]) -> Iterator[Event]:
-    """Yield the events, and raise BadInput at the first that breaks the rules of processes.
+    """Yield the events, and raise BadInput at the first that violates the `Rules` of processes.
 
-    If all have the same time, their positions in the file become their times.
+    If all events have the same time, their positions in the file become their times.
     """
     head, events = peeked(source, iter(events), lambda event, first: event.time != first.time)
     if head and head[-1].time == head[0].time and len({event.process for event in head}) > 1:
@@ -47,7 +47,7 @@ def peeked(
 ) -> tuple[list[Event], Iterator[Event]]:
     """Read ahead until `enough(event, first event)` holds, the file ends or a limit is reached.
 
-    Returns what was read, and all events from the start. `source.line` follows those as usual.
+    Returns the events read, and an iterator over all events that keeps `source.line` in step.
     """
     head: list[Event] = []
     held: deque[tuple[Event, int]] = deque()
@@ -66,7 +66,7 @@ def peeked(
 
 
 VALUES_BYTES_MAX = 2 << 30
-"""That all keys, values and errors of a history may take in memory."""
+"""The most memory that the keys, values and errors of one history may take."""
 
 
 def whole(source: Source, events: Iterator[Event], model: str = "") -> History:
@@ -87,7 +87,7 @@ def whole(source: Source, events: Iterator[Event], model: str = "") -> History:
 
 
 def fitting(events: Iterator[Event], events_max: int | None = None) -> Iterator[Event]:
-    """As many events as memory has room for, and one more; the others stay in `events`."""
+    """Yield events up to and including the first that exceeds the memory limit, or `events_max`."""
     room = VALUES_BYTES_MAX
     for event in islice(events, events_max):
         yield event
@@ -106,8 +106,7 @@ def _bytes(value: Any) -> int:
 
 
 def history_of(events: Iterable[Event], model: str = "") -> History:
-    """All events in memory: about 100 bytes for each. They must keep the rules, as `admitted`
-    ones do."""
+    """Collect events, which must obey the `Rules` of processes, into a history."""
     history = FileHistory(model)
     open_: dict[int, int] = {}
     for event in events:

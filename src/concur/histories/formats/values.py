@@ -1,7 +1,7 @@
-"""Convert between what EDN and JSON files contain and the values of a history.
+"""Convert between the contents of EDN and JSON files and the values of a history.
 
-Null, booleans, integers, strings and bytes are themselves, and sequences are tuples. Everything
-else becomes an `Opaque` in canonical JSON. What JSON lacks is an object of one member there:
+Null, booleans, integers, strings and bytes are unchanged, and sequences become tuples. Everything
+else becomes an `Opaque` in canonical JSON. Types that JSON lacks are objects with one member:
 `{"#uuid": "..."}` for a tagged value, `{"#symbol": "1/2"}` for a symbol, ratio or decimal, and
 `{"#map": [[1, 2]]}` for a map whose keys are not all strings or keywords.
 """

@@ -1,4 +1,4 @@
-"""A history file appears whole under its name, or not at all."""
+"""The base class of history writers, which replace their target file atomically."""
 
 import os
 import secrets
@@ -12,8 +12,9 @@ from concur.histories.history import Event
 
 
 class HistoryWriter:
-    """Writes events to a temporary file beside `path`, which replaces `path` when the block ends
-    without an exception. A subclass says how events become bytes.
+    """Write events to a temporary file that replaces `path` if the block ends without an error.
+
+    A subclass implements `encode`.
     """
 
     def __init__(self, path: str) -> None:
@@ -29,6 +30,7 @@ class HistoryWriter:
         raise NotImplementedError
 
     def write(self, events: Iterable[Event]) -> None:
+        """Append `events` to the file. Raises BadInput if they cannot be written."""
         try:
             for chunk in self.encode(events):
                 self._file.write(chunk)

@@ -1,21 +1,20 @@
-"""What the events of a history say to a model, before any checker looks at them.
+"""Normalise the events of a history for a model (*admission*), before any checker sees them.
 
-Tools differ in what they record of the same thing. All that depends on it is decided here, once,
-for all checkers:
+Tools record the same outcome in different ways. This module interprets them once, for all checkers:
 
-* **`fail`**: the operation did not happen. Usually that says nothing more and it is dropped, as in
-  Jepsen and Knossos. A compare-and-set that was refused *because the value differed* tells what was
-  not there, and is kept as *evidence*. It is a `cas` with the error `mismatch`: our recorders write
-  that, and the reader of Porcupine's logs of etcd does, where every failed compare-and-set is one.
-  It is evidence by its nature, whatever the options. In other histories the error says nothing of
-  it: a model with `failed_cas="evidence"` takes every failed compare-and-set for one. Of other
-  operations that failed no error says anything.
-* **Results that tools do not record** say nothing: null, or the value that was asked for, as the
-  `ok` of a write, add, push ... (`Model.unrecorded`). A compare-and-set with `ok` was done, unless
-  its value is false: then it found another value, which is evidence as above.
-* **What a model wants in other words**, like who holds a lock, is put so by its `admit`.
+* **`fail`** means that the operation did not happen, and it is usually dropped, as in Jepsen and
+  Knossos. A compare-and-set that failed *because the value differed* shows what the register did
+  not hold, and is kept as *evidence*. It is a `cas` with the error `mismatch`, which counts as
+  evidence under all options. Concur's recorders write that error, as does the reader of Porcupine's
+  etcd logs, in which every failed compare-and-set is a mismatch. For histories whose errors do not
+  give the cause, `failed_cas="evidence"` treats every failed compare-and-set as a mismatch. The
+  errors of other failed operations are ignored.
+* **Unrecorded results** carry no information: null or the argument as the `ok` value of a write,
+  add, push and so on (`Model.unrecorded`). A compare-and-set with `ok` succeeded, unless its value
+  is false, which is a mismatch.
+* **Model-specific rewrites**, such as naming the holder of a lock, are done by the model's `admit`.
 
-Admission changes neither order, times nor the numbers of events, so explanations stay true.
+Admission preserves the order, times and indices of events, so explanations match the original.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -29,7 +28,7 @@ MISMATCH = "mismatch"
 """The error of a compare-and-set that found another value."""
 
 BLIND = frozenset({"write", "put", "append", "delete", "add", "enqueue"})
-"""If their result is None it says nothing; tools record null for `ok`, or the value written."""
+"""Operations without a result. Tools record null or the argument as their `ok` value."""
 
 
 def identical(value: Any) -> Any:
@@ -37,19 +36,19 @@ def identical(value: Any) -> Any:
 
 
 class Admitted(History):
-    """A history in the words of the model that it is held against, which may be any."""
+    """A history after admission. Its values belong to the model and may have any type."""
 
     __slots__ = ()
     held = staticmethod(identical)
 
 
 def dropped(op: Event | Operation) -> bool:
-    """Whether its completion says that the operation did not happen, and no more."""
+    """Return whether the operation failed and its failure carries no information."""
     return op.type == "fail" and not (op.f == "cas" and op.error == MISMATCH)
 
 
 def admitted(history: History, specification: Specification) -> History:
-    """The history as `specification` understands it. Raises BadInput if it does not."""
+    """Return `history` normalised for `specification`. Raises BadInput for an unsupported event."""
     if isinstance(history, Admitted):
         return history
     whole: Callable[[History], Iterable[Event]] | None
@@ -73,7 +72,7 @@ def admitted(history: History, specification: Specification) -> History:
 
 
 def admitted_events(events: Iterable[Event], specification: Specification) -> Iterator[Event]:
-    """The same, event by event. Admitting twice is as good as once."""
+    """Normalise a stream of events, like `admitted`. Admission is idempotent."""
     words = _words(specification)
     if not words:
         yield from events
@@ -96,7 +95,7 @@ def _words(specification: Specification) -> frozenset[str]:
 
 
 def unrecorded(specification: Specification) -> Callable[[Operation], bool]:
-    """Tells of an operation that is ok whether its result says nothing."""
+    """Return a predicate for `ok` operations whose recorded result carries no information."""
     ask: Callable[[str, Any, Any], bool] | None = getattr(specification, "unrecorded", None)
     if ask is None:
         return _always_says
@@ -104,12 +103,12 @@ def unrecorded(specification: Specification) -> Callable[[Operation], bool]:
 
 
 def told_nothing(op: Operation) -> bool:
-    """Whether what is recorded of an operation that returns nothing is just that it returned."""
+    """Return whether `op` is a BLIND operation whose recorded result only acknowledges it."""
     return op.type == "ok" and op.f in BLIND and identity(op.result) in (None, identity(op.value))
 
 
 def agrees(specification: Specification, command: Any, op: Operation, result: Any) -> bool:
-    """Whether an operation that has an outcome can have had it, if `command` gave `result`."""
+    """Return whether the outcome recorded for `op` matches `result`, the result of `command`."""
     type_, value, error = specification.completion(command, result)
     if type_ != op.type:
         return False
@@ -123,9 +122,11 @@ def agrees(specification: Specification, command: Any, op: Operation, result: An
 def separate(
     specification: Specification, operations: Sequence[Operation], commands: Sequence[Any]
 ) -> bool:
-    """Whether keys name machines: the specification knows none, and the history has some.
+    """Return whether each key is a separate instance of the machine.
 
-    Of operations that happened, or may have, and say something (`relevant`)."""
+    That is the case if the history has keys and the specification has none. Pass only the relevant
+    operations (see `Relevant`).
+    """
     if getattr(specification, "keyed", False):
         return False
     return any(op.key is not None for op in operations) and all(

@@ -1,39 +1,38 @@
-"""In which states can a piece of a history have ended? All of them, for whoever goes on from there.
+"""Compute all states in which a piece of a history can end, for the streaming checker.
 
-**Ends of a piece.** A configuration is a state, which of the open operations are in the order
-already, and which of those without an outcome were used. We walk through the returns of the piece;
-before each, whatever is open is put into the order in all ways that let the next one return (Lowe,
-"Testing for linearizability", CCPE 29(4), 2017, in the form that keeps all configurations instead
-of the first that works, since all ends are wanted). Exchanging what leads to the same configuration
-costs nothing, because they are a set. An operation that leaves the state alone is put into the
-order as soon as its outcome fits.
+**End states.** A configuration consists of a state, the open operations that are already linearized
+(`done`), and the pending operations, those without an outcome, that were used (`used`). A walk
+visits the returns of the piece in order. Before each, it linearizes open operations in every way
+that allows that return. This is the algorithm of Lowe ("Testing for linearizability", CCPE 29(4),
+2017), except that it keeps all configurations instead of the first that works. Configurations form
+a set, so orders that lead to the same one are merged. An operation that does not change the state
+is linearized as soon as its outcome matches.
 
-**What never ends.** An operation without an outcome may take effect at any later time, so it stays
-with its object until it was used in every order there is; reads without one are dropped. There may
-be thousands, and they have more subsets than anybody can try. But one is worth using only if
-something notices. Say that a configuration covers another with the same state and the same
-operations done if it used no other operations without outcome: it can do whatever that one can.
-Only what nothing covers is kept, and what used few is looked at first. It follows:
+**Pending operations.** A pending operation may take effect at any later time, so it stays with its
+object until every order has used it; pending reads are dropped. There may be thousands, far too
+many to try all subsets. A configuration *covers* another with the same state and `done` if its
+`used` is a subset of the other's: it allows every continuation that the other does. The walk keeps
+only uncovered configurations, and expands those with the smallest `used` first. Three rules follow:
 
-* *Somebody must notice.* Let `p` have no outcome and be followed by `y`. If `y` has its outcome
-  without `p` as well and leads to the same state, the order without `p` covers this one. Whatever
-  could be observed before `p` has been put before it. So each is put just before what notices it,
-  in the same step, since no step ends with one.
-* *Nobody notices a write that is overwritten.* What leads to the same state wherever it is put, and
-  tells nothing, notices nothing. And what notices *it* can be looked up, by the state that it
-  leads to and the outcome there, among thousands of them. `OVERWRITE` says which commands these
-  are; other operations without outcome are tried one by one.
-* *Twins.* Of those with the same command, or that lead to the same state wherever they are put,
-  the one called first is used first: exchange them.
+* *A pending operation is used only if it is observed.* Let the pending `p` be followed by `y`. If
+  `y` has the same outcome and leads to the same state without `p`, the order without `p` covers
+  this one. Whatever could be observed before `p` is already linearized before it. So `p` is placed
+  directly before the operation that observes it, in the same step; no step ends with a pending
+  operation.
+* *An overwrite observes nothing.* It leads to the same state and result wherever it is placed. The
+  operations that observe *it* can be looked up by that state and their outcome in it, even among
+  thousands. `OVERWRITE` lists these commands; other pending operations are tried one by one.
+* *Twins are used in call order.* Twins have the same command, or lead to the same state wherever
+  they are placed, so they can be exchanged.
 
-Each of these arguments replaces a configuration by one that covers it, or exchanges equal ones, so
-they can be used together. What waits for an earlier operation of its process
-(`concur.histories.linearizability.timeline`) has no twins.
+Each rule replaces a configuration by one that covers it, or exchanges equivalent operations, so the
+rules can be combined. An operation that must wait for an earlier one of its process (see
+`timeline`) has no twins.
 
-**Rounding.** If operations without an outcome can take each other's place, what used few is still
-too much. A walk that rounds up keeps, when there are many ways to the same state, what *all* of
-them used: then more can happen than could, and what is wrong is wrong. One that rounds down keeps
-some of those that used fewest: what is right is right.
+**Rounding.** If pending operations can substitute for each other, even the minimal `used` sets are
+too many. A walk that rounds up replaces them by their intersection. That allows extra behaviours,
+so a violation that it finds is real. A walk that rounds down keeps only some of the smallest sets,
+so an order that it finds is real.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -58,29 +57,29 @@ OVERWRITE: dict[type, tuple[type, ...]] = {
     KeyValue: (Put, Delete),
     KvModel: (Put, Delete),
 }
-"""Of the machine: commands after which the state of the object (one key, if there are keys) is the
-same whatever it was before, and so is what they tell."""
+"""By machine type: the commands whose result and next state (of one key) do not depend on the
+previous state.
+"""
 
 LEAST_MAX = 16
-"""For one state, and the same operations done: with more ways of having got there, by other
-operations without an outcome, a walk rounds."""
+"""A walk rounds if one state and `done` have more minimal `used` sets than this."""
 SHOWN_MAX = 8
-"""Operations around what cannot be placed, and states before it, that an explanation lists."""
+"""The most concurrent operations, and the most states, that an anomaly lists."""
 
 Config = tuple[Any, frozenset[int], frozenset[int]]  # state's identity, done, used
-Found = dict[tuple[Any, frozenset[int]], list[frozenset[int]]]  # state and done -> least sets used
+Found = dict[tuple[Any, frozenset[int]], list[frozenset[int]]]  # (state, done) -> minimal used
 
 
 class OutOfBudget(Exception):
-    """Raised within one object; says what ran out."""
+    """The budget ran out while checking one object. The message names the resource."""
 
 
 class TooMany(Exception):
-    """Raised within a walk that was to end in a cut: not here."""
+    """The piece has too many configurations to be compacted here."""
 
 
 class Wrong(Exception):
-    """No order explains the object; the lines say why."""
+    """The object is not linearizable. `lines` describe the anomaly."""
 
     def __init__(self, lines: list[str]) -> None:
         super().__init__()
@@ -88,7 +87,7 @@ class Wrong(Exception):
 
 
 class States:
-    """The states of one object, each under a name that tells 1 from True."""
+    """The states of one object, each under a name that distinguishes 1 from True."""
 
     def __init__(self, machine: Specification) -> None:
         self.machine = machine
@@ -104,8 +103,7 @@ class States:
 
 
 class Walk:
-    """One walk through the returns of a piece. Entries are numbers: of the piece, then of the
-    operations without an outcome."""
+    """One pass over the returns of a piece. An *entry* is an operation's position in `piece`."""
 
     def __init__(
         self,
@@ -121,14 +119,14 @@ class Walk:
         self.spend = spend
         self.configs_max = configs_max
         self.rounds = rounds
-        self.exact = True  # there was no need to round
+        self.exact = True  # the walk has not rounded
         self.operations = [op for op, _ in piece]
         self.commands = [command for _, command in piece]
         self.entry = {op.index: entry for entry, op in enumerate(self.operations)}
         self.unrecorded = unrecorded(self.machine)
         numbers: dict[Any, int] = {}
-        self.asked = []  # for each entry, a number for its command ...
-        self.kind = []  # ... and one for command and outcome
+        self.asked = []  # for each entry, a number for its command
+        self.kind = []  # for each entry, a number for its command and outcome
         for op in self.operations:
             asked = op.f, identity(op.key), identity(op.value)
             self.asked.append(numbers.setdefault(asked, len(numbers)))
@@ -141,12 +139,16 @@ class Walk:
             overwrite
             and len({identity(self.machine.key(command)) for command in self.commands}) > 1
         ):
-            overwrite = ()  # the state is of several keys
+            overwrite = ()  # the state covers several keys
         self.overwrites = [type(command) in overwrite for command in self.commands]
         self.timeline = timeline
 
     def ends(self, starts: Iterable[Config]) -> list[Config]:
-        """Between pieces `used` has indices of events, which stay; within, it has entries."""
+        """Return the configurations that the piece can reach from `starts`, or raise `Wrong`.
+
+        In the argument and the result, `used` holds event indices, which are stable across pieces.
+        Within the walk it holds entries.
+        """
         calls, returns = self.timeline.calls, self.timeline.returns
         configs = [
             (state, done, frozenset(self.entry[index] for index in used))
@@ -177,11 +179,11 @@ class Walk:
         ]
 
     def step(self, configs: list[Config], target: int, open_: list[int]) -> list[Config]:
-        """All least configurations in which `target` is in the order, which then returns."""
+        """Return all minimal configurations after the return of `target`."""
         seen: Found = {}
         found: Found = {}
-        # (how many were used, a number to tell them apart, the configuration, and, if its last
-        # operation has no outcome and nothing noticed it yet, the state before that)
+        # A heap of (size of used, tie-breaker, configuration, earlier state). The earlier state
+        # precedes the last operation if that is pending and not yet observed; otherwise it is None.
         work: list[tuple[int, int, Config, Any]] = []
         for config in configs:
             heappush(work, (len(config[2]), len(work), self.settle(config, open_), None))
@@ -225,8 +227,10 @@ class Walk:
     def new(
         self, known: Found, state: Any, done: frozenset[int], used: frozenset[int]
     ) -> frozenset[int] | None:
-        """Add `used` unless a part of it is known; drop those that it is a part of. Returns what to
-        go on with, which may have been rounded."""
+        """Add `used` to the minimal sets, dropping its supersets, unless a subset is there.
+
+        Returns the set to continue with, which may be rounded, or None if it was not added.
+        """
         least = known.setdefault((state, done), [])
         if any(other <= used for other in least):
             return None
@@ -240,12 +244,12 @@ class Walk:
         return used
 
     def waits(self, entry: int, open_: list[int], done: frozenset[int]) -> bool:
-        """Whether the operation before it, of the same process, is not in the order yet."""
+        """Return whether the previous operation of the same process is not yet linearized."""
         earlier = self.timeline.before.get(entry)
         return earlier is not None and earlier in open_ and earlier not in done
 
     def settle(self, config: Config, open_: list[int]) -> Config:
-        """Put what leaves the state alone, and has that outcome, into the order."""
+        """Linearize every open observer whose outcome matches the current state."""
         state, done, used = config
         more = True
         while more:
@@ -263,7 +267,7 @@ class Walk:
         return op.type == "fail" or self.machine.read_only(self.commands[entry])
 
     def after(self, state: Any, entry: int) -> Any:
-        """The name of the next state; None if the outcome is not the one that was recorded."""
+        """Return the name of the next state; None if the outcome differs from the recorded one."""
         name = state, self.kind[entry]
         known = self.memo.get(name, self)
         if known is self:
@@ -296,10 +300,10 @@ class Walk:
 
 
 class _Pending:
-    """The operations without an outcome that were called, and which of them are worth using.
+    """The pending operations that have been called so far, indexed to find the useful ones.
 
-    Twins are in one list, the first called first. Lists of those that overwrite are known by the
-    state that they lead to, the others all have to be tried.
+    Twins share a list, in call order. Overwrites are indexed by the state that they lead to; all
+    other lists must be tried.
     """
 
     def __init__(self, walk: Walk) -> None:
@@ -308,7 +312,7 @@ class _Pending:
         self.leading_to: dict[Any, list[int]] = {}
         self.targets: list[Any] = []
         self.noticed: dict[Any, dict[Any, list[Any]]] = {}
-        self.looked_at: dict[Any, int] = {}  # so many of the targets
+        self.looked_at: dict[Any, int] = {}  # how many of `targets` each table in `noticed` covers
 
     def add(self, entry: int, state: Any) -> None:
         walk = self.walk
@@ -327,8 +331,11 @@ class _Pending:
     def worth_using(
         self, used: frozenset[int], left: Sequence[int], overwriting: bool
     ) -> Iterator[int]:
-        """`left`: what is open and may come next. What overwrites is not asked for just after
-        another that nothing noticed yet: it would not notice it either."""
+        """Yield the pending entries to try next. `left` are the open entries that may follow.
+
+        `overwriting` is False directly after a pending operation that has not been observed, since
+        an overwrite would not observe it either.
+        """
         others = [_first(twins, used) for twins in self.others.values()]
         tried = [entry for entry in others if entry is not None]
         if overwriting and self.targets:
@@ -343,8 +350,10 @@ class _Pending:
         yield from tried
 
     def noticing(self, entry: int) -> list[Any]:
-        """In which of the states that something leads to, wherever it is put, the entry has its
-        outcome; without one, which of them it changes."""
+        """Return the states in `targets` in which `entry` has its recorded outcome.
+
+        For a pending entry, return those that it changes.
+        """
         walk = self.walk
         op = walk.operations[entry]
         told = op.type == "ok" and not walk.unrecorded(op) and not told_nothing(op)

@@ -1,13 +1,13 @@
-"""Seeing early that a read cannot be explained any more.
+"""Prune search states from which a later result can no longer be produced.
 
-A search notices a wrong order only when a later read is refused, and until then it tries all the
-orders of what is open. With appends of different values nearly every order is a state of its own,
-so that the memo does not help: ten open appends are ten factorial orders. But the read tells
-their order. A lookahead answers, for the state a search is in, the value that the next read to
-return has seen, and the commands that may still come before that read: can that be?
+The search detects a wrong order only when a later read does not match, and until then it tries
+every order of the open operations. With appends of distinct values, nearly every order gives a
+distinct state, so memoisation does not help: ten open appends have 10! orders. The read, however,
+reveals their order. A `Lookahead` takes the current state, the result of the next read to return,
+and the commands that may still precede that read, and returns whether the result is still possible.
 
-In a queue it is what takes the values out that tells in which order they went in. A `Prospect`
-knows all of the history and answers, for a state alone, whether what is in it can still come out.
+In a queue, the dequeues reveal the order of the enqueues. A `Prospect` is built from the whole
+history and decides, from a state alone, whether its contents can still be dequeued as recorded.
 """
 
 from collections import Counter
@@ -20,17 +20,17 @@ from concur.machines.kv import Append, Cas, Delete, Get, KeyValue, Put
 from concur.machines.queue import Dequeue, Enqueue, Items, Queue, QueueCommand
 
 Lookahead = Callable[[Any, Any, Any, Iterable[Any]], bool]
-"""(state, reading command, what it returned, commands that may precede it) -> False if hopeless."""
+"""(state, read command, its result, commands that may precede it) -> False if impossible."""
 
 
 def kv_hopeful(
     state: Any, reading: Any, wanted: Scalar, available: Iterable[Any], absent: Scalar = None
 ) -> bool:
-    """For commands on one key of `KeyValue`; absent keys read as `absent`.
+    """The lookahead for one key of `KeyValue`. Absent keys read as `absent`.
 
-    Take any way from here to the value wanted. If nothing on it sets the value outright, its first
-    change is an append to what is there now, and the result is a prefix of what is wanted. Else
-    the last command that sets it sets it to what is wanted or a prefix of that.
+    Consider any sequence of commands that leads to `wanted`. If none of them overwrites the value,
+    the first change is an append to the current value, which gives a prefix of `wanted`. Otherwise
+    the last overwrite sets `wanted` or a prefix of it.
     """
     if type(reading) is not Get:
         return True
@@ -56,7 +56,7 @@ def kv_hopeful(
 
 
 def _extends(wanted: Scalar, start: Scalar) -> bool:
-    """Whether appends can make `wanted` of `start`; None is absent, to which one can append."""
+    """Return whether appends can turn `start` into `wanted`. None is an absent key."""
     if start is None:
         return wanted is None or isinstance(wanted, str | bytes)
     if isinstance(start, str):
@@ -67,52 +67,55 @@ def _extends(wanted: Scalar, start: Scalar) -> bool:
 
 
 LOOKAHEADS: dict[type, Lookahead] = {KeyValue: kv_hopeful}
-"""For the objects of these machines, one key each."""
+"""Lookaheads by machine type. Each applies to the operations on one key."""
 
 
 class Fact(NamedTuple):
-    """What is known of one operation of the object: entry `entry` of the search."""
+    """One operation of the object, as a prospect sees it. `entry` is its number in the search."""
 
     entry: int
     command: Any
     type: str  # ok, info, or fail
     result: Any
     opened: int
-    """How many operations had returned before it was called."""
+    """The number of returns before its call."""
     returned: int
-    """The number of its own return; -1 if it never did."""
+    """The number of its own return; -1 if it never returned."""
 
 
 class Prospect(Protocol):
-    """What the whole history says about what may be in a state."""
+    """A test of states that is derived from the whole history."""
 
     due: Sequence[int]
-    """For each entry: the number of the return before which the order must have it, because
-    something returned then that needs it."""
+    """For each entry, the number of the first return that depends on it. The entry must be
+    linearized before that return.
+    """
 
     def look(self, state: Any) -> tuple[int, int]:
-        """An entry that no order from this state on can explain, or -1; and: operations that are
-        due earlier than this number must be in the order by now."""
+        """Return an entry that no continuation from `state` can explain (or -1), and a bound.
+
+        Every entry whose `due` is below the bound must already be linearized.
+        """
         ...
 
 
 class QueueProspect:
-    """For one queue: values come out in the order in which they went in.
+    """The prospect of one FIFO queue.
 
-    Let `a` be before `b` in the queue. `b` is taken out only after `a` has been; so there is no
-    hope if the dequeue of `b` returned before that of `a` was called, or if nothing ever takes `a`
-    out and something does take `b`. And if the dequeue of `a` returned before that of `b` was
-    called, then `b` must not go in while `a` has not.
+    If `a` is ahead of `b` in the queue, `b` is dequeued only after `a`. So the state is impossible
+    if the dequeue of `b` returned before that of `a` was called, or if `b` is dequeued and `a`
+    never is. Likewise, if the dequeue of `a` returned before that of `b` was called, `b` must not
+    be enqueued before `a`.
 
-    This argues about values that went in once and came out at most once, as far as anybody knows,
-    so that it is clear which operation is which; the others, and those that a dequeue without an
-    outcome may have taken, are passed over.
+    The argument covers only values that were enqueued once and are recorded as dequeued at most
+    once, so that their operations can be matched. It skips the other values, and those that a
+    dequeue without an outcome may have removed.
     """
 
     def __init__(self, facts: Sequence[Fact]) -> None:
         put = Counter(identity(f.command.value) for f in facts if type(f.command) is Enqueue)
         taken: dict[Any, list[Fact]] = {}
-        self._lost = False  # a value, perhaps
+        self._lost = False  # whether a dequeue without an outcome may have removed a value
         for fact in facts:
             if type(fact.command) is Dequeue:
                 if fact.type == "info":
@@ -132,7 +135,7 @@ class QueueProspect:
         self.due: Sequence[int] = due
 
     def look(self, state: Any) -> tuple[int, int]:
-        latest_call = 0  # of the dequeues of what is in the queue
+        latest_call = 0  # among the dequeues of the values in the queue
         for items in state.values():
             assert isinstance(items, Items)
             behind = 0
@@ -152,13 +155,15 @@ class QueueProspect:
 
 
 PROSPECTS: dict[type, Callable[[Sequence[Fact]], Prospect]] = {Queue: QueueProspect}
-"""For the objects of these machines, one key each."""
+"""Prospects by machine type. Each applies to the operations on one key."""
 
 
 def found_it_empty(command: QueueCommand, type_: str, result: Any) -> bool:
-    """A dequeue that was told that there is nothing leaves the queue as it is."""
+    """Return whether this is a dequeue that found the queue empty, and so changed nothing."""
     return type(command) is Dequeue and type_ == "ok" and result is None
 
 
 OBSERVERS: dict[type, Callable[[Any, str, Any], bool]] = {Queue: found_it_empty}
-"""(command, type of the outcome, result) -> it changed nothing, although the command might have."""
+"""By machine type: (command, outcome type, result) -> True if a mutating command changed
+nothing.
+"""

@@ -1,7 +1,7 @@
-"""Several machines as one: what a history is held against if their operations depend on each other.
+"""Combine several instances of a machine into one specification.
 
-Linearizability is local, so each machine is usually checked alone. Where two processes go on in the
-same instant (`concur.histories.linearizability.timeline`) it is not, and all are searched at once.
+Linearizability is local, so each instance is normally checked alone. Locality fails at entangled
+instants (see `timeline`), and then all instances are searched together.
 """
 
 from collections.abc import Sequence
@@ -13,15 +13,14 @@ from concur.histories.linearizability.specification import Specification
 
 
 class Addressed(NamedTuple):
-    """A command for the machine of that number."""
+    """A command for the instance with the number `machine`."""
 
     machine: int
     command: Any
 
 
 class Product:
-    """The specification of several machines of one kind, told apart by the keys of operations. A
-    state has that of each machine."""
+    """One instance of a machine for each key of the operations. A state is a tuple of theirs."""
 
     def __init__(self, one: Specification, operations: Sequence[Operation]) -> None:
         self.one = one
@@ -30,7 +29,7 @@ class Product:
         self.name = f"several of {one.name}"
 
     def __getattr__(self, name: str) -> Any:
-        """What a specification may have besides: which outcomes say nothing."""
+        """Delegate optional methods of the specification, such as `unrecorded`."""
         if name in ("one", "observes"):
             raise AttributeError(name)
         return getattr(self.one, name)

@@ -1,8 +1,7 @@
-"""The operations of a history that say something, and what they are to the specification.
+"""Select the operations that constrain a linearization, and translate them into commands.
 
-What did not happen says nothing, nor does an observer without an outcome. All that is asked of the
-others together (do their keys name machines?) is asked of these, by whoever finds an order and
-whoever checks it again.
+Dropped failures and reads without an outcome constrain nothing. The checker and the certificate
+verifier both use this selection, so they agree on whether keys are separate machines.
 """
 
 from collections.abc import Sequence
@@ -15,14 +14,17 @@ from concur.histories.linearizability.specification import Specification
 
 
 class Relevant:
-    """`operations` with their `commands` and `numbers` in the history. `several`: every key names a
-    machine of its own. Raises BadInput for an operation that is none of the machine's."""
+    """The relevant `operations`, with their `commands` and their `numbers` in the history.
+
+    `several` is True if each key is a separate instance of the machine. Raises BadInput for an
+    operation that the machine does not define.
+    """
 
     def __init__(self, operations: Sequence[Operation], machine: Specification) -> None:
         self.operations: list[Operation] = []
         self.commands: list[Any] = []
         self.numbers: list[int] = []
-        observing: dict[Any, Any] = {}  # commands of which there are many
+        observing: dict[Any, Any] = {}  # a cache of commands without an argument, which repeat
         for number, op in enumerate(operations):
             if op.type == "fail" and dropped(op):
                 continue

@@ -1,47 +1,44 @@
-"""Linearizability against any specification: a search for an order, made as small as possible.
+"""Search for a linearization of a history under any sequential specification.
 
-The search is that of Wing and Gong ("Testing and verifying concurrent objects", JPDC 17, 1993) in
-the just-in-time form of Lowe ("Testing for linearizability", CCPE 29(4), 2017), with a memo of what
-was tried. It is exponential in the worst case, since the problem is NP-complete; the budget bounds
-it, and the answer then is "unknown".
+The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", JPDC 17, 1993)
+in the just-in-time form of Lowe ("Testing for linearizability", CCPE 29(4), 2017), with
+memoisation. The problem is NP-complete and the worst case is exponential, so a budget bounds the
+search; beyond it the verdict is "unknown".
 
-**Configurations.** Walk through the returns in order of time. Before return number `p` a
-configuration is `(p, done, used, state)`: `done` are those of the operations now open that are
-already in the order (operations that returned earlier all are), `used` the same for operations
-without a known outcome, `state` what the machine is then in. Operations are put into the order only
-to let the next return happen: if operation `x` returns next and is not done, we look for sequences
-of open operations that end in `x`, short ones first. `done` has a bit per open operation, and bits
-are reused once an operation has returned, so a bit set is as wide as the history is concurrent and
-not as long as the history. Where nothing is open, `done` is 0, and what the memo carries across is
-just the set of states in which everything before can have ended: such quiescent points cut the
-search into pieces without further ado.
+**Configurations.** The search visits the returns in time order. Before return number `p`, a
+configuration is `(p, done, used, state)`. `done` is the set of open operations that are already
+linearized (all that returned earlier are), `used` is the same for pending operations (those without
+an outcome), and `state` is the machine's state. Operations are linearized only to allow the next
+return: if `x` returns next and is not done, the search tries sequences of open operations that end
+in `x`, shortest first. `done` has one bit per open operation, and a bit is reused after the return,
+so its width is the history's concurrency and not its length. When no operation is open, `done` is 0
+and the memo holds only the possible states, so quiescent points split the search into independent
+pieces.
 
-**What need not be tried.** Say that configuration A covers B if p and state agree and A has at
-least the open operations done that B has, and of those that B did not need as many pending ones
-left. Any order that completes B also completes A. So B is dropped whenever A is tried:
+**Pruning.** Configuration A *covers* B if they have the same `p` and state, A has done at least the
+open operations that B has, and A has at least as many pending operations left. Any order that
+completes B also completes A, so B is dropped whenever A is tried.
 
-* *Observers at once.* An operation that cannot change the state (a read, or a refused
-  compare-and-set) is put into the order as soon as its outcome fits. In an order that has it later,
-  it can be moved here: it was called already, and nobody can tell.
-* *Pending operations only if they matter.* Reads without an outcome are left out from the start. A
-  pending operation that leaves the state as it is, is not used, nor is one after which every
-  operation of the object is refused, or leads where it leads without, or observes what it
-  observes without (a lost write of a value that nobody read). If one is used, no observer
-  fits in between, and the next operation leads to the same state without it, that path is dropped:
-  the configuration without it covers it. The memo keeps for each (p, done, state) only the
-  smallest sets `used`. Each argument replaces a configuration by one with fewer pending operations
-  used, so they cannot go round in a circle.
-* *Twins in order.* Of open operations with equal command and outcome, only the one that returns
-  first is tried; of pending ones with equal command only the first called: exchange them.
-* *No idle anticipation.* If `y` was put before the returning `x` and no observer saw what was
-  between, but `x` then `y` is allowed and leads to the same state, `y` can wait.
+* *Observers first.* An operation that cannot change the state (a read or a failed compare-and-set)
+  is linearized as soon as its outcome matches. In an order that has it later, it can be moved here:
+  it has been called, and it affects no other operation.
+* *Pending operations only if they matter.* Pending reads are excluded from the start. A pending
+  operation is not used if it leaves the state unchanged, or if every operation of the object is
+  rejected after it, or has the same effect or observation as without it (a lost write of a value
+  that was never read). A path is also dropped if it uses a pending operation, no observer follows,
+  and the next operation reaches the same state without it. For each (p, done, state), the memo
+  keeps only minimal `used` sets. Each rule replaces a configuration by one that used fewer pending
+  operations, so the rules cannot be circular.
+* *Twins in order.* Among open operations with the same command and outcome, only the first to
+  return is tried. Among pending operations with the same command, only the first called is tried.
+  Twins can be exchanged in any order.
+* *No needless anticipation.* If `y` is placed before the returning `x` with no observer in between,
+  and `x` then `y` is allowed and reaches the same state, `y` can wait.
+* *Lookahead.* If the machine has a lookahead or a prospect (see `lookahead`), states that the next
+  read or the later dequeues rule out are dropped.
 
-* *No state that the next read rules out*, or out of which not everything can come that did, if the
-  machine has a `concur.histories.linearizability.lookahead`.
-
-At entangled instants (`concur.histories.linearizability.timeline`) an operation has to wait for an
-earlier one of its process as well. Twins and anticipation exchange operations, which is not sound
-then: they are off.
+At entangled instants (see `timeline`), an operation must also wait for the previous one of its
+process. Exchanging operations is then unsound, so the twin and anticipation rules are disabled.
 """
 
 from bisect import insort
@@ -61,44 +58,46 @@ from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision
 
 REMEMBERED_MAX = 2_000_000
-"""Configurations that are remembered, some 300 bytes each: the budget in memory."""
+"""The memory budget, in stored configurations of about 300 bytes each."""
 
 CLOCK_STEPS = 128
-"""The wall clock is read once in so many expansions."""
+"""The wall clock is read once in this many steps."""
 SHOWN_MAX = 12
-"""How many concurrent operations, and how many states, an explanation lists."""
+"""The most concurrent operations, and the most states, that an anomaly lists."""
 
 KINDS_MAX = 200
-"""With more kinds of operations, finding out whether one could tell two states apart costs more
-than it saves."""
+"""With more kinds of operations, testing whether two states are indistinguishable costs more than
+it saves.
+"""
 
 HELD_MAX = 2_000_000
-"""So many open operations are remembered, of all returns together, which takes 16 MB; then we
-forget them all. A thousand clients have a thousand of them before each return."""
+"""The cache of windows is cleared when it holds this many entries (16 MB). With a thousand clients,
+each window has a thousand.
+"""
 
 _ACK = 0
 _REFUSED = -1  # no successor
 
 Config = tuple[int, int, int, int]  # p, done, used, state
-Path = tuple[Any, int] | None  # operations put into the order, the last one first
+Path = tuple[Any, int] | None  # a linked list of linearized operations, latest first
 
 
 class OutOfBudget(Exception):
-    """Raised inside the search when steps, seconds or memory run out; says which."""
+    """The search ran out of steps, time or memory. The message names the resource."""
 
 
 class Window(NamedTuple):
-    """What is open before a return, in order of return. (Indexed by whether it is an observer.)"""
+    """The operations that are open before a return, in return order. Index it by `is observer`."""
 
     changers: list[int]
     watchers: list[int]
 
 
 class Search:
-    """One search over one object (or over the whole history).
+    """A search over one object, or over the whole history.
 
-    `entries` are positions in `operations` and `commands`; leave out what did not happen and reads
-    without an outcome. `steps` counts configurations expanded and successors tried.
+    `entries` are positions in `operations` and `commands`, and must exclude dropped failures and
+    pending reads. `steps` counts the configurations expanded and the successors tried.
     """
 
     def __init__(
@@ -165,10 +164,10 @@ class Search:
                 strict=True,
             )
             self._prospect = prospects([Fact(*fact) for fact in facts])
-        self._looked: dict[int, tuple[int, int]] = {}  # at states, by the prospect
+        self._looked: dict[int, tuple[int, int]] = {}  # the prospect's result for each state
 
     def _layout(self, calls: list[int], returns: list[int], ops: list[Operation]) -> None:
-        """Give every operation a bit, and number the returns."""
+        """Assign a bit to every operation, and number the returns."""
         self._bit = [0] * len(ops)
         self._return = [-1] * len(ops)  # number of the return; -1 if pending
         self._returning: list[int] = []
@@ -216,18 +215,19 @@ class Search:
             twins[kind] = twins.get(kind, 0) | 1 << number
         self._pending_twins = list(twins.values())  # equal pending operations, as sets of bits
         self._windows: list[Window | None] = [None] * len(self._returning)
-        self._held = 0  # operations in all of them
-        self._at, self._now = 0, Window([], [])  # the last one asked for
+        self._held = 0  # entries in all cached windows
+        self._at, self._now = 0, Window([], [])  # the latest window requested
         self._returning.append(-1)  # a sentinel after the last return
         self._open_from(0, self._called[0] if self._called else 0)
 
     def _window(self, p: int) -> "Window":
-        """What is open before return `p`: `_now`, moved there return by return.
+        """Return the operations that are open before return `p`, and cache them.
 
-        That is never far, other than where the search has gone step by step itself."""
+        Moves `_now` there one return at a time, which is never further than the search has moved.
+        """
         while self._at < p:
             gone = self._returning[self._at]
-            del self._now[self._observer[gone]][0]  # of all that were open it returns first
+            del self._now[self._observer[gone]][0]  # it returns first of all open ones
             self._at += 1
             self._open_from(self._called[self._at - 1], self._called[self._at])
             self._tick()
@@ -253,7 +253,7 @@ class Search:
                 insort(self._now[self._observer[entry]], entry, key=self._return.__getitem__)
 
     def run(self, steps_max: int, deadline: float) -> Decision:
-        """Decide. `deadline` is a time of `perf_counter`. Raises OutOfBudget."""
+        """Run the search until `deadline`, a `perf_counter` time. Raises OutOfBudget."""
         self._steps_max = steps_max
         self._deadline = deadline
         self._clock = 0
@@ -291,7 +291,7 @@ class Search:
         return Decision(self._explain(deepest, blocked))
 
     def _order(self, paths: list[Path]) -> list[int]:
-        """The order found, as positions: what was put to get on, and what could be observed."""
+        """Replay `paths` and return the linearization, observers included, as positions."""
         self._deadline = inf
         order: list[int] = []
         (p, done, used, state), _ = self._settle(0, 0, 0, self._machine.initial, order)
@@ -312,7 +312,7 @@ class Search:
         return [self._position[entry] for entry in order]
 
     def _orders(self, start: Config) -> Iterator[tuple[Config, Path]]:
-        """All configurations in which the next return has happened, fewest operations first."""
+        """Yield the configurations after the next return, fewest linearized operations first."""
         p = start[0]
         x = self._returning[p]
         x_bit, x_command, x_accepts = self._bit[x], self._command[x], self._accepts[x]
@@ -375,7 +375,7 @@ class Search:
                     queue.append((*config[1:], (path, y), *step))
 
     def _unseen(self, state: int, target: int) -> bool:
-        """Whether whatever `target` allows, `state` allows as well, with nothing to tell them."""
+        """Return whether `state` allows all that `target` does, with the same effects."""
         known = self._unseen_pairs.get((state, target))
         if known is None:
             known = len(self._samples) <= KINDS_MAX
@@ -398,7 +398,7 @@ class Search:
         target: int,
         idle: bool,
     ) -> bool:
-        """Whether `last`, put just before the returning operation, was not needed there."""
+        """Return whether `last`, placed just before the returning operation, can be deferred."""
         without = self._machine.after(earlier, x_command, x_accepts)
         if without < 0:
             return False
@@ -409,9 +409,10 @@ class Search:
     def _settle(
         self, p: int, done: int, used: int, state: int, order: list[int] | None = None
     ) -> tuple[Config, bool]:
-        """Put every observer that fits into the order and let all returns that can, happen.
+        """Linearize every observer that matches, and advance past all returns that are done.
 
-        Also tells whether an observer was put; `order` is told which.
+        Returns the new configuration and whether any observer was linearized. Appends those
+        observers to `order`, if given.
         """
         after = self._machine.after
         returning, bits = self._returning, self._bit
@@ -436,12 +437,12 @@ class Search:
         return (p, done, used, state), observed
 
     def _waits(self, entry: int, p: int, done: int) -> bool:
-        """Whether an earlier operation of the same process must come first and has not."""
+        """Return whether the previous operation of the same process is not yet linearized."""
         earlier = self._before[entry]
         return earlier >= 0 and self._return[earlier] >= p and not done & self._bit[earlier]
 
     def _new(self, config: Config) -> bool:
-        """Note `config` as tried, unless it or one that covers it was."""
+        """Record `config` as tried. Return False if it is pruned, or covered by an earlier one."""
         p, done, used, state = config
         if self._lookahead and not self._hopeful(p, done, used, state):
             return False
@@ -457,7 +458,7 @@ class Search:
         return True
 
     def _hopeful(self, p: int, done: int, used: int, state: int) -> bool:
-        """Whether the next read to return may still see what it saw."""
+        """Return whether the next read to return can still have its recorded result."""
         assert self._lookahead is not None
         if p == len(self._next_read):
             return True
@@ -490,7 +491,7 @@ class Search:
         return False
 
     def _promising(self, p: int, done: int, used: int, state: int) -> bool:
-        """Whether everything that came out later can still come out of this state."""
+        """Return whether the later dequeues are still possible from this state."""
         prospect = self._prospect
         assert prospect is not None
         known = self._looked.get(state)
@@ -527,7 +528,9 @@ class Search:
             raise OutOfBudget("time")
 
     def _explain(self, p: int, blocked: list[Config]) -> list[str]:
-        """Everything before return `p` has an order, and no such order lets it happen."""
+        """Describe the violation: the prefix before return `p` is linearizable, but no longer one
+        is.
+        """
         self._deadline = inf
         x = self._returning[p]
         lines = [
@@ -557,7 +560,9 @@ class Search:
 
 
 class _Transitions:
-    """The machine with states, commands and outcomes as small integers, and each step cached."""
+    """The machine with states, commands and outcomes interned as integers, and transitions
+    cached.
+    """
 
     def __init__(self, specification: Specification, tell_bools_apart: bool) -> None:
         self._specification = specification
@@ -586,7 +591,7 @@ class _Transitions:
         return self._specification.read_only(self._commands[command])
 
     def accepts(self, op: Operation) -> frozenset[int] | None:
-        """The outcomes that agree with what was recorded; None if any does."""
+        """Return the outcomes that match the record of `op`; None if all do."""
         if op.type == "info" or self._unrecorded(op):
             return None
         if told_nothing(op):
@@ -594,7 +599,7 @@ class _Transitions:
         return frozenset((self._outcome(op.type, op.result, op.error),))
 
     def after(self, state: int, command: int, accepts: frozenset[int] | None) -> int:
-        """The next state, or a negative number if the outcome contradicts the record."""
+        """Return the next state, or a negative number if the outcome contradicts the record."""
         step = self._steps.get((state, command))
         if step is None:
             step = self._step(state, command)

@@ -1,14 +1,14 @@
-"""What a checker needs of a machine: the machine is the sequential specification.
+"""`Specification`: the interface of the sequential model against which a history is checked.
 
-Any `concur.machines.Machine` is one. It is stated here structurally, so that whoever checks the
-history of another database can bring a specification that is no replicated machine.
+Every `concur.machines.Machine` implements it. It is a structural protocol, so a model of another
+database need not be a replicated state machine.
 """
 
 from typing import Any, Protocol
 
 
 class Specification(Protocol):
-    """States are hashable values; nothing here has side effects."""
+    """A sequential specification. States are hashable values, and no method has side effects."""
 
     @property
     def name(self) -> str: ...
@@ -16,27 +16,27 @@ class Specification(Protocol):
     def initial(self) -> Any: ...
 
     def apply(self, state: Any, command: Any, /) -> tuple[Any, Any]:
-        """The state and the result after `command`. One that raises changes nothing."""
+        """Return the next state and the result. A command that raises changes nothing."""
         ...
 
     def read_only(self, command: Any, /) -> bool: ...
 
     def key(self, command: Any, /) -> Any:
-        """The object that `command` touches; None if it touches all of them."""
+        """Return the object that `command` touches; None if it touches all of them."""
         ...
 
     def command(self, f: str, key: Any, value: Any, /) -> Any:
-        """The command that an invoke event stands for. Raises BadInput if there is none."""
+        """Return the command for an invoke event. Raises BadInput if there is none."""
         ...
 
     def event(self, command: Any, /) -> tuple[str, Any, Any]:
-        """f, key and value of the invoke event of `command`."""
+        """Return the f, key and value of the invoke event of `command`."""
         ...
 
     def completion(self, command: Any, result: Any, /) -> tuple[str, Any, str | None]:
-        """Type, value and error of the event that reports `result`."""
+        """Return the type, value and error of the event that reports `result`."""
         ...
 
     def snapshot(self, state: Any, /) -> bytes:
-        """An encoding that tells all states apart, also those that Python calls equal."""
+        """Return an encoding that distinguishes all states, even those that Python equates."""
         ...

@@ -1,20 +1,22 @@
-"""The real-time order of a history: which operation certainly ended before which began.
+"""Compute the real-time order of a history: which operations returned before others were called.
 
-An operation is a closed interval from call to return, and events at the same time are concurrent:
-`a` precedes `b` only if it returned strictly before `b` was called. Within one process the file's
-order holds even at equal times. We turn times into ranks, all different, so that the checkers
-compare integers: `a` precedes `b` iff `returns[a] < calls[b]`.
+An operation is a closed interval from call to return, and events with equal times are concurrent:
+`a` precedes `b` only if it returned strictly before `b` was called. Within one process, file order
+holds even at equal times. Times are converted to distinct integer ranks, so that `a` precedes `b`
+iff `returns[a] < calls[b]`.
 
-At one instant all calls come first and all returns last. A process that returns and calls again
-in that same instant needs them the other way round; its events go in the middle. That is exact as
-long as only one process does so in an instant. If two do (`a` then `b`, and `c` then `d`), no
-ranks can say that `a` precedes `b` and `c` precedes `d` while `a`, `d` and `c`, `b` are
-concurrent: it is no interval order, and then even Herlihy and Wing's locality theorem fails (each
-key alone may be linearizable and the whole not). Such instants are `entangled`, and there are two
-approximations. `strict` keeps the file's order among the events concerned, which only adds
-precedences: whatever it finds valid is valid. `loose` forgets that order, which only drops some:
-whatever it finds invalid is invalid. If they disagree, the exact order is `loose` together
-with `before`, checked on the whole history at once.
+Within an instant, calls rank first and returns last. A process that returns and calls again in the
+same instant needs the opposite order, so its events rank in the middle. That is exact if at most
+one process does so per instant. If two do (`a` then `b`, and `c` then `d`), no ranks can express
+that `a` precedes `b` and `c` precedes `d` while `a`, `d` and `c`, `b` are concurrent. The order is
+not an interval order, and Herlihy and Wing's locality theorem fails: each key may be linearizable
+while the whole history is not.
+
+Such instants are *entangled*, and there are two approximations. `strict` keeps the file order of
+the events concerned. It only adds precedences, so a history that is valid under it is valid.
+`loose` ignores that order. It only removes precedences, so a history that is invalid under it is
+invalid. If they disagree, the exact order is `loose` plus `before`, checked on the whole history at
+once.
 """
 
 from collections.abc import Sequence
@@ -24,15 +26,14 @@ from operator import gt
 from concur.histories.history import Operation
 
 NEVER = 1 << 62
-"""The rank of a return that never comes."""
+"""The return rank of an operation that never returns."""
 
 
 class Timeline:
-    """Ranks of call and return for each operation, by position in `operations`.
+    """The ranks of each operation's call and return, indexed by its position.
 
-    `before` gives, for an operation that its process called in the very instant in which its
-    earlier one returned, the position of that earlier one (only where `calls` and `returns` do not
-    show it).
+    `before` maps an operation to the previous one of its process, if that returned in the instant
+    of the call and the ranks do not show their order.
     """
 
     def __init__(
@@ -45,7 +46,7 @@ class Timeline:
 
 
 def strict(operations: Sequence[Operation]) -> Timeline:
-    """All of the real-time order, and a little more at entangled instants."""
+    """Return the real-time order, with extra precedences at entangled instants."""
     timeline = _as_recorded(operations)
     if timeline is not None:
         return timeline
@@ -55,8 +56,11 @@ def strict(operations: Sequence[Operation]) -> Timeline:
 
 
 def _as_recorded(operations: Sequence[Operation]) -> Timeline | None:
-    """With the numbers of the events for ranks; None if these are not in order of time, with calls
-    before returns in the same instant. Most histories are, and sorting is half of the work."""
+    """Use event indices as ranks, or return None if they are not in rank order.
+
+    Most histories are already in time order, with calls before returns within an instant. This
+    avoids the sort.
+    """
     last = max((op.return_index or op.index for op in operations), default=-1)
     times: list[int | None] = [None] * (last + 1)
     returns = []
@@ -75,7 +79,7 @@ def _as_recorded(operations: Sequence[Operation]) -> Timeline | None:
 
 
 def loose(operations: Sequence[Operation]) -> Timeline:
-    """The real-time order without what only `before` tells, at entangled instants."""
+    """Return the real-time order, with the precedences of entangled instants only in `before`."""
     chained, before = _chains(operations)
     crowd: dict[int, int] = {}
     for _, time in chained:
@@ -90,7 +94,10 @@ def loose(operations: Sequence[Operation]) -> Timeline:
 
 
 def _chains(operations: Sequence[Operation]) -> tuple[set[tuple[int, int]], dict[int, int]]:
-    """Which processes return and call again in which instants, and between which operations."""
+    """Find where a process returns and calls again in one instant.
+
+    Returns the (process, time) pairs, and a map from each later operation to the earlier one.
+    """
     chained: set[tuple[int, int]] = set()
     before: dict[int, int] = {}
     last: dict[int, int] = {}
