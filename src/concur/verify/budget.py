@@ -1,7 +1,7 @@
-"""How much an exploration may take, and what tells it in time that this is used up.
+"""Limit the time, states and memory of a search, and report its progress.
 
-Seconds, states and bytes are looked at between states, and not at each: the `Meter` learns how many
-states pass in a twentieth of a second and lets itself be asked after so many.
+Reading the clock and the memory use after every state would be slow. `Meter` estimates how many
+states are expanded in 50 ms and has the search check that often.
 """
 
 import os
@@ -13,19 +13,25 @@ from typing import Literal, NamedTuple
 import msgspec
 
 CHECK_EVERY_S = 0.05
-"""How often the clock and the memory are looked at."""
+"""The target interval between checks of the clock and the memory use."""
 SHOW_EVERY_S = 0.25
-"""How often progress is told."""
+"""The minimum interval between progress reports."""
 
 StoppedBy = Literal["", "seconds", "states", "memory", "interrupted", "disk", "lost process"]
 
 
 class Budget(msgspec.Struct, frozen=True):
-    """Limits of one exploration; None is no limit.
+    """The limits of one search. None means no limit.
 
-    `seconds` of wall time; unique `states`, exceeded by the successors of one state at the most;
-    `bytes` of memory of the whole process, exceeded by what a twentieth of a second takes, which is
-    now and then the growth of the table of all states.
+    Parameters
+    ----------
+    seconds : float, optional
+        Wall time.
+    states : int, optional
+        Distinct states. The search may overshoot by the successors of one state.
+    bytes : int, optional
+        Memory of the whole process. The search may overshoot by what it allocates in 50 ms, which
+        occasionally includes resizing the table of visited states.
     """
 
     seconds: float | None = None
@@ -34,9 +40,20 @@ class Budget(msgspec.Struct, frozen=True):
 
 
 class Progress(NamedTuple):
-    """How far an exploration has come; `queue` counts states whose successors are not known yet.
+    """A progress report of a running search.
 
-    `phase` is the strategy at work.
+    Attributes
+    ----------
+    states, transitions : int
+        The distinct states and the transitions found so far.
+    queue : int
+        The number of states that have not been expanded yet.
+    depth : int
+        The current search depth, in steps.
+    seconds : float
+        The wall time since the search began.
+    phase : str
+        The strategy that is running.
     """
 
     states: int
@@ -52,7 +69,7 @@ class Progress(NamedTuple):
 
 
 class Meter:
-    """Watches a budget. Ask `exceeded` once as many states are expanded as `ask_at` says."""
+    """Enforces a budget. Call `exceeded` when the number of expanded states reaches `ask_at`."""
 
     def __init__(
         self, budget: Budget, progress: Callable[[Progress], None] | None, phase: str = ""
@@ -72,13 +89,13 @@ class Meter:
 
     @property
     def is_late(self) -> bool:
-        """Whether the time is used up."""
+        """Whether the time limit has been reached."""
         return self.budget.seconds is not None and self.seconds >= self.budget.seconds
 
     def exceeded(
         self, expanded: int, states: int, transitions: int, queue: int, depth: int
     ) -> StoppedBy:
-        """What is used up, if anything; sets `ask_at`."""
+        """Return the exceeded limit, or "". Also update `ask_at` and report progress."""
         if states > self.states_max:
             return "states"
         now = perf_counter()
@@ -101,7 +118,7 @@ class Meter:
 
 
 def memory_bytes() -> int:
-    """What this process occupies now; on systems that do not say, the most that it ever did."""
+    """Return the resident memory of this process, or its peak on systems without /proc."""
     try:
         with open("/proc/self/statm", "rb") as file:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -1,4 +1,4 @@
-"""What an exploration answers."""
+"""The result of a state-space search: verdict, counts and traces."""
 
 import builtins
 from collections.abc import Mapping
@@ -13,7 +13,15 @@ Strategy = Literal["breadth-first", "depth-first", "deepening", "walks", "priori
 
 
 class Moment(NamedTuple):
-    """One state of a trace, and what led to it ("" for the first)."""
+    """One step of a trace.
+
+    Attributes
+    ----------
+    label : str
+        The transition that led to `state`; "" for the initial state.
+    state : object
+        The state of the model.
+    """
 
     label: str
     state: Any
@@ -23,19 +31,49 @@ Trace = tuple[Moment, ...]
 
 
 class Inconsistent(ConcurError):
-    """What a model says of one state contradicts what it says elsewhere."""
+    """The methods of a model contradict each other, so a trace cannot be reconstructed."""
 
 
 class Exploration(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of `explore`, complete or partial.
+    """The result of `explore` or `walk`, complete or partial.
 
-    `verdict` is "holds" only if every reachable state was seen, none was wrong and every claim of
-    `sometimes` was met; "violated" says that `property` does not hold, why, and by which `trace`;
-    else it is "unknown". `transitions` are the generated states, initial ones and repeated ones
-    with them. `depth` is the number of steps to the farthest state that was seen: on shortest paths
-    with breadth-first and deepening, on the paths taken with depth-first. `covered` is one
-    sentence that claims no more than was done; `reductions` are those that were used. `examples`
-    has a trace to each claim that was met.
+    Attributes
+    ----------
+    model : str
+        The name of the model.
+    strategy : str
+        The search strategy.
+    symmetry : bool
+        Whether symmetric states were counted once.
+    unique_states : int
+        The number of distinct states visited.
+    transitions : int
+        The number of states generated, including initial states and repeats.
+    depth : int
+        The number of steps to the farthest state visited: along shortest paths for "breadth-first"
+        and "deepening", and along the paths taken otherwise.
+    exhausted : bool
+        Whether every reachable state was visited.
+    verdict : {"holds", "violated", "unknown"}
+        "holds" requires that the search was exhaustive, no state violated an invariant and every
+        property in `Model.sometimes` was satisfied.
+    property, reason : str
+        The name of the violated property, and an explanation.
+    trace : tuple of Moment
+        A path from an initial state to the violation.
+    examples : mapping of str to tuple of Moment
+        A witness trace for each satisfied property in `Model.sometimes`.
+    seconds : float
+        The wall time of the search.
+    stopped_by : str
+        The limit or event that ended the search early, or "".
+    missed_below : float
+        An upper bound on the probability that a fingerprint collision hid a state; 0 if no
+        fingerprints were used.
+    covered : str
+        One sentence that states exactly what was searched.
+    reductions : tuple of str
+        The reductions that were applied.
     """
 
     model: str

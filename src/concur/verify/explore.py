@@ -1,15 +1,16 @@
-"""Walks through all states of a model: breadth-first, depth-first, or deeper and deeper.
+"""Explicit-state search of a model: breadth-first, depth-first or by iterative deepening.
 
-* "breadth-first" finds a shortest trace. It keeps, for each state, the state it was reached from.
-* "depth-first" follows one path to its end before it tries another: it often meets a bug early, by
-  a long trace.
-* "deepening" dives depth-first to depth 1, then 2, and so on, each time from the beginning. It
-  finds a shortest trace, too, and keeps less of each state; it costs the sum of all dives.
+* "breadth-first" finds a shortest trace. It stores the predecessor of each state.
+* "depth-first" follows one path to its end before it tries another. It often finds a bug early, but
+  with a long trace.
+* "deepening" runs a depth-first search to depth 1, then to depth 2, and so on, each from the
+  initial states. It also finds a shortest trace and stores less per state, at the cost of repeating
+  work in every iteration.
 
-All of them keep every state they have seen, whole, so that their counts are exact and "holds" means
-that no reachable state was left out. A trace is found afterwards: states on its path are known, and
-the labels come from asking the model again for the steps between them. With symmetry, the path is
-one of canonical states, and the trace one of real states that have these as canonical form.
+All three store every visited state in full, so counts are exact and "holds" means that no reachable
+state was missed. A trace is reconstructed afterwards: the search knows the states on the path and
+calls `Model.steps` again for the labels. With symmetry, the path consists of canonical states, and
+the trace of concrete states that have those canonical forms.
 """
 
 from collections.abc import Callable, Iterable
@@ -37,15 +38,54 @@ def explore(
     deadlock: bool = False,
     fingerprints: bool = False,
 ) -> Exploration:
-    """Explore `model` until all is seen, something is wrong, or the budget is used up.
+    """Search `model` until it is exhausted, a property is violated or the budget runs out.
 
-    `symmetry` uses the model's canonical form if it has one. With `deadlock`, a state that nothing
-    follows and that is not `done` is a violation. `progress` is called a few times a second.
-    Ctrl-C and a lack of memory end the exploration with a partial answer, as the budget does.
+    Ctrl-C and running out of memory end the search with a partial result, as the budget does.
+    Exceptions raised by the model propagate.
 
-    With `fingerprints`, a breadth-first search of states that are ints goes on when it has used up
-    its memory: it keeps fingerprints of the states, which go to disk (`compact`). The answer then
-    says how likely it is that a state was missed.
+    Parameters
+    ----------
+    model : Model
+        The model to check.
+    strategy : {"breadth-first", "depth-first", "deepening"}
+        The search order. "breadth-first" and "deepening" find a shortest trace.
+    budget : Budget
+        Limits on time, states and memory. The default is unlimited.
+    symmetry : bool
+        Explore only canonical states, if the model is `symmetric`.
+    progress : callable, optional
+        Called with a `Progress` a few times per second.
+    deadlock : bool
+        Report a state that has no successors and is not `Model.done` as a violation.
+    fingerprints : bool
+        At the memory limit, continue with fingerprints in memory and states on disk. This applies
+        to breadth-first search of models whose states are ints. The result then bounds the
+        probability that a state was missed.
+
+    Returns
+    -------
+    Exploration
+        The verdict, the counts and, for a violation, a trace.
+
+    Raises
+    ------
+    BadInput
+        If `strategy` is unknown.
+    Inconsistent
+        If the model's `successors`, `steps` and `canonical` disagree.
+
+    Examples
+    --------
+    >>> class Counter(Model[int]):
+    ...     name = "a counter"
+    ...
+    ...     def initial(self):
+    ...         return [0]
+    ...
+    ...     def steps(self, state):
+    ...         return [("increment", state + 1)] if state < 3 else []
+    >>> explore(Counter()).covered
+    'exhausted: 4 states of a counter, depth 3'
     """
     if strategy not in STRATEGIES:
         raise BadInput(f"strategy: {strategy!r}, expected one of {', '.join(STRATEGIES)}")
@@ -56,7 +96,7 @@ def explore(
 
 
 class _Stop(Exception):
-    """The search is over before all is seen."""
+    """Ends the search before the state space is exhausted."""
 
 
 class _Search(Generic[S]):
@@ -76,7 +116,7 @@ class _Search(Generic[S]):
         self.missed_below = 0.0
         self.remark = ""
         self.unique = self.transitions = self.depth = self.expanded = 0
-        self.complete = -1  # every state within so many steps was seen
+        self.complete = -1  # every state up to this depth was visited
         self.exhausted = False
         self.stopped_by: StoppedBy = ""
         self.wrong: tuple[str, str] | None = None
@@ -110,7 +150,7 @@ class _Search(Generic[S]):
     # --- the strategies ---------------------------------------------------------------------------
 
     def breadth_first(self) -> Rest | None:
-        """What is left to do, if memory is used up and fingerprints may stand in for states."""
+        """Search layer by layer. Return a `Rest` if the search must switch to fingerprints."""
         seen: dict[S, S | None] = {}
         successors = self.successors()
         broken, pending = self.model.broken if self.judges else None, self.pending
@@ -119,7 +159,7 @@ class _Search(Generic[S]):
         transitions = expanded = depth = 0
         layer: list[S] = []
         following: list[S] = []
-        ends: list[int] = []  # of the layers, in `seen`
+        ends: list[int] = []  # the end of each layer in `seen`
 
         def path(state: S | None) -> list[S]:
             found = []
@@ -177,7 +217,7 @@ class _Search(Generic[S]):
         transitions = 0
         path: list[S] = []
         stack = [iter(self.initial())]
-        ends = False  # whether the last state of the path has shown no successor so far
+        ends = False  # no successor of the path's last state has been seen yet
 
         def here(state: S) -> list[S]:
             return [*path, state]
@@ -216,11 +256,11 @@ class _Search(Generic[S]):
             self.depth = self.complete
 
     def dive(self, distances: dict[S, int], limit: int) -> bool:
-        """Depth-first to states `limit` steps away. Whether there are any.
+        """Search depth-first to depth `limit`, and return whether any new state was found.
 
-        Earlier dives have left the distance of each nearer state, so only shortest paths are
-        followed, and a state is expanded once in each dive. The values of `distances` are twice the
-        distance, and the lowest bit, which tells whether this dive or the last one was there.
+        Earlier iterations recorded the distance of every nearer state, so only shortest paths are
+        followed and each state is expanded once per iteration. A value of `distances` is twice the
+        distance, plus the parity of the last iteration that visited the state.
         """
         dive = limit & 1
         before = len(distances)
@@ -247,7 +287,7 @@ class _Search(Generic[S]):
                             self.depth = limit
                             self.judge(new, here)
                         continue
-                    if distances[new] ^ mark != 1:  # farther than it need be, or there already
+                    if distances[new] ^ mark != 1:  # not a shortest path, or already visited
                         continue
                     distances[new] = mark
                     path.append(new)
@@ -273,7 +313,7 @@ class _Search(Generic[S]):
             self.unique = len(distances)
         return len(distances) > before
 
-    # --- what they share --------------------------------------------------------------------------
+    # --- shared by the strategies -----------------------------------------------------------------
 
     def initial(self) -> Iterable[S]:
         if self.symmetry:
@@ -288,7 +328,7 @@ class _Search(Generic[S]):
         return lambda state: map(canonical, plain(state))
 
     def judge(self, state: S, path: Callable[[S], list[S]]) -> None:
-        """Look at a new state. Raises _Stop if it breaks a property."""
+        """Check the properties in a new state. Raise _Stop on a violation."""
         if self.judges:
             self.wrong = self.model.broken(state)
             if self.wrong is not None:
@@ -299,7 +339,7 @@ class _Search(Generic[S]):
             self.examples[claim] = path(state)
 
     def end(self, state: S, path: Callable[[S], list[S]]) -> None:
-        """Nothing follows `state`."""
+        """Check a state without successors for deadlock."""
         if self.deadlock and not self.model.done(state):
             self.wrong = "deadlock", "nothing can happen any more, and it is not done"
             self.path = path(state)
@@ -310,7 +350,7 @@ class _Search(Generic[S]):
             self.stopped_by = exceeded
             raise _Stop
 
-    # --- the answer -------------------------------------------------------------------------------
+    # --- the result -------------------------------------------------------------------------------
 
     def answer(self, strategy: Strategy) -> Exploration:
         seconds = self.meter.seconds
@@ -320,7 +360,7 @@ class _Search(Generic[S]):
         if self.wrong is not None:
             verdict = "violated"
             name, reason = self.wrong
-            if self.symmetry and trace:  # the same of real states, by the names in the trace
+            if self.symmetry and trace:  # use the names of the concrete trace in the reason
                 name, reason = self.model.broken(trace[-1].state) or self.wrong
         elif self.exhausted and self.pending:
             verdict = "violated"
@@ -360,7 +400,7 @@ class _Search(Generic[S]):
         return f"not exhausted ({why}): {found}"
 
     def trace(self, path: list[S]) -> Trace:
-        """Real states and labels for a path of (canonical) states."""
+        """Return the concrete states and labels for a path of possibly canonical states."""
         canonical: Callable[[S], S] = self.model.canonical if self.symmetry else lambda state: state
         moments: list[Moment] = []
         for target in path:

@@ -1,21 +1,7 @@
-"""What the explorer explores: states, what follows each, and what must be true of them.
+"""The interface between the model checker and a model: states, transitions and properties.
 
-`concur.verify.engine.system.System` is one model, made of places that exchange messages. Others are
-written down directly, as a TLA+ specification is: what the variables are at first and what may
-happen next.
-
-    class Counter(Model[int]):
-        name = "a counter up to 3"
-
-        def initial(self):
-            return [0]
-
-        def steps(self, state):
-            if state < 3:
-                yield "increment", state + 1
-
-        def broken(self, state):
-            return ("at_most_3", f"it is {state}") if state > 3 else None
+`concur.verify.engine.system.System` is a model built from actors that exchange messages. Other
+models are written directly, like a TLA+ specification: as initial states and a next-state relation.
 """
 
 from abc import ABC, abstractmethod
@@ -28,42 +14,68 @@ Sometimes = Mapping[str, Callable[[Any], bool]]
 
 
 class Model(ABC, Generic[S]):
-    """States are hashable and compared with ==. All methods are pure."""
+    """A transition system that `explore` and `walk` can check.
+
+    States must be hashable and are compared with ``==``. All methods must be pure.
+
+    Attributes
+    ----------
+    name : str
+        The name of the model in results.
+    symmetric : bool
+        Whether the model overrides `canonical` to provide a symmetry reduction.
+    sometimes : mapping of str to callable
+        Reachability properties: named predicates that at least one reachable state must satisfy. An
+        exhaustive search reports an unsatisfied one as a violation.
+
+    Examples
+    --------
+    >>> class Counter(Model[int]):
+    ...     name = "a counter up to 3"
+    ...
+    ...     def initial(self):
+    ...         return [0]
+    ...
+    ...     def steps(self, state):
+    ...         if state < 3:
+    ...             yield "increment", state + 1
+    ...
+    ...     def broken(self, state):
+    ...         return ("at_most_3", f"it is {state}") if state > 3 else None
+    """
 
     name: str = ""
     symmetric: bool = False
-    """Whether `canonical` is more than the identity."""
     sometimes: Sometimes = {}
-    """Claims that some reachable state fulfils, by name; what is never reached is reported."""
 
     @abstractmethod
     def initial(self) -> Iterable[S]:
-        """Where it may begin."""
+        """Return the initial states."""
 
     @abstractmethod
     def steps(self, state: S) -> Iterable[tuple[str, S]]:
-        """What may happen next, each transition with a label for people."""
+        """Return the transitions from `state`, each as (human-readable label, next state)."""
 
     def successors(self, state: S) -> Iterable[S]:
-        """The states of `steps`, one for each transition; override it where labels cost time."""
+        """Return the states of `steps`, one per transition. Override this if labels are slow."""
         return [after for _, after in self.steps(state)]
 
     def broken(self, state: S) -> tuple[str, str] | None:
-        """(property, why) if one that must always hold does not hold in `state`."""
+        """Return (property, reason) if `state` violates an invariant, and None otherwise."""
         return None
 
     def done(self, state: S) -> bool:
-        """Whether nothing need follow `state`: if nothing does, that is no deadlock."""
+        """Return whether `state` is a valid end state, and so not a deadlock."""
         return False
 
     def canonical(self, state: S) -> S:
-        """One of the states that are the same as `state` but for names, the same one for all."""
+        """Return the representative of the `orbit` of `state`, the same for all its members."""
         return state
 
     def orbit(self, state: S) -> Iterable[S]:
-        """All states that are the same as `state` but for names."""
+        """Return all states that equal `state` up to a permutation of names."""
         return (state,)
 
     def show(self, state: S) -> str:
-        """The state, for people."""
+        """Return `state` as human-readable text."""
         return repr(state)

@@ -1,1 +1,1 @@
-"""The engine: packed states, remembered answers, and the `System` made of them."""
+"""`System`, a model of communicating actors, with packed states and memoised transitions."""

@@ -1,9 +1,9 @@
-"""What behaviours answer, asked once and kept as numbers to add to packed states.
+"""Compute the local transitions of actors as deltas to add to packed states, for caching.
 
-A question is what a place does with one message, or by itself, in one local state and with what is
-left of the bounds. Its answer is a tuple of deltas, one for each outcome that changes, sends or
-says something and that can be afforded. Questions are ints: the bit at which the counter of an
-envelope begins, or ~place for the moves of a place.
+A *trigger* is an int that identifies the cause of a step: for a delivery, the bit at which the
+envelope's counter begins; for the spontaneous moves of an actor, the complement ``~index`` of its
+index. For a trigger, a local state and a remaining budget, the result is a tuple of deltas: one for
+each outcome that the budget allows and that changes the state, sends a message or emits an event.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -17,22 +17,22 @@ from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing
 Envelope = tuple[int, int, Any]
 """(source, target, message)"""
 Delta = tuple[int, int, int]
-"""(to add, number of what was said or 0, envelopes to set in a network that is a set)"""
+"""(value to add, number of the emitted events or 0, bits to set for persistent envelopes)"""
 Memory = dict[int, tuple[Delta, ...]]
-"""Answers of one question, by the number of the local state and above it what is left."""
+"""The results of one trigger. A key holds the remaining budget above the local state number."""
 Stays = Callable[[int, int, Any], bool]
-"""Whether an envelope (source, target, message) is still on its way when it has been delivered."""
+"""Returns whether an envelope (source, target, message) stays in flight after delivery."""
 
 
 class Impure(ConcurError):
-    """A behaviour gave two answers to one question."""
+    """A behaviour returned different results for the same arguments."""
 
 
 class Answers:
-    """The answers of `behaviours`, and the numbers of everything in them.
+    """The cached transitions of `behaviours`, and the intern tables of the values in them.
 
-    One answer is asked for again for each `recheck_every` new ones (0: never); if it has changed,
-    Impure is raised.
+    For every `recheck_every` new results (0: never), one earlier result is recomputed. Impure is
+    raised if it has changed.
     """
 
     def __init__(
@@ -52,40 +52,44 @@ class Answers:
         self.locals = [Numbers(f"local states of {b.name}", most) for b in behaviours]
         self.envelopes = Numbers("envelopes", 1 << 62)
         self.said = Numbers("kinds of visible events", most)
-        self.said.number(None)  # number 0: nothing was said
+        self.said.number(None)  # number 0 means no events
         self.doors: list[tuple[int, Memory]] = []
-        """For each bit of the network: where its target's number is, and what it answered."""
+        """By network bit: the shift of the target's state number, and the cached results."""
         self.movers: list[tuple[int, int, Memory]] = [
             (place, packing.places[place], {})
             for place, behaviour in enumerate(behaviours)
             if type(behaviour).moves is not Behaviour.moves
         ]
-        """Of each place that may move: its index, where its state's number is, its answers."""
+        """For each actor with moves: its index, the shift of its state number, the cached
+        results.
+        """
         self.moves_of = {place: (shift, memory) for place, shift, memory in self.movers}
         self.targets: list[int] = []
-        """Of each envelope."""
+        """The target actor of each envelope."""
         self.marks = [1 << place for place in range(len(behaviours))]
-        """For each place, what can happen there: bit `place` for what it does by itself, and above
-        the bits of all places one for each envelope to it, where its counter begins."""
+        """By actor: a mask of its triggers. Bit i stands for the moves of actor i. Above the bits
+        of all actors, each envelope is represented by the first bit of its counter.
+        """
         self.leads_to: list[dict[int, set[int]]] = [{} for _ in behaviours]
-        """For each place, from the number of a local state to those that were seen to follow it."""
+        """By actor and local state number: the numbers of the known successor states."""
         self.effects: list[dict[int, int]] = [{} for _ in behaviours]
-        """For each place, by the number of a local state: a bit for each envelope that was seen to
-        have an effect there, where its counter begins."""
+        """By actor and local state number: a mask of the envelopes known to have an effect, each
+        represented by the first bit of its counter.
+        """
         self._priced: dict[tuple[int, int], list[tuple[str, Step]]] = {}
         self._asked: list[tuple[int, int]] = []
 
     def answer(self, question: int, key: int) -> tuple[Delta, ...]:
-        """What follows, to be kept: from the envelope at bit `question`, or at place ~question.
+        """Compute the deltas of a trigger, for the caller to cache.
 
-        `key` is the number of the local state, and above it what is left of the bounds.
+        `key` holds the remaining budget above the local state number.
         """
         answer = tuple(delta for _, _, delta in self.ask(question, key))
         if self.recheck_every:
             asked = self._asked
             asked.append((question, key))
             if len(asked) % self.recheck_every == 0:
-                # Any fixed choice will do that comes by everywhere.
+                # Any deterministic choice that spreads over all entries will do.
                 self._recheck(*asked[len(asked) * 2654435761 % (1 << 32) % len(asked)])
         return answer
 
@@ -108,7 +112,7 @@ class Answers:
         )
 
     def ask(self, question: int, key: int, fresh: bool = False) -> list[tuple[str, Step, Delta]]:
-        """The outcomes that can be afforded, each with the name of its move and as a delta."""
+        """Return the outcomes that the budget allows, each as (move name, step, delta)."""
         packing = self.packing
         number = key & LOCAL_MASK
         consumed = 0
@@ -127,7 +131,7 @@ class Answers:
                 received = self.behaviours[place].receive(local, source, message)
                 steps = [("", step) for step in received]
             if any(step.costs for _, step in steps):
-                self._priced[question, number] = steps  # other rests of the bounds will ask
+                self._priced[question, number] = steps  # reused for other remaining budgets
         result = []
         for name, step in steps:
             price = self.price(step.costs, key >> LOCAL_BITS, place)
@@ -149,7 +153,7 @@ class Answers:
         return result
 
     def remains(self, envelope: int) -> bool:
-        """Whether this envelope stays on its way when it is delivered."""
+        """Return whether this envelope stays in flight after delivery."""
         if self.packing.is_set:
             return True
         return self.stays is not None and self.stays(*self.envelopes[envelope])
@@ -157,7 +161,7 @@ class Answers:
     def count(
         self, place: int, sends: Iterable[tuple[int, Any]], copies: dict[int, int]
     ) -> dict[int, int]:
-        """Add what `place` sends to `copies` of envelopes; new ones get a place in the network."""
+        """Add an actor's `sends` to the `copies` per envelope, allocating counters as needed."""
         for target, message in sends:
             number = self.envelopes.number((place, target, message))
             if number * self.packing.width >= len(self.doors):
@@ -166,7 +170,7 @@ class Answers:
         return copies
 
     def _make_room(self) -> None:
-        """Give each new envelope its place in the network."""
+        """Allocate a network counter for each new envelope."""
         width, doors = self.packing.width, self.doors
         for number in range(len(doors) // width, len(self.envelopes)):
             source, target, _ = self.envelopes[number]
@@ -179,11 +183,11 @@ class Answers:
             self.targets.append(target)
             self.marks[target] |= 1 << len(self.behaviours) + number * width
             memory: Memory = {}
-            # Only the lowest bit of a counter is ever looked up; the others fill the list.
+            # Only the lowest bit of a counter is looked up; the other entries are padding.
             doors += [(self.packing.places[target], memory)] * width
 
     def on_their_way(self, copies: dict[int, int]) -> tuple[int, int]:
-        """What so many copies add to a state, and what they set in it: those that stay for ever."""
+        """Return the value to add for `copies`, and the bits to set for persistent envelopes."""
         packing = self.packing
         more = kept = 0
         for envelope, times in copies.items():

@@ -1,21 +1,9 @@
-"""What the model checker needs to know of one place: how it begins, receives and moves.
+"""The interfaces for describing a `System`: its actors and the observer that checks them.
 
-A `System` is made of places, numbered from 0, each with a `Behaviour`, and of one network between
-them. A behaviour has no state of its own: it is asked what *would* become of a local state, as
-often as the checker likes and in any order, so its methods are pure functions that return every
-outcome. An `Observer` folds what becomes visible into a value that is part of the global state, and
-judges it.
-
-The smallest behaviour, a place that answers every number with the next one:
-
-    class Successor(Behaviour):
-        name = "s"
-
-        def start(self):
-            return [Step("idle")]
-
-        def receive(self, state, source, message):
-            return [Step(state, ((source, message + 1),))]
+A `System` consists of actors, numbered from 0, and one network. A `Behaviour` is the transition
+function of one actor. It holds no state: the checker passes in a local state, any number of times
+and in any order, and the behaviour returns every possible outcome. An `Observer` folds the events
+that actors emit into a value that is part of the global state, and checks invariants on that value.
 """
 
 from collections.abc import Iterable
@@ -25,12 +13,21 @@ Sends = tuple[tuple[int, Any], ...]
 
 
 class Step(NamedTuple):
-    """One possible outcome of something that happens at one place.
+    """One possible outcome of an action of one actor.
 
-    `state` is the next local state, any hashable value; values of different types are different
-    states even where Python calls them equal. `sends` are (target place, message), in order.
-    `events` is what the observer hears. `label` says to a person which outcome this is ("chose 2",
-    "crash in this step"). `costs` names the bounds of which this outcome uses up one each.
+    Parameters
+    ----------
+    state : hashable
+        The next local state. Values of different types are different states, even if they compare
+        equal.
+    sends : tuple of (int, object)
+        The messages to send, in order, each as (index of the target actor, message).
+    events : tuple
+        The events to pass to the observer.
+    label : str
+        Identifies this outcome in a trace, such as "chose 2" or "crash in this step".
+    costs : tuple of str
+        The bounds that this outcome consumes, one unit per entry.
     """
 
     state: Any
@@ -41,54 +38,68 @@ class Step(NamedTuple):
 
 
 class Behaviour(Protocol):
-    """What happens at one place. Pure: equal arguments, equal answers."""
+    """The transition function of one actor. All methods must be pure.
+
+    Examples
+    --------
+    An actor that replies to every number with the next one:
+
+    >>> class Successor(Behaviour):
+    ...     name = "s"
+    ...
+    ...     def start(self):
+    ...         return [Step("idle")]
+    ...
+    ...     def receive(self, state, source, message):
+    ...         return [Step(state, ((source, message + 1),))]
+    """
 
     name: str
-    """What people call the place: "r1"."""
+    """The name of the actor in traces, such as "r1"."""
 
     def start(self) -> Iterable[Step]:
-        """The alternatives at the beginning, usually one. None at all: no system begins so."""
+        """Return the initial steps, usually one. With none, the system has no initial state."""
         ...
 
     def receive(self, state: Any, source: int, message: Any) -> Iterable[Step]:
-        """What the message may do here, one `Step` for each outcome.
+        """Return one `Step` for each outcome of receiving `message` from actor `source` in `state`.
 
-        An outcome that changes, sends and says nothing is no transition and leaves the message
-        in the network; so does an empty answer.
+        An outcome with no state change, message or event is not a transition and leaves the message
+        in the network. So does an empty result.
         """
         ...
 
     def moves(self, state: Any) -> Iterable[tuple[str, Step]]:
-        """What may happen here without a message, each with the name of the action.
+        """Return the actions that are enabled in `state` without a message, as (name, step).
 
-        Timers, the end of a turn, an invocation, a crash, a restart. A behaviour that inherits this
-        method never moves by itself, and the engine does not ask it.
+        Examples are timers, the end of a turn, an invocation, a crash and a restart. The engine
+        does not call this method unless a subclass overrides it.
         """
         return ()
 
     def show(self, state: Any) -> str:
-        """The local state, for people."""
+        """Return the local state `state` as human-readable text."""
         return repr(state)
 
 
 class Observer(Protocol):
-    """Folds the events of all places into one value, and says when that value is wrong."""
+    """Folds the events of all actors into one hashable value, and checks invariants on it."""
 
     def initial(self) -> Any:
-        """The value before anything happened; hashable, as all that follow."""
+        """Return the value before any event."""
         ...
 
     def after(self, value: Any, place: int, event: Any) -> Any:
-        """The value once `place` has said `event`. Pure."""
+        """Return the value that follows `value` when actor `place` emits `event`. Must be pure."""
         ...
 
     def broken(self, value: Any) -> tuple[str, str] | None:
-        """(property, why) if `value` breaks one. Asked once for each distinct value."""
+        """Return (property, reason) if `value` violates an invariant. Called once per value."""
         ...
 
 
 class Unobserved(Observer):
-    """Ignores all events: its value is None and nothing is ever wrong."""
+    """An observer that ignores all events: its value is None and it reports no violation."""
 
     def initial(self) -> None:
         return None

@@ -1,10 +1,10 @@
-"""Numbers for values: equal values get one small int, so that states can be made of numbers.
+"""Intern values as small ints, so that a global state can be packed from numbers.
 
-Python says that 1 == True == 1.0 and that a NamedTuple equals the tuple of its fields. For a
-checker these are different values, at any depth: a replica that stores True and one that stores 1
-behave differently as soon as anybody prints, encodes or negates it. So whatever Python finds equal
-is compared once more, with types. Values that share structure are cheap to compare: what is one
-object on both sides needs no care, and a value that was not seen before costs one look-up.
+In Python, 1 == True == 1.0, and a NamedTuple equals the tuple of its fields. The checker must
+distinguish these at any depth: a replica that stores True and one that stores 1 diverge as soon as
+the value is printed, encoded or negated. Values that compare equal are therefore compared again,
+with their types. This is cheap for values that share structure, because identical objects are
+skipped. A new value costs one lookup.
 """
 
 from dataclasses import fields, is_dataclass
@@ -18,7 +18,7 @@ from concur.errors import ConcurError
 from concur.values import Map, Set
 
 SIMPLE = frozenset((int, str, bytes, bool, type(None)))
-"""Two of one of these types that are == are the same."""
+"""Types for which == between two instances needs no further check."""
 
 
 class TooMany(ConcurError):
@@ -26,7 +26,7 @@ class TooMany(ConcurError):
 
 
 def same(one: Any, other: Any) -> bool:
-    """Whether two values that Python calls equal also agree in their types, at every depth."""
+    """Return whether two values that compare equal also have the same types at every depth."""
     if one is other:
         return True
     kind = type(one)
@@ -37,7 +37,7 @@ def same(one: Any, other: Any) -> bool:
     if kind is float:
         return bool(one.hex() == other.hex())  # 0.0 == -0.0, but 1 / 0.0 is not 1 / -0.0
     if isinstance(one, tuple):
-        # Most of what two states hold is one object, and that costs no call here.
+        # Two states share most of their objects; skip those without a call.
         for a, b in compress(zip(one, other), map(is_not, one, other)):  # noqa: B905, SIM110
             if not same(a, b):
                 return False
@@ -54,13 +54,13 @@ def same(one: Any, other: Any) -> bool:
         return all(same(pair, pairs[pair[0]]) for pair in one._items.items())
     if is_dataclass(one):
         return all(same(getattr(one, f.name), getattr(other, f.name)) for f in fields(one))
-    return True  # a Log compares encodings, which tell types apart; others answer for themselves
+    return True  # a Log compares encodings, which include types; other classes define ==
 
 
 class Numbers:
-    """Numbers from 0 for values of one purpose, in order of first sight.
+    """An intern table that numbers values from 0, in order of first appearance.
 
-    Raises TooMany beyond `most`; `what` names the values in that error.
+    Raises TooMany beyond `most` values; `what` names the values in that error.
     """
 
     __slots__ = ("_numbers", "_twins", "most", "values", "what")
@@ -71,7 +71,7 @@ class Numbers:
         self.values: list[Any] = []
         self._numbers: dict[Any, int] = {}
         self._twins: dict[int, list[int]] = {}
-        """For a number, those of values that are == but of other types."""
+        """By number: the numbers of values that compare equal but differ in type."""
 
     def __len__(self) -> int:
         return len(self.values)
@@ -80,7 +80,7 @@ class Numbers:
         return self.values[number]
 
     def number(self, value: Any) -> int:
-        """The number of `value`; a new one if it was never seen."""
+        """Return the number of `value`, assigning the next one if the value is new."""
         values = self.values
         known = self._numbers.get(value)
         if known is not None:
@@ -92,7 +92,7 @@ class Numbers:
         number = len(values)
         if number >= self.most:
             raise TooMany(f"more than {self.most:,} {self.what}: bound what makes them differ")
-        values.append(value)  # before anybody can find its number: Ctrl-C may come at any time
+        values.append(value)  # before publishing the number: Ctrl-C can arrive at any time
         if known is None:
             self._numbers[value] = number
         else:

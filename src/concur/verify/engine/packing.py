@@ -1,9 +1,9 @@
-"""Where things are in a packed state, and what keeps one field from running into the next.
+"""The bit layout of a packed state, and its protection against overflow.
 
-From the lowest bit: what is left of each bound; the number of each place's local state; the number
-of the observer's value; and for each envelope how many copies are on their way. A counter of copies
-has a guard bit on top. Whoever expands a state looks at all guard bits at once, and no step may
-send so many copies that a counter without its guard bit set could run over.
+From the lowest bit, a state holds the remaining budget of each bound, the number of each actor's
+local state, the number of the observer's value, and a counter of in-flight copies for each
+envelope. The top bit of each counter is a guard bit. Expanding a state tests all guard bits at
+once, and no step may send enough copies to carry out of a counter whose guard bit is clear.
 """
 
 from collections.abc import Mapping
@@ -11,22 +11,22 @@ from collections.abc import Mapping
 from concur.errors import BadInput
 
 LOCAL_BITS = 24
-"""Width of a number of a local state or of an observed value: 16 million of each."""
+"""The width of the number of a local state or observer value: 16 million values of each."""
 LOCAL_MASK = (1 << LOCAL_BITS) - 1
 UNBOUNDED = -1
-"""As a bound: as often as one likes, and nothing is counted."""
+"""A bound that sets no limit and is not counted."""
 
 
 class Packing:
-    """The layout for so many places, with these bounds.
+    """The state layout for a given number of actors and set of bounds.
 
-    `copies_max` is rounded up to one less than a power of two; None: the network is a set.
+    `copies_max` is rounded up to one less than a power of two. None makes the network a set.
     """
 
     def __init__(self, places: int, bounds: Mapping[str, int], copies_max: int | None) -> None:
         self.bounds = dict(bounds)
         self.fields: dict[str, tuple[int, int]] = {}
-        """(shift, mask) of each bound that is counted."""
+        """(shift, mask) of each counted bound."""
         shift = 0
         for bound, most in self.bounds.items():
             if not isinstance(most, int) or most < UNBOUNDED:
@@ -39,7 +39,7 @@ class Packing:
         self.budget_mask = (1 << shift) - 1
         self.full_budget = sum(self.bounds[bound] << at for bound, (at, _) in self.fields.items())
         self.places = tuple(shift + LOCAL_BITS * place for place in range(places))
-        """Shift of each place's number."""
+        """The shift of each actor's state number."""
         self.observer = shift + LOCAL_BITS * places
         self.bounds_width = shift
         self.key_mask = (1 << LOCAL_BITS * (places + 1)) - 1
@@ -53,32 +53,34 @@ class Packing:
             self.width = copies_max.bit_length() + 1
             self.copies_max = (1 << copies_max.bit_length()) - 1
         self.ones = self.guard = 0
-        """The lowest and the highest bit of each counter, counted from where the network begins."""
+        """Masks of the lowest and the highest bit of each counter, relative to the network
+        field.
+        """
 
     def grow(self, envelope: int) -> None:
-        """Make room for the envelope of that number, which is one more than the last."""
+        """Allocate the counter of `envelope`, which must be the next unused number."""
         low = 1 << envelope * self.width
         self.ones |= low
         if not self.is_set:
             self.guard |= low << self.width - 1
 
     def copy(self, envelope: int) -> int:
-        """What one copy of that envelope adds to a state."""
+        """Return the value that one copy of `envelope` adds to a state."""
         return 1 << self.network + envelope * self.width
 
     @property
     def is_conditional(self) -> bool:
-        """Whether a step can depend on what is left of a bound otherwise than by using it up."""
+        """Whether a step can depend on a remaining budget other than by consuming it."""
         return False
 
     def key(self, state: int) -> int:
-        """The numbers of all local states, and of the observer's value."""
+        """Return the fields of `state` that hold the local states and the observer's value."""
         return state >> self.bounds_width & self.key_mask
 
     def covers(self, state: int, other: int) -> bool:
-        """Whether `state` is `other`, but for messages that are on their way in `state` alone.
+        """Return whether `state` equals `other` except for additional in-flight messages.
 
-        Both have the same `key`, and no guard bit is set.
+        Both must have the same `key`, and no guard bit may be set.
         """
         if (state ^ other) & self.budget_mask:
             return False
@@ -88,15 +90,15 @@ class Packing:
         return ((state | guard) - other) & guard == guard
 
     def fits(self, copies: int) -> bool:
-        """Whether so many more copies turn on a guard bit at the most, and never run over it."""
+        """Return whether adding `copies` can at most set a guard bit, and never carry past it."""
         return self.is_set or copies <= self.copies_max + 1
 
     def left(self, state: int) -> dict[str, int]:
-        """What is left of each bound that is counted."""
+        """Return the remaining budget of each counted bound."""
         return {bound: (state >> shift) & mask for bound, (shift, mask) in self.fields.items()}
 
     def price(self, costs: tuple[str, ...], state: int) -> int | None:
-        """What to take from `state`, or its budget alone; None if it cannot pay.
+        """Return what `costs` subtract from a state or budget, or None if they are unaffordable.
 
         Raises KeyError for a cost that has no bound.
         """
@@ -115,7 +117,7 @@ class Packing:
 
 
 def bits(mask: int) -> list[int]:
-    """The places of the ones, lowest first."""
+    """Return the positions of the set bits of `mask`, lowest first."""
     found = []
     while mask:
         low = mask & -mask

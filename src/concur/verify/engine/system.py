@@ -1,31 +1,30 @@
-"""Places that exchange messages, as a model whose states are single ints.
+"""A model of actors that exchange messages, with each global state packed into one int.
 
-A global state is one int, and a transition is one addition. From the lowest bit upwards it holds
+From the lowest bit upwards, a state holds:
 
-* what is left of each bound (timeouts, crashes, losses, ...), a few bits each;
-* for each place the number of its local state, `LOCAL_BITS` wide;
-* the number of the observer's value, as wide;
-* the network: for each envelope (source, target, message) ever sent, in order of discovery, how
-  many copies are on their way. It comes last because it grows without limit.
+* the remaining budget of each bound (timeouts, crashes, losses, ...), a few bits each;
+* the interned number of each actor's local state, `LOCAL_BITS` wide;
+* the interned number of the observer's value, equally wide;
+* the network: a counter of in-flight copies for each envelope (source, target, message) ever sent,
+  in order of discovery. It comes last because it grows without limit.
 
-What a place does with a message depends on its local state and the message alone, so the
-behaviour is asked once for each pair (and for each rest of the bounds), and the answer is kept as a
-*delta*: the difference of the place's numbers, minus the envelope that is consumed, plus those that
-are sent, minus what it costs. Wherever else that pair occurs, the successor is `state + delta`.
-Millions of transitions come down to some thousand calls of a behaviour, and a state to some 80
-bytes.
+An actor's response to a message depends only on its local state and the message. Its behaviour is
+therefore called once per such pair (and remaining budget), and each outcome is cached as a *delta*:
+the change in the actor's state number, minus the consumed envelope, plus the sent envelopes, minus
+the cost. Wherever the pair recurs, the successor is `state + delta`. Millions of transitions thus
+need only thousands of calls to behaviours, and a state takes about 80 bytes.
 
-The numbers are exact: nothing is hashed away, and two states are one int only if they are the same.
-No field can run into its neighbour unnoticed: `packing` says how.
+The encoding is exact: nothing is hashed, and distinct states are distinct ints. `packing` explains
+how the overflow of a field is detected.
 
-**Networks.** "once" delivers in any order, each message once. "duplicating" keeps what it delivers,
-for ever, so the network is a set; `stays` picks messages that are kept like that. `loss` and
-`duplication` say how many messages may vanish or be doubled on top (`UNBOUNDED`: any number; a
-doubled message counts against `envelopes_max`).
+**Networks.** "once" delivers each message once, in any order. "duplicating" keeps delivered
+messages forever, so the network is a set; `stays` selects individual messages to keep in that way.
+In addition, `loss` and `duplication` bound how many messages may be lost or duplicated. A duplicate
+counts against `envelopes_max`.
 
-**No transition.** An outcome that changes nothing, sends nothing and says nothing is left out and
-its message stays where it is, since to take it away would only hide that it may come later still.
-`keep_ineffective` makes a transition of it that consumes the message.
+**Ineffective steps.** An outcome with no state change, message or event is omitted, and its message
+stays in flight: removing the message would only hide that it can still arrive later. With
+`keep_ineffective`, such an outcome is a transition that consumes the message.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -40,42 +39,99 @@ from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing
 from concur.verify.model import Model
 
 RECHECK_EVERY = 32
-"""One kept answer is asked for again, and compared, for each so many new ones."""
+"""Recompute one cached result per this many new ones, to detect impure behaviours."""
 
 
 class Action(NamedTuple):
-    """One transition, for people: what happened at which place, and which outcome it had."""
+    """A description of one transition of a `System`.
+
+    Attributes
+    ----------
+    kind : {"receive", "move", "lose", "duplicate"}
+        The type of transition.
+    place : int
+        The index of the actor that moves, or of the message's target.
+    name : str
+        The name of the move; "" for the other kinds.
+    source : int
+        The index of the sender; for a move, the same as `place`.
+    message : object
+        The message; None for a move.
+    step : Step
+        The outcome that was taken.
+    """
 
     kind: Literal["receive", "move", "lose", "duplicate"]
     place: int
     name: str
-    """Of a move; "" otherwise."""
     source: int
     message: Any
     step: Step
 
 
 class Parts(NamedTuple):
-    """A packed state taken apart."""
+    """An unpacked state of a `System`.
+
+    Attributes
+    ----------
+    locals : tuple
+        The local state of each actor.
+    network : tuple of (envelope, int)
+        The in-flight envelopes (source, target, message), each with its number of copies.
+    observed : object
+        The observer's value.
+    left : dict of str to int
+        The remaining budget of each counted bound.
+    """
 
     locals: tuple[Any, ...]
     network: tuple[tuple[Envelope, int], ...]
-    """Envelopes on their way, each with the number of its copies."""
     observed: Any
     left: dict[str, int]
-    """What is left of each bound."""
 
 
 class System(Model[int]):
-    """The model of `behaviours` that exchange messages; a place's number is its index there.
+    """A model of actors that exchange messages over an unordered network.
 
-    `bounds` says how often each thing that outcomes cost may happen; `loss` and `duplication` are
-    the bounds "loss" and "duplicate". `envelopes_max` is how many copies of one message from one
-    place to another may be on their way at once, rounded up to one less than a power of two; more
-    raise TooMany. `stays` says of an envelope (source, target, message) whether a network that
-    delivers once keeps it nevertheless, as "duplicating" does with all. `sometimes` are predicates
-    of the observer's value; `done` is asked of a state that nothing follows. One kept answer is
-    compared with a new one for each `recheck_every` (0: never); if they differ, Impure is raised.
+    Parameters
+    ----------
+    behaviours : sequence of Behaviour
+        The actors. Messages address an actor by its index in this sequence.
+    observer : Observer, optional
+        Checks invariants on the events that the actors emit.
+    bounds : mapping of str to int, optional
+        How often each cost in `Step.costs` may be incurred in one run, or `UNBOUNDED`.
+    network : {"once", "duplicating"}
+        Whether a delivered message is consumed, or stays in flight forever.
+    loss, duplication : int
+        How many messages may be lost or duplicated in one run, or `UNBOUNDED`. These are the bounds
+        "loss" and "duplicate".
+    keep_ineffective : bool
+        Make a delivery without any effect a transition that consumes the message.
+    stays : callable, optional
+        Given (source, target, message), returns whether a "once" network keeps this message after
+        delivery, as a "duplicating" network does.
+    name : str
+        The name of the model in results.
+    envelopes_max : int
+        How many copies of one (source, target, message) may be in flight at once, rounded up to one
+        less than a power of two.
+    sometimes : mapping of str to callable, optional
+        Reachability properties, as predicates of the observer's value.
+    done : callable, optional
+        Given the `Parts` of a state without successors, returns whether it is a valid end state.
+    recheck_every : int
+        Recompute one cached result per this many new ones, to check purity. 0 disables the check.
+
+    Raises
+    ------
+    BadInput
+        If a bound or `envelopes_max` is out of range, or a "duplicating" network has `duplication`.
+        During a search, if a step has an unknown target or a cost without a bound.
+    TooMany
+        During a search, if `envelopes_max` is exceeded.
+    Impure
+        During a search, if a recomputed result differs from the cached one.
     """
 
     layout: ClassVar[type[Packing]] = Packing
@@ -176,7 +232,7 @@ class System(Model[int]):
                 if kept:
                     new |= kept
                 add(new)
-        for place, shift, memory in answers.movers:  # the same once more: a call would cost as much
+        for place, shift, memory in answers.movers:  # repeated inline: calls are slow
             key = (state >> shift) & LOCAL_MASK | budget
             deltas = memory.get(key)
             if deltas is None:
@@ -209,7 +265,7 @@ class System(Model[int]):
         return self._is_done is not None and self._is_done(self.parts(state))
 
     def show(self, state: int) -> str:
-        """One line for each place and message, and for what is left of each bound."""
+        """Return one line for each actor, in-flight message and remaining bound."""
         parts = self.parts(state)
         lines = [
             f"{behaviour.name}: {behaviour.show(local)}"
@@ -222,10 +278,10 @@ class System(Model[int]):
         lines += [f"{bound}: {rest} left" for bound, rest in parts.left.items()]
         return "\n".join(lines)
 
-    # --- piece by piece ---------------------------------------------------------------------------
+    # --- individual transitions, for reductions and walks -----------------------------------------
 
     def present(self, state: int) -> int:
-        """A bit for each envelope on its way, where its counter begins."""
+        """Return a mask with the lowest counter bit of each in-flight envelope set."""
         packing = self._packing
         present = network = state >> packing.network
         for _ in range(2, packing.width):
@@ -234,9 +290,9 @@ class System(Model[int]):
         return present & packing.ones
 
     def outcomes(self, state: int, question: int) -> list[tuple[int, int]]:
-        """What follows from one envelope, by its bit, or from the moves at place ~question.
+        """Return the successors of `state` for one trigger (see `concur.verify.engine.answers`).
 
-        Each state with the number of what the observer is told; 0: nothing.
+        Each is paired with the interned number of the emitted events, or 0 if there are none.
         """
         answers, packing = self._answers, self._packing
         shift, memory = answers.doors[question] if question >= 0 else answers.moves_of[~question]
@@ -253,7 +309,7 @@ class System(Model[int]):
         ]
 
     def mishaps(self, state: int) -> list[int]:
-        """The states in which one message was lost or doubled."""
+        """Return the successors of `state` in which one message is lost or duplicated."""
         packing = self._packing
         after = []
         for _, sign, price in self._accidents(state):
@@ -265,27 +321,27 @@ class System(Model[int]):
         return after
 
     def trimmed(self, state: int) -> int:
-        """The state, with what is too much left out; here nothing may be too much."""
+        """Return `state`, or raise TooMany on excess copies. Subclasses may drop them instead."""
         over = state >> self._packing.network & self._packing.guard
         if over:
             self._answers.overflowed(over)
         return state
 
     def spread(self) -> None:
-        """What was seen at one place goes for all those that are the same but for names."""
+        """Copy what is known of each actor to its symmetric peers. `Symmetry` replaces this."""
 
     def keeps(self, source: int, target: int, message: Any) -> bool:
-        """Whether a message stays on its way when it is delivered."""
+        """Return whether a message stays in flight after delivery."""
         return self._answers.remains(self._envelopes.number((source, target, message)))
 
     def ends(self, state: int) -> bool:
-        """Whether nothing is to follow `state`, whatever could."""
+        """Return whether the search should treat `state` as terminal, even if steps are enabled."""
         return False
 
-    # --- for people -------------------------------------------------------------------------------
+    # --- inspection -------------------------------------------------------------------------------
 
     def parts(self, state: int) -> Parts:
-        """A packed state taken apart."""
+        """Unpack `state`."""
         packing = self._packing
         return Parts(
             tuple(
@@ -298,16 +354,16 @@ class System(Model[int]):
         )
 
     def local(self, state: int, place: int) -> Any:
-        """The local state of a place in `state`."""
+        """Return the local state of the actor with index `place`."""
         return self._locals[place].values[(state >> self._packing.places[place]) & LOCAL_MASK]
 
     def observed(self, state: int) -> Any:
-        """The observer's value in `state`."""
+        """Return the observer's value in `state`."""
         return self._observed[(state >> self._packing.observer) & LOCAL_MASK]
 
     def actions(self, state: int) -> list[tuple[Action, int]]:
-        """The transitions of `successors`, in its order, with what they are."""
-        self.successors(state)  # gives numbers to what is new, in the order in which it always does
+        """Return the states of `successors`, in the same order, each with its `Action`."""
+        self.successors(state)  # interns new values in the same order as a search does
         packing, answers = self._packing, self._answers
         network = self._network(state)
         observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
@@ -329,7 +385,7 @@ class System(Model[int]):
         return found
 
     def label(self, action: Action) -> str:
-        """What happened, in one line."""
+        """Describe `action` in one line."""
         if action.kind == "move":
             text = f"{self.behaviours[action.place].name}: {action.name}"
         else:
@@ -338,7 +394,7 @@ class System(Model[int]):
         return f"{text} ({action.step.label})" if action.step.label else text
 
     def _network(self, state: int) -> list[tuple[int, int]]:
-        """(number, copies) of each envelope that is on its way."""
+        """Return (number, copies) for each in-flight envelope."""
         network, width = state >> self._packing.network, self._packing.width
         counted = (
             (number, (network >> number * width) & ((1 << width) - 1))
@@ -346,10 +402,10 @@ class System(Model[int]):
         )
         return [(number, copies) for number, copies in counted if copies]
 
-    # --- behind the loop --------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     def _accidents(self, state: int) -> list[tuple[Literal["lose", "duplicate"], int, int]]:
-        """What may happen to each message: (kind, copies more, price)."""
+        """Return the affordable network faults, each as (kind, change in copies, price)."""
         possible: list[tuple[Literal["lose", "duplicate"], int, int]] = []
         if self.bounds["loss"] and (price := self._packing.price(("loss",), state)) is not None:
             possible.append(("lose", -1, price))
@@ -360,7 +416,10 @@ class System(Model[int]):
         return possible
 
     def fold(self, key: int) -> int:
-        """What to add to a state whose observer hears something. Key: its value, what is said."""
+        """Return the delta that applies events to the observer.
+
+        `key` holds the number of the observer's value above the number of the events.
+        """
         known = self.folds.get(key)
         if known is None:
             number = key >> LOCAL_BITS

@@ -1,1 +1,1 @@
-"""Large spaces: several processes, fingerprints, the frontier on disk."""
+"""Support for large state spaces: parallel search, fingerprints and a frontier on disk."""

@@ -1,9 +1,9 @@
-"""What a breadth-first search does when states no longer fit into memory: it keeps fingerprints.
+"""Continue a breadth-first search with fingerprints once its states no longer fit in memory.
 
-16 bytes tell a state apart from all others, but for a probability that is known (`missed_below`)
-and told with the answer. The states themselves go to disk, layer after layer, until they are
-expanded, and once more if a trace has to be found: the state before another one is one of the layer
-before it, from which it follows. No other record is kept of how a state was reached.
+A 16-byte fingerprint identifies a state, except with a known collision probability (`missed_below`)
+that the result reports. The states themselves are written to disk layer by layer. They are read
+when they are expanded, and again to reconstruct a trace. No predecessors are stored: the
+predecessor of a state is found by scanning the previous layer.
 """
 
 from collections.abc import Callable
@@ -18,24 +18,24 @@ if TYPE_CHECKING:
     from concur.verify.explore import _Search
 
 RECENT_MAX = 1 << 16
-"""Of the states found last, kept whole: most repetitions are of these, and cost no fingerprint."""
+"""The number of recent states kept in full. Most repeats hit them and need no fingerprint."""
 LOAD = 14
-"""Fingerprints in a bucket, on average."""
+"""The average number of fingerprints per bucket."""
 WIDTH = BITS // 8
 
 
 class Table:
-    """A set of fingerprints, in about 24 bytes each.
+    """A set of fingerprints that takes about 24 bytes per entry.
 
-    Linear hashing: buckets are bytes in which fingerprints stand one after another. There is always
-    one bucket for `LOAD` fingerprints; they are split one by one as the table grows, so it never
-    stops to grow, and never has to be there twice. Buckets are small objects of Python, for which
-    there is room where the states have been.
+    It uses linear hashing, and each bucket is a bytes object of concatenated fingerprints. Buckets
+    are split one at a time to keep one per `LOAD` entries, so the table never pauses to resize and
+    never exists twice. Buckets are small Python objects, which can reuse the memory that the states
+    occupied.
     """
 
     def __init__(self) -> None:
         self._buckets = [b""]
-        self._round = 1  # how many buckets there were when the current round of splitting began
+        self._round = 1  # the number of buckets at the start of this round of splits
         self._split = 0  # the bucket that is split next
         self._length = 0
 
@@ -43,7 +43,7 @@ class Table:
         return self._length
 
     def add(self, fingerprint: int) -> bool:
-        """Whether it was not there before."""
+        """Add `fingerprint`, and return whether it is new."""
         at = fingerprint & self._round - 1
         if at < self._split:
             at = fingerprint & 2 * self._round - 1
@@ -74,11 +74,11 @@ class Table:
 
 
 class Rest(NamedTuple):
-    """Where an exact search stands when it has outgrown the memory.
+    """The state of an exact search at the moment when it ran out of memory.
 
-    `seen` has all states in the order in which they were found, and `ends` says where in it each
-    layer ends; the last of those is the one whose states are being expanded. `expanded` counts the
-    expanded states of all layers.
+    `seen` holds all states in order of discovery, and `ends` the index in `seen` at which each
+    layer ends. The last of these layers is being expanded. `expanded` counts the expanded states of
+    all layers.
     """
 
     seen: dict[Any, Any]
@@ -87,9 +87,9 @@ class Rest(NamedTuple):
 
 
 def go_on(search: "_Search[Any]", rest: Rest) -> None:
-    """Go on with `search`, whose states are ints, from `rest` to its end. Empties `rest.seen`.
+    """Finish `search`, whose states are ints, starting from `rest`. This empties `rest.seen`.
 
-    Raises what strategies raise, and DiskFull.
+    Raises DiskFull, in addition to the exceptions of the other strategies.
     """
     prints = fingerprints(search.model)
     after_step = None if search.symmetry else prints.after
@@ -99,13 +99,13 @@ def go_on(search: "_Search[Any]", rest: Rest) -> None:
     table, add_to = Table(), Layers()
     append = add_to.append
     transitions, expanded, depth = search.transitions, rest.expanded, len(rest.ends) - 1
-    done = expanded - (rest.ends[-2] if depth else 0)  # of this layer
+    done = expanded - (rest.ends[-2] if depth else 0)  # expanded states of this layer
     recent: set[int] = set()
 
     with add_to as layers:
 
         def path(state: int) -> list[int]:
-            """To a state of the layer that grows, or to one that is being expanded."""
+            """Return the path to a state of the next layer, or to the state being expanded."""
             found = [state]
             for before in reversed(range(depth if state == expanding else depth + 1)):
                 earlier = (entry >> BITS for entry in layers.layer(before))
@@ -153,7 +153,7 @@ def go_on(search: "_Search[Any]", rest: Rest) -> None:
 
 
 def _take(rest: Rest, of: Callable[[int], int], table: Table, layers: Layers) -> None:
-    """Write down all that was seen; states go one by one, and give back their memory."""
+    """Move the visited states to `table` and `layers` one by one, freeing their memory."""
     states = list(rest.seen)
     rest.seen.clear()
     states.reverse()
@@ -170,7 +170,7 @@ def _take(rest: Rest, of: Callable[[int], int], table: Table, layers: Layers) ->
 
 
 def remark(search: "_Search[Any]") -> tuple[float, str]:
-    """How likely it is at the most that a state was missed, and what is to be said of it."""
+    """Return the bound on the probability of a missed state, and a phrase that reports it."""
     model = search.model
     copies_max = model._packing.copies_max if isinstance(model, System) else 1
     below = missed_below(search.unique, copies_max)

@@ -1,18 +1,18 @@
-"""128 bits that tell states apart wherever they are computed.
+"""128-bit fingerprints of states that are equal in every process.
 
-A packed state is made of numbers in order of discovery, so it means something in one process only.
-Its fingerprint is made of what the numbers stand for: it is the same in every process, under every
-PYTHONHASHSEED and on every machine. Processes that share a search agree by it on who looks after a
-state, and a search that has outgrown the memory keeps it in place of the state.
+A packed state consists of numbers assigned in order of discovery, so it is meaningful in only one
+process. Its fingerprint is computed from the values behind those numbers, and is the same in every
+process, under every PYTHONHASHSEED and on every machine. A parallel search uses fingerprints to
+assign states to workers. A search that runs out of memory stores them in place of states.
 
-The fingerprint of a `System`'s state is a sum, modulo 2**128, of BLAKE2b digests: one for what is
-left of the bounds, one for each place with its local state, one for the observer's value, and one
-for each envelope, as often as it is on its way. So what a transition adds to it depends on little
-more than what it adds to the state, and is remembered.
+The fingerprint of a `System` state is a sum of BLAKE2b digests modulo 2**128: one for the remaining
+budget, one for each actor's local state, one for the observer's value, and one for each in-flight
+copy of an envelope. The change in the fingerprint thus depends on little more than the change in
+the packed state, and is cached.
 
-Values are digested in an encoding of their own, in which types count, at every depth: 1, True and
-1.0 differ, as do a NamedTuple and the tuple of its fields, because the checker takes them for
-different values (`interning`).
+Values are digested in a dedicated encoding that includes types at every depth. 1, True and 1.0
+differ, as do a NamedTuple and the tuple of its fields, because the checker distinguishes them (see
+`interning`).
 """
 
 from collections.abc import Callable
@@ -36,43 +36,44 @@ from concur.verify.model import Model
 BITS = 128
 MASK = (1 << BITS) - 1
 LEARNT_MAX = 1 << 20
-"""What transitions add, remembered: so many of them, then all is learnt anew."""
+"""The cache of fingerprint deltas is cleared when it exceeds this size."""
 NUMBERS_MAX = 1 << 23
-"""Below it, a difference of two packed states tells the differences of all fields."""
+"""Below this many interned values, the difference of two states determines that of each field."""
 
 
 class Fingerprints(Protocol):
-    """Fingerprints of the states of one model."""
+    """Computes fingerprints for the states of one model."""
 
     def of(self, state: Any) -> int:
-        """The fingerprint of `state`: an int below 2**128."""
+        """Return the fingerprint of `state`, an int below 2**128."""
         ...
 
     def after(self, state: Any, fingerprint: int, following: Any) -> int:
-        """That of a successor of `state`, which has `fingerprint`.
+        """Return the fingerprint of `following`, given its predecessor and that state's
+        fingerprint.
 
-        `following` comes from `successors` as it is, not in canonical form.
+        `following` must come directly from `successors`, and not be canonicalised.
         """
         ...
 
 
 def fingerprints(model: Model[Any]) -> Fingerprints:
-    """The fingerprints of a model's states, by their content."""
+    """Return the fingerprint functions for the states of `model`."""
     return SystemFingerprints(model) if isinstance(model, System) else ValueFingerprints()
 
 
 def missed_below(states: int, copies_max: int = 1) -> float:
-    """A bound on the probability that two of so many states have one fingerprint.
+    """Return an upper bound on the probability of a collision among `states` fingerprints.
 
-    There are n(n-1)/2 pairs, and digests are as good as drawn at random. States that differ by 2**k
-    copies of one message and in nothing else meet with probability 2**k / 2**128, others at most as
-    often.
+    There are n(n-1)/2 pairs, and digests are assumed to be uniformly random. States that differ
+    only by 2**k copies of one message collide with probability 2**k / 2**128. No other pair is more
+    likely to collide.
     """
     return min(1.0, states * (states - 1) / 2 * max(1, copies_max) / float(1 << BITS))
 
 
 class ValueFingerprints:
-    """Of states that are values: the digest of their encoding."""
+    """Fingerprints of states that are plain values: the digest of their encoding."""
 
     def of(self, state: Any) -> int:
         return digest(b"state", state)
@@ -82,7 +83,7 @@ class ValueFingerprints:
 
 
 class SystemFingerprints:
-    """Of packed states, whose fields are digested once each."""
+    """Fingerprints of packed states. Each interned value is digested once."""
 
     def __init__(self, system: System) -> None:
         packing = system._packing
@@ -99,8 +100,9 @@ class SystemFingerprints:
         self._fields.append((packing.observer, system._observed, [], b"observed"))
         self._envelopes: list[int] = []
         self._learnt: dict[int, tuple[int, dict[int, int]]] = {}
-        """For what a transition adds to the state, and what was left of the bounds: the places that
-        it touches; and, for their numbers before, what it adds to the fingerprint."""
+        """By state delta and remaining budget: a mask of the fields that change, and the
+        fingerprint delta for each previous content of those fields.
+        """
         self._count = 0
         self.after = self._stepper()
 
@@ -126,14 +128,14 @@ class SystemFingerprints:
         return total & MASK
 
     def _stepper(self) -> Callable[[int, int, int], int]:
-        """`after`, with all that it uses at hand: it is asked for each new state."""
+        """Build `after` as a closure, for speed: it is called for every new state."""
         budget_bits, budget_mask = self._budget_bits, self._budget_mask
         learnt, learn = self._learnt.get, self._learn
 
         def after(state: int, fingerprint: int, following: int) -> int:
-            # The difference and what was left of the bounds tell what is left of them now, by how
-            # much the number of each place moves, and what happens to the network. Besides, the
-            # digests that go and come depend on the numbers that move, and on nothing else.
+            # The state delta and the old budget determine the new budget, the change in each
+            # actor's number and the change in the network. Beyond that, the digests that are
+            # removed and added depend only on the old numbers in the fields that change.
             change = following - state
             if budget_bits:
                 change = change << budget_bits | state & budget_mask
@@ -181,7 +183,7 @@ class SystemFingerprints:
 
 
 def digest(what: bytes, value: Any) -> int:
-    """128 bits of a value in the role of `what`."""
+    """Return a 128-bit digest of `value`, with `what` as a domain separator."""
     parts: list[bytes] = []
     _encode(value, parts.append)
     hashed = blake2b(b"".join(parts), digest_size=BITS // 8, person=what[:16])
@@ -189,9 +191,9 @@ def digest(what: bytes, value: Any) -> int:
 
 
 def encode(value: Any) -> bytes:
-    """`value` in bytes: two values that are the same have one encoding, others never share one.
+    """Encode `value` so that two values have equal encodings exactly if they are the same.
 
-    Each part begins with a letter for its kind and is followed by its length or ends itself.
+    Each part starts with a type tag and is either length-prefixed or self-delimiting.
     """
     parts: list[bytes] = []
     _encode(value, parts.append)
@@ -250,7 +252,7 @@ def _encode_rare(value: Any, kind: type[Any], add: Callable[[bytes], None]) -> N
             _encode(item, add)
     elif isinstance(value, type):
         add(b"t%s" % _name(value))
-    elif isinstance(value, Described):  # what children of a node were made from
+    elif isinstance(value, Described):  # the parameters of a node's children
         add(b"P%s" % _name(kind))
         _encode(tuple(sorted(vars(value).items())), add)
     elif isinstance(value, Machine):

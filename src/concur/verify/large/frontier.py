@@ -1,9 +1,8 @@
-"""Layers of a breadth-first search, on disk as soon as they take too much memory.
+"""Store the layers of a breadth-first search, spilling them to disk beyond a memory limit.
 
-A layer is a list of ints that is written once, from its beginning to its end, and read in the same
-order. Blocks of ints become bytes; so many of those stay in memory, and the others go to a
-temporary file that has no name: it is gone when it is closed, and however the process ends. Only
-ints are written, and nothing is unpickled.
+A layer is a list of ints that is written once and read sequentially. Ints are encoded in blocks.
+The first blocks stay in memory, and the rest go to an anonymous temporary file, which disappears
+when it is closed or the process ends in any way. Only ints are written, and nothing is unpickled.
 """
 
 import os
@@ -14,30 +13,31 @@ from typing import IO
 from concur.errors import ConcurError
 
 BLOCK = 4096
-"""Ints in a block."""
+"""The number of ints per block."""
 KEPT_BYTES_MAX = 4 << 20
-"""Of blocks in memory, unless one asks for another limit."""
+"""The default limit on the total size of the blocks in memory."""
 
 Block = tuple[int, int, "bytes | int"]
-"""How many ints, of how many bytes each, and the bytes or where they begin in the file."""
+"""(number of ints, bytes per int, the data or its offset in the file)"""
 
 
 class DiskFull(ConcurError):
-    """What does not fit into memory does not fit on the disk either."""
+    """The states that do not fit in memory cannot be stored on disk either."""
 
 
 class Layers:
-    """Layers of ints, numbered from 0; the last one grows until it is ended.
+    """Layers of ints, numbered from 0. The last layer grows until `end_layer` is called.
 
-    `folder` is where the file is; None is the system's folder for such files (TMPDIR). Raises
-    DiskFull if the file cannot be written. Use it as a context manager, or close it.
+    `folder` is the directory of the file; None means the system's temporary directory (TMPDIR).
+    Raises DiskFull if the file cannot be written. Use the object as a context manager, or call
+    `close`.
     """
 
     def __init__(self, folder: str | None = None, kept_bytes_max: int | None = None) -> None:
         self.folder = tempfile.gettempdir() if folder is None else folder
         self.kept_bytes_max = KEPT_BYTES_MAX if kept_bytes_max is None else kept_bytes_max
         self.lengths: list[int] = []
-        """Of the layers that are ended."""
+        """The lengths of the finished layers."""
         self.kept_bytes = self.file_bytes = 0
         self._file: IO[bytes] | None = None
         self._layers: list[list[Block]] = [[]]
@@ -51,7 +51,7 @@ class Layers:
         self.close()
 
     def close(self) -> None:
-        """Forget everything."""
+        """Discard all layers and the file."""
         if self._file is not None:
             self._file.close()
         self._layers, self._pending = [], []
@@ -63,14 +63,14 @@ class Layers:
             self._flush()
 
     def end_layer(self) -> None:
-        """What is appended from now on belongs to the next layer."""
+        """Finish the current layer and start the next one."""
         self._flush()
         self.lengths.append(self._length)
         self._layers.append([])
         self._length = 0
 
     def layer(self, depth: int) -> Iterator[int]:
-        """The ints of a layer that is ended, in order."""
+        """Yield the ints of a finished layer, in order."""
         for count, width, where in self._layers[depth]:
             data = where if isinstance(where, bytes) else self._read(where, count * width)
             for at in range(0, count * width, width):
@@ -92,7 +92,7 @@ class Layers:
         self._pending = []
 
     def _write(self, data: bytes) -> int:
-        """Where it is now."""
+        """Append `data` to the file and return its offset."""
         begin = self.file_bytes
         try:
             if self._file is None:

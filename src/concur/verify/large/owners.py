@@ -1,9 +1,10 @@
-"""Which process looks after a state: by the content of all of it, or of a part that rarely changes.
+"""Assign each state of a parallel search to a worker, by hashing all or part of its content.
 
-A state that follows and has another owner must be sent there, which costs as much as to expand it.
-So the owner of a `System`'s state is found by the local states of one place or two: a step at any
-other place stays where it is. Which ones, is decided on a sample: a place that rarely moves sends
-little, but its local states must be many, so that every process has its share of each layer.
+A successor with a different owner must be sent to that worker, which costs about as much as
+expanding it. The owner of a `System` state is therefore derived from the local states of one or two
+actors, so that the steps of all other actors stay on the same worker. These actors are chosen on a
+sample. An actor that rarely changes causes little traffic, but it needs many local states for each
+layer to be spread evenly.
 """
 
 from collections import Counter
@@ -17,18 +18,18 @@ from concur.verify.large.fingerprints import digest, fingerprints
 from concur.verify.model import Model
 
 SAMPLE = 4000
-"""States, breadth-first, on which it is decided, and so many steps, the last ones."""
+"""The sample size: the first states in breadth-first order, and the last transitions among them."""
 LEADING = 4
-"""Of the places, those that promise most are tried in pairs."""
+"""This many of the best single fields are also tried in pairs."""
 SENDING = 1.5
-"""What it costs to send a state, when to expand it costs 1: measured on the Paxos register."""
+"""The cost of sending a state relative to expanding it, as measured on the Paxos register."""
 
 Fields = tuple[int, ...]
-"""Places, in order; one more is the observer. None at all: the whole state."""
+"""The fields to hash: actor indices, with the next index for the observer. Empty means all."""
 
 
 def owner_of(model: Model[Any], fields: Fields, processes: int) -> Callable[[Any], int]:
-    """The owner of each state: a number below `processes`, the same in each of them."""
+    """Return a function from a state to its owner's index, on which all workers agree."""
     if not fields or not isinstance(model, System):
         of = fingerprints(model).of
         return lambda state: of(state) % processes
@@ -64,7 +65,7 @@ def owner_of(model: Model[Any], fields: Fields, processes: int) -> Callable[[Any
 
 
 def choose(model: Model[Any], processes: int) -> Fields:
-    """By what to divide the states of `model`: what promises most on a sample of them."""
+    """Return the fields that give the best estimated speed-up on a sample of states."""
     if not isinstance(model, System):
         return ()
     layers, edges = _sample(model)
@@ -86,7 +87,7 @@ def choose(model: Model[Any], processes: int) -> Fields:
 
 
 def _sample(model: System) -> tuple[list[list[int]], list[tuple[int, int]]]:
-    """The first layers, and steps from the last of them."""
+    """Return the first layers, and the last transitions that were explored."""
     seen = dict.fromkeys(model.initial())
     layers = [list(seen)]
     edges: list[tuple[int, int]] = []

@@ -1,13 +1,12 @@
-"""All cores of a machine: one breadth-first search in several processes.
+"""Coordinate one breadth-first search across several worker processes on one machine.
 
-`explore_parallel` divides the states by their content (`owners`). The processes go through each
-layer together, so depths are exact and a trace is a shortest one, and every state is kept whole by
-the one process that looks after it, so counts are exact, too (`partition`). Each process computes
-for itself what local steps do, and to start it takes half a second; what is divided is the work and
-the memory for global states. So it pays for itself where those are many
-(`benchmarks/verify_parallel.py`).
+`explore_parallel` partitions the states by content (see `owners`). The workers process each layer
+in lockstep, so depths are exact and traces are shortest. Each state is stored in full by its owner,
+so counts are exact too (see `partition`). Every worker computes local transitions for itself and
+takes time to start; only the work and memory for global states are divided. Parallel search
+therefore pays off when global states are numerous.
 
-Walks are shared more easily: `walk_many` (`concur.verify.walks.campaign`).
+For parallel random walks, see `concur.verify.walks.campaign`.
 """
 
 import os
@@ -41,16 +40,16 @@ from concur.verify.model import Model
 
 PROCESSES_MAX = 256
 ASK_EVERY_S = 0.05
-"""How often the clock is looked at while the others work."""
+"""The interval at which the coordinator checks the budget while it waits."""
 STOP_S = 10.0
-"""How long they may take to stop before they are killed."""
+"""The time that workers get to stop before they are killed."""
 
 Make = Callable[[], Model[Any]]
-"""Makes a model; it is sent to other processes, and each of them makes its own."""
+"""A model factory. It is sent to each worker, which builds its own model."""
 
 
 class Lost(Exception):
-    """A process has ended without being asked to."""
+    """A worker exited unexpectedly, or did not stop in time."""
 
 
 def explore_parallel(
@@ -63,17 +62,17 @@ def explore_parallel(
     deadlock: bool = False,
     model: Model[Any] | None = None,
 ) -> Exploration:
-    """`explore`, breadth-first, in so many processes; -1 is one for each core.
+    """Run a breadth-first `explore` in `processes` workers; -1 means one per core.
 
-    All that it answers, but for the time, is the same for any number of processes; where nothing is
-    wrong it is what `explore` answers. A search that finds something wrong ends with the layer in
-    which that is, so it has seen more states than `explore`; of several wrong states it takes that
-    with the least fingerprint. `budget.bytes` is for each process, and `budget.states` is exceeded
-    by what all find within some tenths of a second.
+    Apart from the time, the result does not depend on the number of workers. Without a violation it
+    equals the result of `explore`. With a violation, the search finishes the current layer, so it
+    visits more states than `explore`, and reports the violating state with the least fingerprint.
+    `budget.bytes` applies to each worker. `budget.states` may be exceeded by what the workers find
+    in a few tenths of a second.
 
-    The trace is one of `model`, which must be as `make` makes it; without it one is made. Canonical
-    forms are used where they are a matter of content, which those of a `System` are not. Raises
-    what the model raises.
+    The trace consists of states of `model`, which must be equivalent to the result of `make` and is
+    built if omitted. Symmetry is used only if canonical forms depend on content alone, which is not
+    the case for a `System`. Exceptions raised by the model propagate.
     """
     whole("processes", processes if processes != -1 else 1, 1, PROCESSES_MAX)
     if processes == -1:
@@ -87,7 +86,7 @@ def explore_parallel(
 
 
 class _Stop(Exception):
-    """The search is over before all is seen."""
+    """Ends the search before the state space is exhausted."""
 
 
 class _Search:
@@ -106,10 +105,10 @@ class _Search:
         self.processes = processes
         self.ferry = ferry(model)
         self.symmetry = symmetry and model.symmetric and not isinstance(model, System)
-        # Time and the number of all states are watched from here, memory by each process.
+        # The coordinator limits the time and the total states; each worker limits its own memory.
         theirs = Budget(bytes=budget.bytes)
         self.hello = Hello(
-            make=wrap_non_picklable_objects(partial(make), keep_wrapper=False),  # it may be a class
+            make=wrap_non_picklable_objects(partial(make), keep_wrapper=False),  # may be a class
             number=0,
             processes=processes,
             budget=theirs,
@@ -150,7 +149,7 @@ class _Search:
                 self.example_traces = {
                     claim: self.path(crew, found) for claim, found in self.examples.items()
                 }
-            except KeyboardInterrupt:  # twice
+            except KeyboardInterrupt:  # the second Ctrl-C
                 self.stopped_by = "interrupted"
                 self.exhausted = False
             except (Lost, BrokenPipeError, ConnectionResetError):
@@ -158,7 +157,7 @@ class _Search:
                 self.exhausted = False
 
     def interrupt(self) -> None:
-        """Ctrl-C: the first time, stop where nothing is half sent; the second time, at once."""
+        """Handle Ctrl-C: stop between messages the first time, and immediately the second time."""
         if self.interrupted:
             raise KeyboardInterrupt
         self.interrupted = True
@@ -186,7 +185,7 @@ class _Search:
                 self.depth += 1
 
     def command(self, crew: "list[Connection]", name: str) -> None:
-        """Let all do it, and judge what they found."""
+        """Run a command on all workers and evaluate their findings."""
         for connection in crew:
             connection.send((name,))
         done = self.answers(crew)
@@ -196,7 +195,7 @@ class _Search:
             self.examples.setdefault(found.name, (found, number))
         if wrong and self.wrong is None:
             self.wrong = min(wrong, key=lambda pair: pair[0].fingerprint)
-        # A dead end is known when its layer is expanded, but what follows that is looked at, too.
+        # A deadlock is found during "expand", but the layer is still settled and checked.
         if self.wrong is not None and name != "expand":
             if name == "settle" and any(part.queue for part in done):
                 self.depth += 1
@@ -204,7 +203,7 @@ class _Search:
         self.check()
 
     def answers(self, crew: "list[Connection]") -> list[Done]:
-        """What each answers. Meanwhile states are handed on, and the budget is watched."""
+        """Wait for every worker's reply, while forwarding batches and enforcing the budget."""
         answers: dict[int, Done] = {}
         numbers = {id(connection): number for number, connection in enumerate(crew)}
         while len(answers) < len(crew):
@@ -246,7 +245,7 @@ class _Search:
             )
 
     def halt(self, crew: "list[Connection]") -> None:
-        """Stop all, and hear how far they have come. Raises Lost if that takes too long."""
+        """Stop all workers and collect their counts. Raise Lost if that takes too long."""
         until = monotonic() + STOP_S
         for connection in crew:
             connection.send(("stop",))
@@ -262,14 +261,14 @@ class _Search:
                     self.parts[crew.index(ready)] = heard.done
                     left.remove(ready)
                 elif not isinstance(heard, Done | Progress):
-                    ready.recv_bytes()  # states for somebody who has stopped
+                    ready.recv_bytes()  # discard a batch for a stopped worker
         if self.complete >= 0 and any(part.queue for part in self.parts):
             self.depth = self.complete + 1
 
-    # --- what was found ---------------------------------------------------------------------------
+    # --- the result -------------------------------------------------------------------------------
 
     def path(self, crew: "list[Connection]", last: "tuple[Found, int] | None") -> Trace:
-        """The trace to a state, from what each process knows of what was before."""
+        """Return the trace to a state by following the predecessor links across workers."""
         if last is None:
             return ()
         found, number = last
@@ -283,7 +282,7 @@ class _Search:
         return follow(self.model, path[::-1], self.symmetry)
 
     def learn(self, crew: "list[Connection]") -> None:
-        """Let `model` know all that the others have met, so that it can be asked what there is."""
+        """Intern the values of all workers in `model`, so that the caller can inspect them."""
         for number, connection in enumerate(crew):
             connection.send(("told",))
             self.ferry.learn(number, _heard(connection))
@@ -329,7 +328,7 @@ class _Search:
 
 
 def follow(model: Model[Any], path: Sequence[int], symmetry: bool = False) -> Trace:
-    """The trace of `model` through states that have these fingerprints, one after the other."""
+    """Return the trace of `model` through the states with the fingerprints in `path`."""
     of = fingerprints(model).of
     moments: list[Moment] = []
     for target in path:
@@ -351,7 +350,7 @@ def follow(model: Model[Any], path: Sequence[int], symmetry: bool = False) -> Tr
 
 @contextmanager
 def _crew(processes: int) -> "Iterator[list[Connection]]":
-    """So many processes that `serve`, each at the end of a connection. None survives the block."""
+    """Start the workers and yield a connection to each. No worker outlives the block."""
     crew: list[Connection] = []
     started: list[subprocess.Popen[bytes]] = []
     try:
@@ -364,7 +363,7 @@ def _crew(processes: int) -> "Iterator[list[Connection]]":
                     "from concur.verify.large.partition import serve\n"
                     f"serve({theirs.fileno()})"
                 )
-                # A session of its own: Ctrl-C is for this process, which then tells the others.
+                # A separate session keeps Ctrl-C from the worker; the coordinator stops it.
                 started.append(
                     subprocess.Popen(
                         [sys.executable, "-c", program],
@@ -395,7 +394,7 @@ def _heard(connection: Connection) -> Any:
 
 @contextmanager
 def _interrupts(interrupt: Callable[[], None]) -> Iterator[None]:
-    """Let Ctrl-C call `interrupt`, if it would raise KeyboardInterrupt."""
+    """Route Ctrl-C to `interrupt`, if it would otherwise raise KeyboardInterrupt."""
     main = threading.current_thread() is threading.main_thread()
     if not main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
         yield

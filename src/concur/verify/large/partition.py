@@ -1,15 +1,18 @@
-"""One of several processes that search together: it looks after its part of the states.
+"""A worker of the parallel search, which stores and expands one partition of the states.
 
-Content alone decides which process a state belongs to (`owners`), not numbers. Each process has its
-own model, expands its own states, layer by layer, and sends the others those that
-follow and are theirs. What it is told to do, it does, and answers once:
+The owner of a state depends only on its content (see `owners`), not on interned numbers. Each
+worker has its own model, expands its own states layer by layer, and sends each successor to its
+owner. It replies once to each command of the coordinator:
 
-    begin    find the initial states            settle   take in what the others have sent
-    expand   find what follows the last layer   state    the fingerprint of a state, what was before
-    told     all definitions (`ferry`)               halted   nothing: it is over
+* "begin": find the initial states.
+* "expand": generate the successors of the last layer.
+* "settle": add the states that other workers have sent.
+* "state": return the fingerprint and the predecessor of a state.
+* "definitions": return all interned values (see `state_exchange`).
+* "halted": return the final counts after an early stop.
 
-A thread reads what comes, so nobody waits for anybody who is busy, and ends the process when the
-one that started it has gone.
+A separate thread reads the connection, so a sender never waits for a busy worker. That thread also
+ends the worker when the coordinator has gone.
 """
 
 import os
@@ -33,13 +36,13 @@ from concur.verify.large.state_exchange import ferry
 from concur.verify.model import Model
 
 BATCH = 4096
-"""States that are sent together."""
+"""The number of states per batch."""
 NOBODY = (1 << 64) - 1
-"""In place of the state before an initial one."""
+"""The predecessor link of an initial state."""
 
 
 class Hello(msgspec.Struct, frozen=True):
-    """The first message to a process."""
+    """The first message to a worker: its configuration."""
 
     make: Any
     number: int
@@ -51,7 +54,7 @@ class Hello(msgspec.Struct, frozen=True):
 
 
 class Batch(msgspec.Struct, frozen=True):
-    """States of the process that gets them, and what was before each."""
+    """States that the receiving worker owns, each with a link to its predecessor."""
 
     source: int
     told: Any
@@ -60,7 +63,7 @@ class Batch(msgspec.Struct, frozen=True):
 
 
 class Found(msgspec.Struct, frozen=True):
-    """A state to be told about: the least fingerprint of a layer comes first, whoever finds it."""
+    """A violation or witness. Within a layer, the least fingerprint wins across all workers."""
 
     fingerprint: int
     at: int
@@ -69,7 +72,7 @@ class Found(msgspec.Struct, frozen=True):
 
 
 class Done(msgspec.Struct, frozen=True):
-    """The answer to a command. `unique` and `transitions` are of all that was done so far."""
+    """The reply to a command. `unique` and `transitions` are cumulative."""
 
     unique: int
     transitions: int
@@ -80,13 +83,13 @@ class Done(msgspec.Struct, frozen=True):
 
 
 class Halted(msgspec.Struct, frozen=True):
-    """The answer to `halted`, the last command before an early end."""
+    """The reply to `halted`, the last command before an early stop."""
 
     done: Done
 
 
 class Failed(msgspec.Struct, frozen=True):
-    """The model has raised this."""
+    """An exception that the model raised in a worker."""
 
     error: Any
 
@@ -98,7 +101,7 @@ class _Halt(Exception):
 
 
 class Partition:
-    """The part of process `hello.number`; what it sends goes through `send(peer, batch)`."""
+    """The states of worker `hello.number`. Batches for peers go through `send(peer, batch)`."""
 
     def __init__(
         self,
@@ -117,7 +120,7 @@ class Partition:
         self.pending = dict(self.model.sometimes)
         self.seen: dict[Any, None] = {}
         self.before = array("Q")
-        """For each of `seen`, in order: its process and its place among those seen there."""
+        """For each state in `seen`: its predecessor, as index * processes + worker."""
         self.layer: list[Any] = []
         self.following: list[Any] = []
         self.inbox: list[Batch] = []
@@ -136,13 +139,13 @@ class Partition:
         if self.symmetry:
             states = map(self.model.canonical, states)
         for state in states:
-            self.transitions += self.number == 0  # all find all of them
+            self.transitions += self.number == 0  # every worker generates all initial states
             if self.owner(state) == self.number and state not in self.seen:
                 self._add(state, NOBODY)
 
     def expand(self) -> None:
         self.layer, self.following = self.following, []
-        first = len(self.seen) - len(self.layer)  # place of the layer's first among those seen
+        first = len(self.seen) - len(self.layer)  # the index in `seen` at which the layer starts
         seen, number, processes = self.seen, self.number, self.processes
         successors, owner_of_state = self.model.successors, self.owner
         canonical = self.model.canonical if self.symmetry else None
@@ -191,7 +194,7 @@ class Partition:
 
     def settle(self) -> None:
         seen = self.seen
-        self.inbox.sort(key=lambda batch: batch.source)  # those of one process come in order
+        self.inbox.sort(key=lambda batch: batch.source)  # stable: keeps each sender's order
         while self.inbox:
             batch = self.inbox.pop(0)
             self.ferry.learn(batch.source, batch.told)
@@ -204,14 +207,14 @@ class Partition:
                 self._look_up(len(self.following))
 
     def halted(self) -> None:
-        """Nothing more will be asked."""
+        """Acknowledge that the search has stopped."""
         raise _Halt("interrupted")
 
     def state(self, at: int) -> tuple[int, int]:
-        """The fingerprint of the state that was seen as number `at`, and what was before it."""
+        """Return the fingerprint and the predecessor link of the state with index `at`."""
         return self.fingerprints.of(next(islice(self.seen, at, None))), self.before[at]
 
-    # --- what they share --------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     def _add(self, state: Any, before: int) -> None:
         self.seen[state] = None
@@ -221,7 +224,7 @@ class Partition:
             self._judge(state)
 
     def _judge(self, state: Any) -> None:
-        """Look at the state that was added last."""
+        """Check the properties in the state that was added last."""
         at = len(self.seen) - 1
         broken = self.model.broken(state)
         if broken is not None:
@@ -237,7 +240,7 @@ class Partition:
         self.send(peer, Batch(self.number, told, self.ferry.carry(peer, states), before))
 
     def _look_up(self, queue: int) -> None:
-        """From the work, to see whether it is to go on."""
+        """Raise _Halt if the coordinator has requested a stop or the budget is exceeded."""
         if self.stop:
             raise _Halt("interrupted")
         states = len(self.seen)
@@ -246,11 +249,13 @@ class Partition:
             raise _Halt(exceeded)
 
     def done(self, stopped_by: StoppedBy = "") -> Done:
-        """How far it has come."""
+        """Return the current counts."""
         return Done(len(self.seen), self.transitions, len(self.following), stopped_by)
 
     def found(self, command: str) -> tuple[Found | None, tuple[Found, ...]]:
-        """What is wrong, and which claims are met. New states are spoken of once all are known."""
+        """Return the violation and the witnesses. New states count only once the layer is
+        settled.
+        """
         if command == "expand":
             return self.dead_end, ()
         met = tuple(self.met.values())
@@ -261,7 +266,7 @@ class Partition:
 
 
 Box = tuple[list[Any], "array[int]"]
-"""States for one other process, and what was before each."""
+"""The states for one peer, and their predecessor links."""
 
 
 def _least(one: Found | None, other: Found) -> Found:
@@ -269,7 +274,7 @@ def _least(one: Found | None, other: Found) -> Found:
 
 
 class _Channel:
-    """What one process hears and says."""
+    """A worker's connection to the coordinator, and its command loop."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -313,7 +318,7 @@ class _Channel:
             try:
                 heard = self.connection.recv()
             except (EOFError, OSError):
-                os._exit(1)  # whoever wanted the answer has gone
+                os._exit(1)  # the coordinator has gone
             except Exception as error:
                 heard = "error", error
             if isinstance(heard, Batch):
@@ -329,8 +334,8 @@ class _Channel:
 
 
 def serve(descriptor: int) -> None:
-    """The whole life of such a process."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the one that started it
+    """Run a worker on the socket `descriptor`. This function never returns."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the coordinator handles Ctrl-C
     connection = Connection(descriptor)
     try:
         _Channel(connection).serve()
@@ -339,7 +344,7 @@ def serve(descriptor: int) -> None:
     except Exception as error:
         try:
             connection.send(Failed(wrap_non_picklable_objects(error, keep_wrapper=False)))
-        except Exception:  # an error that cannot be sent
+        except Exception:  # the error cannot be pickled
             connection.send(Failed(ConcurError(f"{type(error).__name__}: {error}")))
-        connection.poll(None)  # until nobody is there any more: what was sent must arrive
+        connection.poll(None)  # wait for the coordinator to close, so that the error arrives
     os._exit(1)

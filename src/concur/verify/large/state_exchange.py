@@ -1,8 +1,8 @@
-"""How states get from one process to another, where numbers mean something else.
+"""Exchange packed states between workers, translating each worker's interned numbers.
 
-A packed state is made of numbers that a process gave in order of discovery. So what is new to a
-process is told to each other one once, by content: local states, values of the observer, envelopes.
-From then on states travel as ints, and who receives them replaces each number by its own.
+Each worker numbers local states, observer values and envelopes in its own order of discovery. It
+sends the definition of each number to each peer once. After that, states travel as ints, and the
+receiver replaces the sender's numbers with its own.
 """
 
 from typing import Any, NamedTuple
@@ -14,13 +14,13 @@ from concur.verify.engine.system import System
 from concur.verify.model import Model
 
 CHUNK_BITS = 60
-"""Of a state, translated at once."""
+"""The number of bits of a state that are translated in one lookup."""
 CHUNKS_MAX = 1 << 18
-"""Translations of chunks that are remembered."""
+"""The cache size for the translations of one chunk."""
 
 
 class Definitions(NamedTuple):
-    """What numbers of the sender stand for, from the first on that the receiver does not know."""
+    """The values of the sender's numbers, starting at the first that the receiver does not know."""
 
     locals: list[list[Any]]
     observed: list[Any]
@@ -31,29 +31,29 @@ class Definitions(NamedTuple):
 
 
 class Ferry:
-    """Carries states of any model between processes: as they are."""
+    """Transfers the states of any model between workers, without translation."""
 
     def told(self, peer: int) -> Any:
-        """What must be sent to `peer` along with states, so that it understands them."""
+        """Return the definitions that `peer` still needs in order to decode states."""
         return None
 
     def learn(self, peer: int, told: Any) -> None:
-        """Hear what `peer` has told."""
+        """Record the definitions that `peer` has sent."""
 
     def carry(self, peer: int, states: list[Any]) -> Any:
-        """`states` as they are sent."""
+        """Return `states` in the form in which they are sent."""
         return wrap_non_picklable_objects(states, keep_wrapper=False)
 
     def land(self, peer: int, states: Any) -> list[Any]:
-        """States that `peer` has sent, as they are here."""
+        """Return the local representation of the states that `peer` has sent."""
         return list(states)
 
 
 class Chunk:
-    """Some neighbouring fields of the states of one peer, and what they come to here.
+    """Translates a run of adjacent fields in the states of one peer.
 
-    `fields` has for each of them its width, and what each of the peer's numbers adds to a state
-    here; a counter of copies has one entry, for one copy.
+    For each field, `fields` holds its width and the value that each of the peer's numbers adds to a
+    local state. A counter of copies has a single entry, for one copy.
     """
 
     __slots__ = ("bits", "counts", "fields", "known", "mask")
@@ -85,13 +85,13 @@ class Chunk:
 
 
 class SystemFerry(Ferry):
-    """Carries packed states."""
+    """Transfers the packed states of a `System`."""
 
     def __init__(self, system: System) -> None:
         self._system = system
         self._counts: dict[int, list[int]] = {}
         self._tables: dict[int, list[list[int]]] = {}
-        """For each peer, place and observer: what each of the peer's numbers adds to a state."""
+        """By peer and field (actors, then observer): what each of the peer's numbers adds here."""
         self._chunks: dict[int, list[Chunk]] = {}
 
     def told(self, peer: int) -> Any:
@@ -153,5 +153,5 @@ class SystemFerry(Ferry):
 
 
 def ferry(model: Model[Any]) -> Ferry:
-    """What carries the states of `model`."""
+    """Return the exchange for the states of `model`."""
     return SystemFerry(model) if isinstance(model, System) else Ferry()

@@ -1,1 +1,1 @@
-"""What need not be explored: dead messages, dominated states, sleep sets, symmetry."""
+"""State-space reductions: dead messages, dominated states, sleep sets, symmetry and saturation."""

@@ -1,7 +1,7 @@
-"""Do the reductions leave out too much? The same bounds with each of them, and with none.
+"""Validate the reductions by searching one scenario with each of them and with none.
 
-Whatever is left out, the verdict must stay, and every combination of local states and observed
-value must still be reached: that is all a property can speak of.
+A reduction must preserve the verdict and every reachable combination of local states and observer
+value, because properties depend on nothing else.
 """
 
 from collections.abc import Callable
@@ -18,9 +18,12 @@ from concur.verify.scenario import Scenario
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """One exploration. `combinations` counts what was reached, `lost` what was reached without
-    reductions and is missing here, `added` what is here and was not reached there. With symmetry,
-    images of what was reached count as reached, and `added` is 0; saturation may add some."""
+    """The result of one search.
+
+    `combinations` counts the reached combinations of local states and observer value. `lost` counts
+    those that only the unreduced search reached, and `added` those that only this search reached.
+    With symmetry, whole orbits count as reached and `added` is 0. Saturation may add combinations.
+    """
 
     reductions: tuple[str, ...]
     verdict: Literal["holds", "violated", "unknown"]
@@ -34,7 +37,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CrossCheck(msgspec.Struct, frozen=True, kw_only=True):
-    """`agrees` is None where the first exploration, without reductions, did not come to an end."""
+    """The results of all searches. `agrees` is None if any search ended without a verdict."""
 
     agrees: bool | None
     rows: tuple[Row, ...]
@@ -62,10 +65,24 @@ def cross_check(
     budget: Budget = Budget(60.0),  # noqa: B008
     progress: Callable[[Progress], None] | None = None,
 ) -> CrossCheck:
-    """Explore a scenario without reductions, with each one alone, and with all of them.
+    """Search a scenario without reductions, with each one alone, and with all of them.
 
-    The budget is that of each exploration. Where something breaks a property, all must say so;
-    what was reached is compared only where all was explored.
+    All searches must reach the same verdict. Their reached combinations are compared only if they
+    were exhaustive.
+
+    Parameters
+    ----------
+    scenario : Scenario
+        The protocol and bounds to search.
+    budget : Budget
+        The limits of each search.
+    progress : callable, optional
+        Called with a `Progress` a few times per second.
+
+    Returns
+    -------
+    CrossCheck
+        One row per search, starting with the unreduced one. Print it for a table.
     """
     rows: list[Row] = []
     plain: set[tuple[object, ...]] | None = None
@@ -84,7 +101,7 @@ def cross_check(
         search.run()
         answer = search.answer()
         if reductions and not answer.reductions:
-            continue  # there is no symmetry
+            continue  # the scenario has no symmetry
         reached = search.outcomes() if answer.exhausted else set()
         if plain is None:
             plain = reached

@@ -1,14 +1,14 @@
-"""Messages that can do nothing any more.
+"""Find in-flight messages that can never have an effect again.
 
-A message is *dead* in a local state of its target if it has no effect there, nor in any local state
-that can follow: an old term's vote, an answer that came twice. Whether it is still on its way makes
-no difference to anybody, so states that differ in dead messages alone can be taken for one.
+A message is *dead* in a local state of its target if it has no effect in that state or in any local
+state reachable from it. Examples are a vote of an old term and a duplicate reply. Its presence in
+the network is unobservable, so states that differ only in dead messages can be merged.
 
-What can follow is learnt while exploring, so it may be too little, and a message be taken for dead
-that is not. Therefore whoever relies on it asks again in the end, when all that was explored is
-known, and begins afresh if anything that it took away has come to life (`reduced`). That is enough:
-a message that was wrongly taken away is delivered for the first time, in some run, in a local state
-that follows the one in which it was taken away, by steps that were all explored.
+Reachability between local states is learned during the search. It may be incomplete, so a live
+message may be classified as dead. The search (`reduced`) therefore recomputes the classification at
+the end, from everything it explored, and restarts if a removed message has become live. This is
+sufficient: if a message was removed wrongly, then some run first delivers it in a local state that
+is reachable, by steps that were all explored, from the one in which it was removed.
 """
 
 from collections.abc import Callable
@@ -17,27 +17,27 @@ from concur.verify.engine.answers import Answers
 from concur.verify.engine.interning import same
 
 Masks = list[list[int]]
-"""For each place, by the number of its local state: the counters of the dead, to be cleared."""
+"""By actor and local state number: a mask of the counters of dead messages."""
 
 
 class OutOfTime(Exception):
-    """There is no time to learn any more."""
+    """The time limit was reached while computing dead messages."""
 
 
 class DeadMessages:
-    """Which messages are dead, as far as `answers` tell.
+    """Computes dead messages from the transitions recorded in `answers`.
 
-    `learn` raises OutOfTime as soon as `out_of_time` says so.
+    `learn` raises OutOfTime as soon as `out_of_time` returns True.
     """
 
     def __init__(self, answers: Answers, out_of_time: Callable[[], bool] = lambda: False) -> None:
         self.answers = answers
         self.out_of_time = out_of_time
         self._idle: list[dict[int, int]] = [{} for _ in answers.behaviours]
-        """By place and local state: the messages that were found to have no effect there."""
+        """By actor and local state: a mask of the messages known to have no effect in it."""
 
     def learn(self) -> Masks:
-        """All that are dead by what is known now. It asks behaviours what they were never asked."""
+        """Return the messages that are dead as far as is known, trying untested deliveries."""
         answers, width = self.answers, self.answers.packing.width
         addressed = [0] * len(answers.behaviours)
         for number in range(len(answers.envelopes)):
@@ -49,7 +49,7 @@ class DeadMessages:
         ]
 
     def _alive(self, place: int, addressed: int) -> list[int]:
-        """For each local state of a place, a bit for each message that may still have an effect."""
+        """Return, for each local state of an actor, a mask of the messages that are still live."""
         answers = self.answers
         effects, leads_to, idle = answers.effects[place], answers.leads_to[place], self._idle[place]
         count = len(answers.locals[place])
@@ -59,7 +59,7 @@ class DeadMessages:
                 before[after].append(number)
         alive = [effects.get(number, 0) for number in range(count)]
         spread(alive, before, list(range(count)))
-        for number in reversed(range(count)):  # the later first: they tell about the earlier ones
+        for number in reversed(range(count)):  # later states first: they settle earlier ones
             if number % 16 == 0 and self.out_of_time():
                 raise OutOfTime
             for after in leads_to.get(number, ()):
@@ -88,7 +88,7 @@ class DeadMessages:
 
 
 def spread(alive: list[int], before: list[list[int]], changed: list[int]) -> None:
-    """What is alive somewhere is alive before that, too."""
+    """Propagate backwards: a message that is live in a state is live in its predecessors."""
     while changed:
         number = changed.pop()
         here = alive[number]

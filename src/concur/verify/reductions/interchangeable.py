@@ -1,10 +1,10 @@
-"""Which nodes of a scenario are interchangeable: what its protocol says, less what it tells apart.
+"""Determine which nodes of a scenario are interchangeable, for symmetry reduction.
 
-A protocol says of which nodes it never asks more than whether two ids are equal
-(`Protocol.interchangeable`). A scenario tells nodes apart when it bounds a timer of one of them,
-and clients when it gives them different commands. Clients whose commands differ in nothing but the
-values that they write are interchangeable together with these values, if the machine does no more
-with values than to keep and to compare them, as the key-value store does with put and cas.
+A protocol declares the nodes whose ids it compares only for equality (`Protocol.interchangeable`).
+A scenario can still distinguish them: nodes by bounding the timer of one of them, and clients by
+giving them different commands. Clients whose commands differ only in the written values are
+interchangeable together with those values, provided that the state machine only stores and compares
+values, as the key-value store does for put and cas.
 """
 
 from collections.abc import Iterator
@@ -22,17 +22,17 @@ from concur.verify.reductions.symmetry import Symmetry
 from concur.verify.scenario import Scenario
 
 Exchange = dict[str, str]
-"""Who, or which value, takes whose place."""
+"""A permutation of node ids and values."""
 
 Scripts = dict[str, tuple[Any, ...]]
 """The commands of each client."""
 
 ALIKE_MAX = 5
-"""So many of one kind change places with each other: of n there are n! renamings."""
+"""The maximum size of a class of interchangeable nodes, because n nodes have n! renamings."""
 
 
 def symmetry_of(scenario: Scenario, system: System) -> Symmetry | None:
-    """What is interchangeable in `system`, the model of `scenario`; None if nothing is."""
+    """Return the symmetry of `system`, the model of `scenario`, or None if it has none."""
     hosts = {host.name: host for host in system.behaviours if isinstance(host, Host)}
     assert isinstance(system.observer, Judge)
     scripts: Scripts = system.observer.scripts
@@ -49,7 +49,7 @@ def symmetry_of(scenario: Scenario, system: System) -> Symmetry | None:
     words: list[str] = []
     exchanges: list[Exchange] = []
     for group in scenario.protocol.interchangeable(world):
-        alike: list[list[str]] = []  # classes; it is enough to compare with the last of each
+        alike: list[list[str]] = []  # equivalence classes, each compared by its last member
         for id in group:
             if id not in hosts or any(seat in bounded for seat, _ in hosts[id].seats):
                 continue
@@ -57,7 +57,7 @@ def symmetry_of(scenario: Scenario, system: System) -> Symmetry | None:
                 exchange = _exchange(hosts[names[-1]], hosts[id], scripts, opaque)
                 if exchange is not None:
                     if len(names) == ALIKE_MAX:
-                        break  # fewer renamings are a symmetry, too, and soon found
+                        break  # a subgroup is still a symmetry, and is faster to search
                     names.append(id)
                     exchanges.append(exchange)
                     break
@@ -70,8 +70,10 @@ def symmetry_of(scenario: Scenario, system: System) -> Symmetry | None:
 
 
 def _exchange(one: Host, other: Host, scripts: Scripts, opaque: bool) -> Exchange | None:
-    """Two hosts change places, with all that stands on them and, as clients, with their values;
-    None if that is more than another name for the same."""
+    """Return the renaming that swaps two hosts, their nodes and, for clients, their values.
+
+    Return None if the hosts differ by more than names.
+    """
     if [role for _, role in one.seats] != [role for _, role in other.seats]:
         return None
     pairs = zip(one.seats, other.seats, strict=True)
@@ -85,10 +87,10 @@ def _exchange(one: Host, other: Host, scripts: Scripts, opaque: bool) -> Exchang
     for a, b in zip(mine, theirs, strict=True):
         for value, its in zip(_values(a), _values(b), strict=False):
             if type(value) is str and type(its) is str and value != its:
-                values[value], values[its] = its, value  # what contradicts this is found below
+                values[value], values[its] = its, value  # conflicts are detected below
     commands = [command for script in scripts.values() for command in script]
     keys = {command.key for command in commands if hasattr(command, "key")}
-    # A value that is a key or a name as well, or a part of another one, means more than itself.
+    # Renaming a value that is also a key, or contains a node id, would change more than the value.
     if keys & set(values) or any(id in value for id in nodes for value in values):
         return None
     if any(isinstance(command, Append) for command in commands):

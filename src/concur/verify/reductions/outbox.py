@@ -1,11 +1,12 @@
-"""What a place may be in when the network is left out: a local state with its messages.
+"""Represent the network inside the actors' states, so that saturation sees only local steps.
 
-A *value* of a place is the number of its local state, and a bit for each message that it has sent,
-and for each that it has consumed. All values together tell which messages are on their way, so
-that no network is needed beside them, and what one place does touches no other place.
+A *value* of an actor consists of its local state number, one bit for each message that it has sent,
+and one bit for each message that it has consumed. Together, the values of all actors determine
+which messages are in flight. No separate network is needed, and a step changes the value of only
+one actor.
 
-A message that stays on its way when it is delivered has one bit. Of another one each copy has a bit
-of its own; copies are consumed in the order in which they were sent, which nobody can tell.
+A message that stays in flight after delivery has one bit. Any other message has one bit per copy.
+Copies are consumed in the order of sending, which loses nothing because they are indistinguishable.
 """
 
 from collections.abc import Iterable
@@ -18,8 +19,7 @@ from concur.verify.engine.system import Parts, System
 
 
 class Value(NamedTuple):
-    """The number of a local state, and a bit for each message: whether the place has sent it, and
-    whether it has consumed it."""
+    """A local state number, with masks of the messages that the actor has sent and consumed."""
 
     local: int
     sent: int
@@ -27,7 +27,7 @@ class Value(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What follows at one place: its value, what that costs, and the number of what it said."""
+    """The result of a local step: the next value, its costs and the number of its events."""
 
     value: int
     costs: tuple[str, ...]
@@ -35,48 +35,49 @@ class Outcome(NamedTuple):
 
 
 Question = tuple[int, int, int]
-"""A place, the number of its local state, and that of a message or MOVES."""
+"""(actor, local state number, message number or MOVES)"""
 MOVES = -1
 
 Taken = tuple[int, tuple[int, ...], tuple[str, ...], int]
-"""A step: the number of the local state that follows, those of the first copies of what is sent,
-what it costs, and the number of what is said."""
+"""(next local state number, numbers of the first copies of the sent messages, costs, number of the
+events)
+"""
 
 
 class Outboxes:
-    """The values of all places of a system, and what follows them."""
+    """The values of all actors of a system, and the transitions between them."""
 
     def __init__(self, system: System) -> None:
         self.system = system
         self.answers = system.answers
         places = len(system.behaviours)
         self.values: list[list[Value]] = [[] for _ in range(places)]
-        """Of each place, by their numbers."""
+        """By actor and value number."""
         self.sent_to = [0] * places
-        """For each place, a bit for each message that it may get."""
+        """By actor: a mask of the messages addressed to it."""
         self.sent_below = [0] * places
-        """For each place, a bit for each message that one with a higher number may get."""
+        """By actor: a mask of the messages addressed to actors with a higher index."""
         self.sources: list[int] = []
         self.targets: list[int] = []
         self.stays: list[bool] = []
-        """Of each message."""
+        """By message number, like `sources` and `targets`."""
         self.newest: list[dict[int, int]] = [{} for _ in range(places)]
-        """Of each place, from a value to the one that has taken its place, if any (`widened`)."""
+        """By actor: maps a superseded value to its replacement (see `widened`)."""
         self.replaced = 0
-        """How many values gave way since the beginning."""
+        """The number of values superseded since the last restart."""
         self._messages = Numbers("messages", 1 << 62)
         self._numbers: list[dict[Value, int]] = [{} for _ in range(places)]
         self._steps: dict[Question, list[Taken]] = {}
         self._sample: Question | None = None
         self._received: dict[tuple[int, int], tuple[int, list[tuple[int, list[Outcome]]]]] = {}
-        """By place and value: a bit for each message that was tried, and those with an effect."""
+        """By (actor, value): a mask of the messages tried, and those that have an effect."""
         self._moved: dict[tuple[int, int], list[Outcome]] = {}
 
     def begin_again(self) -> None:
-        """Nothing is forgotten: no value gives way to another one here."""
+        """Prepare for a restart. Exact values are never superseded, so there is nothing to drop."""
 
     def beginning(self, parts: Parts) -> list[int]:
-        """The value of each place in a state of the system."""
+        """Return the value of each actor in an initial state."""
         sent = [0] * len(self.values)
         for (source, target, message), copies in parts.network:
             for _ in range(copies):
@@ -88,7 +89,7 @@ class Outboxes:
         ]
 
     def receive(self, place: int, value: int, offered: int) -> list[tuple[int, list[Outcome]]]:
-        """Those of the `offered` messages that have an effect, each with what may follow it."""
+        """Return the `offered` messages that have an effect, each with its outcomes."""
         tried, answers = self._received.get((place, value)) or (0, [])
         if offered & ~tried:
             for message in bits(offered & ~tried):
@@ -100,7 +101,7 @@ class Outboxes:
     def _receive(self, place: int, value: int, message: int) -> list[Outcome]:
         local, _, consumed = self.values[place][value]
         source, target, content, copy = self._messages[message]
-        earlier = 0  # the copy before this one
+        earlier = 0  # the bit of the previous copy
         if copy:
             earlier = 1 << self._messages.number((source, target, content, copy - 1))
         if consumed >> message & 1 or earlier & ~consumed:
@@ -109,7 +110,7 @@ class Outboxes:
         return self._outcomes(place, value, steps, 0 if self.stays[message] else 1 << message)
 
     def move(self, place: int, value: int) -> list[Outcome]:
-        """What a place may do by itself."""
+        """Return the outcomes of an actor's spontaneous moves."""
         known = self._moved.get((place, value))
         if known is None:
             steps = self._steps_of((place, self.values[place][value].local, MOVES))
@@ -117,7 +118,9 @@ class Outboxes:
         return known
 
     def worse(self, place: int, value: int, other: int) -> bool:
-        """Whether the first has sent no more, and consumed no less, in the same local state."""
+        """Return whether `value` has the local state of `other`, sent no more and consumed no
+        less.
+        """
         one, better = self.values[place][value], self.values[place][other]
         more, less = one.sent & ~better.sent, better.consumed & ~one.consumed
         return one.local == better.local and not (more or less)
@@ -131,13 +134,13 @@ class Outboxes:
         for after, sends, costs, said in steps:
             sent = self._send(before.sent, sends) if sends else before.sent
             if after == before.local and sent == before.sent and not said:
-                continue  # at best it changes nothing
+                continue  # the step has no effect, except perhaps to consume a message or budget
             then = self._number(place, Value(after, sent, consumed))
             found[Outcome(then, costs, said)] = None
         return list(found)
 
     def _steps_of(self, question: Question) -> list[Taken]:
-        """Asked once; but as `Answers` does, now and then an earlier question is asked again."""
+        """Return the cached steps. Like `Answers`, occasionally recompute some to check purity."""
         steps = self._steps.get(question)
         if steps is None:
             steps = self._steps[question] = self._ask(*question)
@@ -195,6 +198,6 @@ class Outboxes:
         return number
 
     def _remains(self, source: int, target: int, content: Any) -> bool:
-        """Whether a message is still on its way when it has been delivered."""
+        """Return whether a message stays in flight after delivery."""
         stays = self.answers.stays
         return self.answers.packing.is_set or (stays is not None and stays(source, target, content))

@@ -1,25 +1,28 @@
-"""Breadth-first through a `System`, leaving out what cannot matter to any property.
+"""Breadth-first search of a `System` that skips states which cannot affect any property.
 
-Four reductions, each of which can be switched off:
+Each of the four reductions can be switched off:
 
-* **"dead messages"**: a message that can have no effect any more is taken away (`dead`).
-* **"dominated states"**: a state in which the places and the observer are as in another one, but
-  fewer messages are on their way can do nothing that the other cannot, where the messages that are
-  missing here are just late. So it is left out.
+* **"dead messages"** removes messages that can no longer have an effect (see `dead`).
+* **"dominated states"** skips a state if another one has the same local states, observer value and
+  budget, and a superset of its in-flight messages. The other state can do everything that the
+  skipped one can, by delaying the extra messages.
 * **"sleep sets"** (Godefroid, "Partial-Order Methods for the Verification of Concurrent Systems",
-  1996, chapter 5, with states that are stored): what happens at different places commutes. Once one
-  of two orders has been explored, the other one is not; the second event *sleeps* where the first
-  one has just happened. A state that is reached again with less asleep wakes what was not explored.
-  Events commute unless they are at one place, both tell the observer something, or both use up a
-  bound. An event is a message, or anything that its place does by itself.
-* **"symmetry"**: places that are the same but for their names (`symmetry`).
+  1996, chapter 5, with stored states) uses the fact that events at different actors commute. Once
+  one order of two events is explored, the other order is skipped: the event that was explored first
+  *sleeps* in the state reached by the other. If a state is reached again with a smaller sleep set,
+  the unexplored events are woken. An event is the delivery of a message, or any spontaneous move of
+  one actor. Two events commute unless they occur at the same actor, are both visible to the
+  observer, or both consume a bound.
+* **"symmetry"** merges states that differ only by a permutation of actors (see `symmetry`).
 
-All of them keep every reachable combination of local states and observed value (but for names, and
-but for runs that are at their end), so they keep every verdict; they keep neither deadlocks nor
-liveness. A shortest path to a violation is kept by dead messages and by symmetry; where a dominated
-state gives way to one that is farther, or an event sleeps, it may be lost. A trace is always one of
-real states. A message of one client and one of another commute as any two do: sleep sets, and that
-a history holds no times, are what operations of clients that commute bring.
+All four preserve every reachable combination of local states and observer value (up to renaming,
+and except for terminal states), and therefore every verdict. They preserve neither deadlocks nor
+liveness. Dead messages and symmetry also preserve a shortest path to a violation. That path may be
+lost when a deeper state replaces a dominated one, or when an event sleeps. A trace always consists
+of concrete states.
+
+Messages of different clients commute like any others. Commuting client operations need no reduction
+of their own: sleep sets and the absence of times in histories provide it.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -38,24 +41,24 @@ from concur.verify.reductions.dead import DeadMessages, Masks, OutOfTime
 Reduction = Literal["dead messages", "dominated states", "sleep sets", "symmetry", "saturation"]
 REDUCTIONS: tuple[Reduction, ...] = get_args(Reduction)
 SATURATION: Reduction = "saturation"
-"""Not of this search, but of one that comes before it (`saturation`)."""
+"""Not applied by this search, but by a separate one that runs first (see `saturation`)."""
 
 FIRST_LOOK = 1000
-"""After so many states, and again after LOOK_FACTOR times as many, what is dead is learnt anew."""
+"""Recompute dead messages after this many states, then after each `LOOK_FACTOR`-fold increase."""
 LOOK_FACTOR = 4
 CHEAP = 25_000
-"""States that may be expanded again only to leave out more."""
+"""Up to this many expanded states, restart merely because more messages are known to be dead."""
 
 COMPARED_MAX = 16
-"""With so many states of the same local states a new one is compared, the latest ones."""
+"""A new state is compared with at most this many recent states that have the same local states."""
 
 
 class _Stop(Exception):
-    """The search is over before all is seen."""
+    """Ends the search before the state space is exhausted."""
 
 
 class _Afresh(Exception):
-    """Something that was taken for dead is not."""
+    """Restarts the search because the set of dead messages has changed."""
 
 
 def explore_reduced(
@@ -64,10 +67,10 @@ def explore_reduced(
     budget: Budget = Budget(),  # noqa: B008
     progress: Callable[[Progress], None] | None = None,
 ) -> Exploration:
-    """Explore a system breadth-first with these reductions; see `explore` for the rest.
+    """Search `system` breadth-first with `reductions`. See `explore` for the other parameters.
 
-    "symmetry" has an effect only where the system is `symmetric`; "sleep sets" only where it is
-    not, or symmetry is off; "saturation" has none here.
+    "symmetry" applies only if the system is `symmetric`. "sleep sets" applies only if symmetry is
+    not in use. "saturation" is ignored here.
     """
     unknown = [name for name in reductions if name not in REDUCTIONS]
     if unknown:
@@ -78,7 +81,7 @@ def explore_reduced(
 
 
 class Search:
-    """One search; `outcomes` and `answer` tell what became of it."""
+    """One reduced search. After `run`, `outcomes` and `answer` return its results."""
 
     def __init__(self, system: System, reductions: Collection[Reduction], meter: Meter) -> None:
         self.system = system
@@ -98,10 +101,10 @@ class Search:
             self.dead = DeadMessages(system.answers, lambda: meter.is_late)
         self.masks: Masks = [[] for _ in system.behaviours]
         self.look_at = FIRST_LOOK
-        self.expanded = 0  # in all attempts
+        self.expanded = 0  # summed over all restarts
         self.afresh = 0
         self.most = (0, 0, 0)
-        """States, transitions and depth of the largest attempt that was given up."""
+        """(states, transitions, depth) of the largest abandoned attempt."""
         self.exhausted = False
         self.stopped_by: StoppedBy = ""
         self.wrong: tuple[str, str] | None = None
@@ -109,16 +112,17 @@ class Search:
         self.begin()
 
     def begin(self) -> None:
-        """Everything afresh, but for what is known to be dead."""
+        """Reset the search, keeping only the knowledge of dead messages."""
         self.parents: dict[int, int | None] = {}
-        """For each state that was ever kept, the one it was reached from."""
+        """The predecessor of every state that was ever stored."""
         self.kept: dict[int, list[int]] = {}
-        """By local states and observed value: what to keep of such states, what was taken from them
-        because it is dead, then the states."""
+        """By local states and observer value: the mask of bits to keep, the dead messages removed
+        so far, and then the stored states.
+        """
         self.asleep: dict[int, int] = {}
-        """What sleeps in a state: a bit for each place, above them one for each envelope."""
+        """The sleep set of each state: one bit per actor, and above those one per envelope."""
         self.waiting: set[int] = set()
-        """States that are still to be expanded."""
+        """The states that have not been expanded yet."""
         self.transitions = self.depth = 0
         self.complete = -1
         self.pending = dict(self.system.sometimes)
@@ -150,8 +154,11 @@ class Search:
             self.exhausted = True
 
     def look(self, under_way: bool = False) -> None:
-        """Learn what is dead by now. Raises _Afresh if something was taken away that is not; and
-        early on, where little is lost by that, if more can be taken away than before."""
+        """Recompute the dead messages.
+
+        Raise _Afresh if a removed message turns out to be live. Early in the search, when a restart
+        is cheap, also raise it if the dead messages have changed at all.
+        """
         if self.dead is None:
             return
         if self.symmetry:
@@ -167,7 +174,7 @@ class Search:
             group[0] = ~clear
 
     def layers(self) -> None:
-        """Layer by layer. One long loop, since a call costs as much as what it does."""
+        """Search layer by layer. The loop is inlined because calls would dominate its cost."""
         system, meter = self.system, self.meter
         packing, answers = system.packing, system.answers
         places, width, marks = len(system.behaviours), packing.width, answers.marks
@@ -180,10 +187,10 @@ class Search:
         parents, kept, asleep, waiting = self.parents, self.kept, self.asleep, self.waiting
         symmetry, sleeps, dominates = self.symmetry, self.sleeps, self.dominates
         following: list[tuple[int, int]] = []
-        """States of the next layer, each with what to wake there; 0: expand it all."""
+        """The next layer: each state with the events to wake in it, or 0 to expand it fully."""
 
         def wake(cover: int, sleeping: int) -> None:
-            """Let `cover` do what is asleep there, and is not where it was reached again."""
+            """Schedule the events that sleep in `cover` but not in the new sleep set `sleeping`."""
             to_wake = asleep[cover] & ~sleeping
             if to_wake:
                 asleep[cover] &= ~to_wake
@@ -193,10 +200,10 @@ class Search:
 
         counts, to_network = not packing.is_set, packing.network
         narrow = guard = 0
-        """The guard bits, without what is below them and with it; they grow with the network."""
+        """The guard bits, relative to the network and to the state. They grow with the network."""
 
         def visit(state: int, sleeping: int, parent: int | None) -> None:
-            """Keep a state that was reached, unless another one will do for it."""
+            """Store a reached state, unless a stored state equals or dominates it."""
             nonlocal narrow, guard
             if symmetry:
                 state = canonical(state)
@@ -224,7 +231,7 @@ class Search:
                     for other in group[max(2, len(group) - COMPARED_MAX) :]:
                         if (state ^ other) & budget_mask:
                             continue
-                        # As `Packing.covers` has it: no counter is less, so nothing is borrowed.
+                        # `Packing.covers`, inlined: if no counter is smaller, no guard is borrowed.
                         if not ~((other | guard) - state) & guard if counts else not state & ~other:
                             if sleeps:
                                 wake(other, sleeping)
@@ -250,7 +257,7 @@ class Search:
             layer, following = following, []
             for state, woken in layer:
                 if state not in asleep:
-                    continue  # another one dominates it by now
+                    continue  # dominated since it was queued
                 if not woken:
                     waiting.discard(state)
                     expanded += 1
@@ -268,7 +275,7 @@ class Search:
                 present &= moving >> places
                 budget = (state & budget_mask) << LOCAL_BITS
                 observed = ((state >> to_observer) & LOCAL_MASK) << LOCAL_BITS
-                visible = costly = 0  # of those before in this loop
+                visible = costly = 0  # among the events already explored by this loop
                 mover = 0
                 while True:
                     if present:
@@ -316,7 +323,7 @@ class Search:
                             tells = True
                         new |= more
                         fitting = trimmed(new)
-                        if fitting != new:  # a copy was lost, so the order of events matters
+                        if fitting != new:  # a copy was dropped, so the order of events matters
                             crowded, asleep_there = True, 0
                         visit(fitting, asleep_there, state)
                     if not crowded:
@@ -342,7 +349,7 @@ class Search:
                 self.depth += 1
 
     def to_clear(self, state: int) -> int:
-        """The counters of messages that are dead in a state with these local states."""
+        """Return a mask of the counters of messages that are dead in these local states."""
         clear = 0
         for shift, masks in zip(self.system.packing.places, self.masks, strict=True):
             number = state >> shift & LOCAL_MASK
@@ -350,13 +357,13 @@ class Search:
                 clear |= masks[number]
         return clear << self.system.packing.network
 
-    # --- judging ----------------------------------------------------------------------------------
+    # --- properties -------------------------------------------------------------------------------
 
     def judge(self, state: int) -> None:
         wrong = self.system.broken(state)
         if wrong is not None:
             with suppress(OutOfTime):
-                self.look()  # what was taken away too soon might have led here sooner
+                self.look()  # a wrongly removed message might hide a shorter trace
             self.wrong = wrong
             self.path = self.path_to(state)
             raise _Stop
@@ -370,11 +377,13 @@ class Search:
             path.append(parent)
         return path[::-1]
 
-    # --- the answer -------------------------------------------------------------------------------
+    # --- the result -------------------------------------------------------------------------------
 
     def outcomes(self) -> set[tuple[Any, ...]]:
-        """What was reached, but where nothing is to follow: local states of all places and what was
-        observed; with symmetry, in all their images."""
+        """Return the reached combinations of local states and observer value.
+
+        Terminal states are omitted. With symmetry, whole orbits are included.
+        """
         system, packing = self.system, self.system.packing
         found = set()
         for key in self.kept:
@@ -395,7 +404,7 @@ class Search:
         if self.wrong is not None:
             verdict = "violated"
             name, reason = self.wrong
-            if self.symmetry:  # the same of real states, by the names in the trace
+            if self.symmetry:  # use the names of the concrete trace in the reason
                 name, reason = self.system.broken(trace[-1].state) or self.wrong
         elif self.exhausted and self.pending:
             verdict = "violated"
@@ -431,9 +440,10 @@ class Search:
         return f"not exhausted ({why}): {found}"
 
     def trace(self, path: list[int]) -> Trace:
-        """Real states for a path of reduced ones: each covers its reduced state, but for names.
+        """Return a concrete trace whose states cover those of `path`, up to renaming.
 
-        It ends early where messages that were taken away would be more than `envelopes_max`.
+        The trace ends early if the messages that the reduction removed would exceed
+        `envelopes_max`.
         """
         system, packing = self.system, self.system.packing
         moments: list[Moment] = []

@@ -1,15 +1,16 @@
-"""Other names in a value: what a local state, a message or a history is when nodes change places.
+"""Apply a permutation of names to a local state, a message or a history.
 
-A renaming is a bijection of words. Ids of nodes count wherever they stand alone in a text ("r1" in
-"r1#7", in "c1-1.3" and in "r1/log", but not in "r12"); other words, the values that clients write,
-only where they are the whole text. Encoded bytes are decoded, renamed and encoded again.
+A renaming is a bijection of words. A node id is replaced wherever it is a whole word in a string
+("r1" in "r1#7" and "r1/log", "c1" in "c1-1.3", but not "r1" in "r12"). Other words, namely the
+values that clients write, are replaced only where they are the entire string. Encoded bytes are
+decoded, renamed and encoded again.
 
-Order is part of a tuple. Where it tells nothing but the order of the names in it, as in a list of
-members, a node or Struct says so:
+The order of a tuple is normally significant. If a tuple is merely sorted by name, such as a list of
+members, its node or Struct declares that:
 
     unordered_: ClassVar[tuple[str, ...]] = ("voters", "learners")
 
-and these tuples are sorted by the new names, as the code would have sorted them.
+These tuples are sorted again by the new names, as the protocol would have sorted them.
 """
 
 import re
@@ -38,10 +39,10 @@ class NotRenamed(ConcurError):
 
 
 class Renaming:
-    """What becomes of values if every word of `names` is exchanged for another of them.
+    """Renames values according to the permutation `names`.
 
-    `ids` are the words that count inside a longer text as well. With no `names` a value only gets
-    its unordered tuples sorted.
+    `ids` are the words that are also replaced inside longer strings. With empty `names`, renaming
+    only sorts the `unordered_` tuples.
     """
 
     def __init__(self, names: Mapping[str, str], ids: Collection[str] = ()) -> None:
@@ -53,7 +54,9 @@ class Renaming:
         self._bytes: dict[bytes, bytes] = {}
 
     def value(self, value: Any) -> Any:
-        """The same with the other names; `value` itself if there is nothing to change."""
+        """Return `value` renamed. Most values without any affected name are returned as they
+        are.
+        """
         kind = type(value)
         rename = _KINDS.get(kind)
         if rename is not None:
@@ -85,7 +88,7 @@ class Renaming:
         try:
             plain = msgspec.msgpack.decode(data)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            return data  # no text in it
+            return data  # not MessagePack, so treated as containing no names
         renamed = self._plain(plain)
         if same(plain, renamed) and plain == renamed:
             return data
@@ -153,10 +156,10 @@ class Renaming:
         renamed = self._tuple(entries)
         return value if renamed is entries else Log(renamed, base)
 
-    # --- nodes, and what the observer knows -------------------------------------------------------
+    # --- host and observer states -----------------------------------------------------------------
 
     def host(self, state: HostState, seats: Iterable[type[Any]]) -> HostState:
-        """A host's state. `seats` are the classes of the nodes there."""
+        """Rename the state of a host, given the classes of its nodes."""
         after = tuple(self._seat(seat, node) for seat, node in zip(state.seats, seats, strict=True))
         fields = {
             field: self.value(getattr(state, field))
@@ -176,7 +179,7 @@ class Renaming:
         return SeatState(state, **fields)
 
     def _snapshot(self, snapshot: tuple[Any, ...], node: type[Any]) -> tuple[Any, ...]:
-        """`Node.snapshot` of a node of that class, and of those below it."""
+        """Rename a `Node.snapshot` of an instance of `node`, including its children."""
         fields, children, image = snapshot
         renamed = [self.value(field) for field in fields]
         for field in getattr(node, "unordered_", ()):
@@ -189,7 +192,7 @@ class Renaming:
         return tuple(renamed), below, self.value(image)
 
     def judged(self, value: Judged, clients: tuple[str, ...]) -> Judged:
-        """What the judge knows. `clients` are their ids in its order."""
+        """Rename the observer's value. `clients` are the client ids in the observer's order."""
         places = [clients.index(self.names.get(id, id)) for id in clients]
 
         def moved(of: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -244,15 +247,15 @@ def _sorted(items: tuple[Any, ...]) -> tuple[Any, ...]:
 
 
 def _name(item: Any) -> str:
-    """What it is sorted by: a name, or a Struct that begins with one."""
+    """Return the sort key of a name, or of a Struct whose first field is a name."""
     return item if isinstance(item, str) else str(msgspec.structs.astuple(item)[0])
 
 
-# --- for people -----------------------------------------------------------------------------------
+# --- error messages -------------------------------------------------------------------------------
 
 
 def difference(one: Any, other: Any, where: str = "") -> str:
-    """Where two values first differ, and how; "" if they do not."""
+    """Describe the first difference between two values, or return "" if they are equal."""
     if type(one) is type(other):
         if isinstance(one, msgspec.Struct):
             for field in type(one).__struct_fields__:
@@ -279,7 +282,7 @@ def _items(value: Any) -> tuple[Any, ...]:
 
 
 def difference_of_hosts(one: HostState, other: HostState, nodes: Iterable[type[Any]]) -> str:
-    """`difference` with the names of the nodes' fields."""
+    """Return the `difference` between two host states, using the nodes' field names."""
     for at, node in enumerate(nodes):
         mine, theirs = one.seats[at].node, other.seats[at].node
         if mine is not None and theirs is not None:

@@ -1,25 +1,25 @@
-"""Saturation: all states at once, as a set that grows until nothing new can follow.
+"""Symbolic reachability by saturation: grow a set of states until it reaches a fixed point.
 
     Ciardo, Lüttgen, Siminiceanu: Saturation: an efficient iteration strategy for symbolic state
     space generation, TACAS 2001
 
-What a place does depends on its own state and on one message. So a step is the same in millions of
-global states, and here it is taken once for a whole *set* of them (`sets`). The places are levels
-of the sets. Saturation first finds out all that the lower places can do among themselves, for
-whatever the upper ones are in, and keeps the answer; only then an upper place acts, and only what
-is new below it is looked at again.
+A step of an actor depends only on its own state and one message. The same step therefore occurs in
+millions of global states, and saturation applies it once to a whole *set* of them (see `sets`).
+Each actor is one level of the decision diagram. Saturation first computes and caches everything
+that the lower actors can do among themselves, for a given context of upper actors. Only then does
+an upper actor take a step, and only the new states below it are revisited.
 
-**Why it is sound.** The network is part of the places (`outbox`), so a set holds whole global
-states. Each state that is ever put into a set follows one that was there, and the set is complete
-when no step of any place leads to a state that is not in it, or dominated by one that is. What a
-dominated state can do, the other one can do as well, with the same outcome: a message that is still
-on its way need not arrive, and what is left of a bound need not be used. So every reachable
-combination of local states and observed value is there, and nothing else.
+**Soundness.** The network is part of the actors' values (see `outbox`), so a set holds complete
+global states. Every state added to a set is a successor of a state that was in it. The set is
+complete when every step of every actor leads to a state that is in the set or dominated by one that
+is. A dominating state can take every step of the dominated one, with the same outcome, because an
+in-flight message need not arrive and a remaining budget need not be spent. The set therefore
+contains exactly the reachable combinations of local states and observer value.
 
-It proves, and tells no stories: where it meets something wrong it stops, and the search for a trace
-is that of others. It needs a network in which nothing is doubled a counted number of times, and no
-wall clocks. It has no limit for copies of one message that are on their way, so it may see more
-than a search that loses those beyond `envelopes_max`; what holds here, holds there.
+**Limits.** Saturation proves properties but produces no counterexample. It stops at a violation,
+and another search must find the trace. It supports neither a counted number of duplications nor
+wall clocks. It does not limit the in-flight copies of a message, so it may reach more states than a
+search that drops copies beyond `envelopes_max`; a property that holds here also holds there.
 """
 
 from collections.abc import Callable
@@ -36,26 +36,27 @@ from concur.verify.reductions.widened import Widened
 
 
 def saturable(system: System) -> bool:
-    """Whether saturation can decide about a system at all."""
+    """Return whether saturation supports `system`."""
     return not (system.packing.is_conditional or system.bounds["duplicate"] or system.sometimes)
 
 
 AGAIN_AFTER = 2_000
-"""After so many steps, and again after AGAIN_FACTOR times as many, it begins again with what is
-known of outboxes by then, if any has been widened."""
+"""If any outbox was widened, restart with the current outboxes after this many steps. Each later
+attempt runs `AGAIN_FACTOR` times as long.
+"""
 AGAIN_FACTOR = 4
 
 
 class _Stop(Exception):
-    """It is over before all is seen."""
+    """Ends the search before the fixed point is reached."""
 
 
 class _Again(Exception):
-    """What is known by now makes a better beginning."""
+    """Restarts the search with the outboxes widened so far."""
 
 
 class Saturation:
-    """One search; `answer` tells what became of it. The system must be `saturable`."""
+    """One saturation of a `saturable` system. After `run`, `answer` returns the result."""
 
     def __init__(self, system: System, meter: Meter, outboxes: type[Outboxes] = Widened) -> None:
         self.system = system
@@ -68,7 +69,7 @@ class Saturation:
         self.begin(outboxes(system))
 
     def begin(self, outboxes: Outboxes) -> None:
-        """With no set yet, and what is known of outboxes."""
+        """Discard all sets and start from `outboxes`."""
         self.outboxes = outboxes
         self.sets = Sets(
             self.places,
@@ -77,7 +78,7 @@ class Saturation:
             self._poorer,
         )
         self.all = 0
-        """The set of all states, once it is complete."""
+        """The set of all states, once the fixed point is reached."""
         self._finished: dict[tuple[int, tuple[str, ...], int], int] = {}
         self._senders: dict[tuple[int, int], int] = {}
         self._offers: dict[int, int] = {}
@@ -96,7 +97,7 @@ class Saturation:
             except _Stop:
                 if self.wrong is None or type(self.outboxes) is Outboxes:
                     return
-                self.wrong = None  # somebody may have heard what was only said in another run
+                self.wrong = None  # possibly spurious: widening mixes messages of different runs
                 self.begin(Outboxes(self.system))
             except KeyboardInterrupt:
                 self.stopped_by = "interrupted"
@@ -106,8 +107,10 @@ class Saturation:
                 return
 
     def saturate(self, place: int, begin: int, heard: int) -> int:
-        """All that follows a set of states of `place` and those below it, by what they do among
-        themselves and with the messages that they have `heard` from above."""
+        """Return the closure of the set `begin` under the steps of the actors from this level down.
+
+        `heard` is a mask of the messages that the actors above have sent to them.
+        """
         sets = self.sets
         if not begin or place == self.places:
             return begin
@@ -150,10 +153,10 @@ class Saturation:
         closed[begin] = closed[after] = after
         return after
 
-    # --- steps of whole sets ----------------------------------------------------------------------
+    # --- steps on sets ----------------------------------------------------------------------------
 
     def _finish(self, place: int, before: int, outcome: Outcome) -> int:
-        """The states in which an outcome can be afforded, when it is paid for and was heard."""
+        """Apply the costs and events of `outcome` to the states of `before` that can afford it."""
         if not before or not (outcome.costs or outcome.said):
             return before
         key = before, outcome.costs, outcome.said
@@ -173,7 +176,9 @@ class Saturation:
         return known
 
     def _after(self, state: int, outcome: Outcome) -> int | None:
-        """What is left, and observed, after an outcome; None if nothing follows any more."""
+        """Return the budget and observer value after `outcome`; None if unaffordable or
+        terminal.
+        """
         system, packing = self.system, self.system.packing
         price = packing.price(outcome.costs, state & packing.budget_mask)
         if price is None:
@@ -188,7 +193,7 @@ class Saturation:
         return None if system.ends(state) else state
 
     def _where_sent(self, place: int, before: int, message: int) -> int:
-        """The states in which a place below has sent a message."""
+        """Return the states of `before` in which a lower actor has sent `message`."""
         if not before:
             return 0
         known = self._senders.get((before, message))
@@ -206,7 +211,7 @@ class Saturation:
         return known
 
     def _offered(self, place: int, states: int) -> int:
-        """A bit for each message that some place from `place` on has sent, in any of the states."""
+        """Return a mask of the messages sent from this level down in any of `states`."""
         if not states or place == self.places:
             return 0
         known = self._offers.get(states)
@@ -219,7 +224,7 @@ class Saturation:
         return known
 
     def _poorer(self, one: int, other: int) -> bool:
-        """Whether the same was observed, and no more is left of any bound."""
+        """Return whether `one` has the observer value of `other` and no more of any budget."""
         packing = self.system.packing
         return one >> packing.observer == other >> packing.observer and all(
             one >> shift & mask <= other >> shift & mask for shift, mask in packing.fields.values()
@@ -242,7 +247,7 @@ class Saturation:
             begin = self.sets.union(0, begin, one)
         return begin
 
-    # --- the answer -------------------------------------------------------------------------------
+    # --- the result -------------------------------------------------------------------------------
 
     def _look_at_the_clock(self) -> None:
         self.steps += 1
@@ -256,9 +261,9 @@ class Saturation:
             raise _Again
 
     def outcomes(self) -> set[tuple[Any, ...]]:
-        """The combinations of local states of all places and observed value that were reached.
+        """Return the reached combinations of local states and observer value.
 
-        Widened outboxes may add some that no run reaches.
+        Widened outboxes may add combinations that no run reaches.
         """
         system, sets = self.system, self.sets
         found: set[tuple[Any, ...]] = set()
@@ -276,7 +281,7 @@ class Saturation:
         return found
 
     def answer(self) -> Exploration:
-        """It "holds" only if all is seen; what is wrong is "unknown" until a trace shows it."""
+        """Return "holds" at a fixed point, else "unknown": a violation needs a trace to count."""
         states = self.sets.count(self.all)
         if self.exhausted:
             covered = (
@@ -310,7 +315,7 @@ def explore_saturating(
     budget: Budget = Budget(),  # noqa: B008
     progress: Callable[[Progress], None] | None = None,
 ) -> Exploration:
-    """Saturate a system that is `saturable`. The answer is "holds" or "unknown"."""
+    """Saturate a `saturable` system. The verdict is "holds" or "unknown"."""
     search = Saturation(system, Meter(budget, progress, "saturation"))
     search.run()
     return search.answer()

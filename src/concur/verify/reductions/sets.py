@@ -1,26 +1,30 @@
-"""Sets of global states as diagrams that share what is equal (multi-valued decision diagrams).
+"""Sets of global states as multi-valued decision diagrams with shared nodes.
 
-A set is a number. On the level of each place it leads from a *value* of that place to the set of
-what the places below may be in meanwhile; at the bottom are packed states without places: what is
-left of each bound, and what was observed. Equal sets have one number, so what was found out about a
-set is found out for all contexts in which it occurs. 0 is the empty set.
+A set is identified by a node number, and 0 is the empty set. Each actor has one level. A node maps
+each *value* of that actor to the set of states that the lower actors can be in at the same time. A
+leaf holds packed states without the actors' fields: only the remaining budget and the observer's
+value. Equal sets have the same number, so a cached result applies in every context in which the set
+occurs.
 
-Only the best states are kept. A state *dominates* another one if all places are in the same local
-states and the same was observed, but it has sent more, or consumed less, or has more left of the
-bounds. It can do all that the other one can, since no message ever has to arrive.
+Only maximal states are kept. A state *dominates* another if it has the same local states and
+observer value, and has sent at least as much, consumed at most as much and has at least as much
+budget left. It can take every step of the other, because no message has to arrive.
 """
 
 from collections.abc import Callable
 
 Node = dict[int, int]
-"""From a value to a set of the level below."""
+"""Maps a value to a set of the next lower level."""
 Orders = Callable[[int, int, int], bool]
-"""(level, value, other): whether the first is no better than the other."""
+"""Given (level, value, other), returns whether `other` dominates `value`."""
 
 
 class Sets:
-    """Sets over so many `levels`. `local(level, value)` tells which values can be compared at all,
-    `worse` compares them, `poorer` compares what is at the bottom."""
+    """A store of decision diagrams with `levels` levels.
+
+    Two values are comparable if `local(level, value)` is equal for both. `worse` is the dominance
+    order on values, and `poorer` is the order on the states in leaves.
+    """
 
     def __init__(
         self,
@@ -36,14 +40,14 @@ class Sets:
         self.nodes: list[Node] = [{}]
         self.leaves: dict[int, frozenset[int]] = {0: frozenset()}
         self.closed: dict[int, dict[int, int]] = {}
-        """By what was heard from above: from a set to all that can follow it then."""
+        """By the mask of messages sent from above: maps a set to its closure."""
         self._numbers: dict[frozenset[tuple[int, int]] | frozenset[int], int] = {}
         self._unions: dict[tuple[int, int], int] = {}
         self._without: dict[tuple[int, int], int] = {}
         self._alike: dict[int, dict[int, list[int]]] = {}
 
     def node(self, below: Node) -> int:
-        """The set of these; `below` is not changed any more."""
+        """Return the set with these children. The caller must not modify `below` afterwards."""
         if not below:
             return 0
         key = frozenset(below.items())
@@ -54,7 +58,7 @@ class Sets:
         return number
 
     def leaf(self, states: frozenset[int]) -> int:
-        """A set at the bottom."""
+        """Return the leaf that holds `states`."""
         if not states:
             return 0
         number = self._numbers.get(states)
@@ -65,7 +69,7 @@ class Sets:
         return number
 
     def without(self, level: int, one: int, other: int) -> int:
-        """The states of `one` that none of `other` dominates; each dominates itself."""
+        """Return the states of `one` that no state of `other` equals or dominates."""
         if one == other or not one:
             return 0
         if not other:
@@ -93,7 +97,7 @@ class Sets:
         return found
 
     def union(self, level: int, one: int, other: int) -> int:
-        """The best states of both."""
+        """Return the maximal states of the union."""
         if one == other or not other:
             return one
         if not one:
@@ -108,7 +112,7 @@ class Sets:
         return known
 
     def _joined(self, level: int, one: int, other: int) -> int:
-        """The union, where nothing in one dominates anything in the other."""
+        """Return the union of two sets, neither of which dominates a state of the other."""
         if not one or not other:
             return one or other
         if level == self.levels:
@@ -119,7 +123,7 @@ class Sets:
         return self.node(both)
 
     def alike(self, level: int, one: int) -> dict[int, list[int]]:
-        """The values of a set by what can be compared."""
+        """Return the values of a node, grouped by local state."""
         known = self._alike.get(one)
         if known is None:
             known = {}
@@ -131,9 +135,10 @@ class Sets:
     def put(
         self, level: int, into: "Gathered", value: int, below: int, closed: dict[int, int]
     ) -> int:
-        """Add states to a set that is being gathered. What was new `below` the value.
+        """Add the states `below` `value` to a node under construction, and return the new ones.
 
-        `closed` is of those below `value`: what follows a union of closed sets is in one of them.
+        `closed` caches the closures of sets below `value`. A union of closed sets is closed,
+        because each successor lies in one of them.
         """
         kin = into.kin.setdefault(self.local(level, value), [])
         before = into.below.get(value, 0)
@@ -162,7 +167,7 @@ class Sets:
         return below
 
     def count(self, one: int) -> int:
-        """How many states there are."""
+        """Return the number of states in a set."""
         known: dict[int, int] = {}
 
         def counted(level: int, number: int) -> int:
@@ -177,8 +182,7 @@ class Sets:
 
 
 class Gathered:
-    """A set of one level that still grows: what is `below` each value, and the values that can be
-    compared with each other."""
+    """A node under construction: the set `below` each value, and its values by local state."""
 
     __slots__ = ("below", "kin")
 

@@ -1,23 +1,24 @@
-"""Outboxes that hold more than was sent: far fewer values, and an answer that can only be "holds".
+"""Over-approximate the messages that each actor has sent, so that saturation has fewer values.
 
-A leader answers those who lag behind, and which of these answers it has sent is part of its value:
-each subset of them would be a value of its own, of one and the same local state. Here a local state
-has *one* outbox: all that was sent on any way there that is known so far (the widening of Cousot
-and Cousot, "Abstract interpretation", POPL 1977, as a union of finite sets).
+A leader replies to lagging followers, and the set of replies that it has sent is part of its value.
+With exact outboxes, each subset is a separate value for the same local state. Here each local state
+has *one* outbox: the union of everything sent on any known path to it. This is widening (Cousot and
+Cousot, "Abstract interpretation", POPL 1977) by union of finite sets. It can prove that a property
+holds, but not that it is violated.
 
-**Why it is sound.** A widened value stands for every one of the same local state that has sent no
-more and consumed no less. Whatever a state can do, one that stands for it can do, too: the messages
-are all there, and none ever has to arrive. Where that leads stands for where the state leads, since
-an outbox is widened *before* a step ends in it: it holds all that was there before the step, and
-what the step sends. So by induction every reachable combination of local states and observed value
-is found. Others may be as well, in which somebody hears what was only said in another run. If even
-then nothing breaks, nothing does; if something breaks, that shows nothing, and exact outboxes must
-be asked.
+**Soundness.** A widened value represents every value with the same local state that has sent no
+more and consumed no less. A representing state can take every step of the state that it represents,
+because all messages are present and none has to arrive. Its successor again represents the other's
+successor, because an outbox is widened *before* a step ends in it: it contains the previous outbox
+and everything that the step sends. By induction, every reachable combination of local states and
+observer value is found. Spurious combinations may be found too, in which an actor receives a
+message that was sent only in another run. If no property is violated even then, none is violated in
+the real system. A violation proves nothing, and must be checked with exact outboxes.
 
-Requests of clients arrive once, as they do in truth: a leader that could hear one again for ever
-would have a log without end. What their receivers say to them may arrive again, but is in no
-outbox that it was not put into: a client that heard both "done" and "ask another" would fill logs
-with copies that no run has.
+Client requests are delivered once, as in the real system: a leader that could receive one
+indefinitely would have an unbounded log. Replies to clients may be delivered repeatedly, but are
+never added to an outbox by widening: a client that received both a result and a redirect would fill
+logs with duplicates that no real run has.
 """
 
 from typing import Any
@@ -27,17 +28,16 @@ from concur.verify.reductions.outbox import Outboxes, Value
 
 
 class Widened(Outboxes):
-    """The values of all places, of which a newer one may have taken the place (`newest`)."""
+    """Outboxes in which a wider value supersedes earlier ones (see `newest`)."""
 
     def __init__(self, system: System) -> None:
         super().__init__(system)
         self._exact = 0
-        """A bit for each message that arrives once in truth; these tell values apart."""
+        """A mask of the messages that really arrive only once. They are never widened."""
         self._older: list[dict[Value, list[int]]] = [{} for _ in self.values]
 
     def begin_again(self) -> None:
-        """Keep what is known of outboxes, and only the newest values, each with all that those
-        before it have sent."""
+        """Drop superseded values, and add to each remaining one what its predecessors have sent."""
         for place, values in enumerate(self.values):
             newest, follows = self.newest[place], self._follows(place)
             sent = {number: values[number].sent for number in self._numbers[place].values()}
@@ -58,7 +58,7 @@ class Widened(Outboxes):
         self.replaced = 0
 
     def _follows(self, place: int) -> dict[int, dict[int, None]]:
-        """The newest values that were seen to follow each newest value."""
+        """Return the known successors of each value, replacing superseded values by the newest."""
         newest = self.newest[place]
         found: dict[int, dict[int, None]] = {}
         answers = [
@@ -90,7 +90,7 @@ class Widened(Outboxes):
         return number
 
     def _remains(self, source: int, target: int, content: Any) -> bool:
-        # What a place may say twice to its like, it may say twice to anybody.
+        # A message that may be duplicated between an actor's peers may be duplicated to any target.
         like = super()._remains(source, source, content)
         return like or super()._remains(source, target, content)
 

@@ -1,1 +1,1 @@
-"""Random walks: with coverage, and by priorities with a guarantee."""
+"""Random walks through a model: uniform, coverage-guided, or priority-based (PCTCP)."""

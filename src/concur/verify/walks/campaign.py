@@ -1,9 +1,8 @@
-"""Random walks in several processes: each range of seeds is a search of its own.
+"""Run random walks in several processes, with an independent search for each range of seeds.
 
-As sweeps of simulations do, this scales by seeds, over the cores of a machine, and over machines
-that are given other seeds. Every search has a model and a coverage of its own, so what it finds
-depends on its seeds alone; of all that find something wrong the one with the lowest seeds is the
-answer, however many processes there were.
+Like a sweep of simulations, this scales by seeds: across cores, and across machines that are given
+different seeds. Each search has its own model and coverage, so its findings depend only on its
+seeds. The violation from the lowest range is reported, whatever the number of processes.
 """
 
 import warnings
@@ -28,15 +27,15 @@ from concur.verify.walks.phases import Chapters
 from concur.verify.walks.walk import walk
 
 WALKS_EACH = 200_000
-"""Walks of one search: enough for stories of several chapters."""
+"""The number of walks per search: enough to reach bugs that need several phases."""
 SEEDS_MAX = 10_000_000
 
 Walker = Callable[[Model[Any], Budget, int, int], Exploration]
-"""(model, budget, first seed, how many walks) -> what they found."""
+"""(model, budget, first seed, number of walks) -> result"""
 
 
 def walk_from(model: Model[Any], budget: Budget, seed: int, walks: int) -> Exploration:
-    """Walks with all that the model has to offer for them."""
+    """Run walks with the best guide that is available for `model`."""
     if isinstance(model, NodeSystem):
         return walk(model, budget, seed=seed, walks_max=walks, guide=Chapters(model))
     return walk(model, budget, seed=seed, walks_max=walks)
@@ -70,14 +69,15 @@ def walk_many(
     progress: Callable[[Progress], None] | None = None,
     model: Model[Any] | None = None,
 ) -> Exploration:
-    """Walks with seeds from `seed` on, in so many processes; -1 is one for each core.
+    """Run walks with seeds from `seed` on in `processes` workers; -1 means one per core.
 
-    Each `walks_each` seeds are a search of their own, with a model and a coverage of its own. They
-    are heard in the order of their seeds, and the first one that finds something wrong is the last
-    one: so the answer does not depend on the number of processes, unless the time is what ends it.
-    `unique_states` is a sum over searches that do not know of each other. `budget.bytes` is for
-    each process. The trace is one of `model`, as `make` makes it; without it one is made. `walker`
-    walks: in another process, so it is a function of a module.
+    Each range of `walks_each` seeds is a separate search with its own model and coverage. Results
+    are read in seed order up to the first violation, so they do not depend on the number of workers
+    unless the time limit ends the run. `unique_states` is a sum over the searches and may count a
+    state repeatedly. `budget.bytes` applies to each worker.
+
+    The trace consists of states of `model`, which must be equivalent to the result of `make` and is
+    built if omitted. `walker` runs in the workers, so it must be a module-level function.
     """
     whole("processes", processes if processes != -1 else 1, 1, PROCESSES_MAX)
     whole("walks_each", walks_each, 1, SEEDS_MAX)
@@ -126,7 +126,7 @@ def walk_many(
     except BrokenExecutor:  # joblib's TerminatedWorkerError is one
         stopped_by = "lost process"
     finally:
-        with warnings.catch_warnings():  # joblib's, of searches that are not heard any more
+        with warnings.catch_warnings():  # joblib warns about the abandoned searches
             warnings.simplefilter("ignore", UserWarning)
             stream.close()
     why = "stopped at a violation" if wrong else f"stopped by {stopped_by or 'number'}"

@@ -1,21 +1,21 @@
-"""Where chapters have ended, and which of these states to go on from: those that are most novel.
+"""The corpus of a guided walk: states in which phases ended, ranked by novelty for expansion.
 
-    Lipovetzky, Geffner: Best-first width search, AAAI 2017, has the idea of novelty by degrees
+The idea of degrees of novelty is from Lipovetzky and Geffner, "Best-first width search", AAAI 2017.
 
-Nearly every state is new, and whoever follows all of them gets nowhere. So states are compared by
-less than they hold, in three degrees:
+Nearly every state is new, so expanding all of them would make no progress. States are instead
+compared by three abstractions, from coarse to fine:
 
-0. the **plot**: what is used up of the bounds, who has led and committed what, and the *outline* of
-   each server: its disk, its logs, its flags and words such as "candidate", but no numbers;
-1. with the **threats**: late messages that would change an outline, or make somebody decide or
-   lead; and with the history of the clients;
-2. with the **gist** of each server: its numbers too, and how long everything else is.
+0. The consumed budgets, the record of leaders and commits, and the *outline* of each server: its
+   disk, logs, flags and strings such as "candidate", but no numbers.
+1. In addition, the clients' history and the *threats*: delayed messages that would change an
+   outline, or make a node decide or lead.
+2. In addition, the *gist* of each server: its numbers, and the sizes of its other fields.
 
-A state that is new by none of them is dropped. The others wait by their degree, on shelves that are
-all as likely: by how far things have come (leaders, logs that contradict each other, lost memories)
-and then by what is used up. So long stories go on as often as short ones.
+A state that is new under none of them is dropped. The others are queued by degree, in buckets that
+are equally likely to be drawn: first by progress (leaders, diverging logs, lost disks), then by
+consumed budgets. Long runs are thus extended as often as short ones.
 
-All of this only says where to look. Nothing is proved by it, and no verdict depends on it.
+This is only a search heuristic. It proves nothing, and no verdict depends on it.
 """
 
 from collections import deque
@@ -30,13 +30,13 @@ from concur.verify.nodes.histories import Judged
 from concur.verify.nodes.host import HostState
 
 TURNS = (0, 0, 0, 1, 1, 1, 2)
-"""How often each degree is gone on from. The last has the most states, and few that matter."""
+"""The degrees, repeated by weight. The last degree has the most states, few of which matter."""
 
 Shelves = dict[Hashable, dict[Hashable, deque[int]]]
 
 
 class Sketch(NamedTuple):
-    """What the local state of a server comes to: numbers for its outline and its gist; its logs."""
+    """The abstraction of a server's local state: its interned outline and gist, and its logs."""
 
     outline: int
     gist: int
@@ -44,7 +44,7 @@ class Sketch(NamedTuple):
 
 
 class Endings:
-    """States of `system` to go on from. `servers` and `outside` are numbers of its places."""
+    """The states of `system` that await expansion. `servers` and `outside` are actor indices."""
 
     def __init__(self, system: System, servers: tuple[int, ...], outside: tuple[int, ...]) -> None:
         self.system = system
@@ -57,10 +57,12 @@ class Endings:
         self._sketches: dict[tuple[int, int], Sketch] = {}
         self._stories: dict[int, tuple[int, int, Hashable]] = {}
         self._threats: dict[int, tuple[int, int]] = {}
-        """By the gist of a server: the envelopes that were tried, and those that are threats."""
+        """By a server's gist: masks of the envelopes that were tried and of those that are
+        threats.
+        """
 
     def add(self, state: int) -> int | None:
-        """Go on from there some time, if it is new. Returns the degree in which it is."""
+        """Queue `state` and return its degree of novelty, or return None if it is dropped."""
         system = self.system
         if system.ends(state):
             return None
@@ -80,7 +82,7 @@ class Endings:
         return degree
 
     def take(self, dice: Stream) -> int | None:
-        """The state that has waited longest on one of the shelves; None if all are empty."""
+        """Remove and return the oldest state of a random bucket, or None if all are empty."""
         degrees = [self._waiting[degree] for degree in TURNS if self._waiting[degree]]
         if not degrees:
             return None
@@ -94,7 +96,7 @@ class Endings:
         return states.popleft()
 
     def _story(self, state: int) -> tuple[int, int, Hashable]:
-        """Numbers for what the observer knows of the plot and of the clients; how far it is."""
+        """Return the observer's interned protocol record and client history, and a progress key."""
         observed = state >> self.system.packing.observer & LOCAL_MASK
         if observed not in self._stories:
             value = self.system.observed(state)
@@ -104,7 +106,7 @@ class Endings:
                 led, lost, history = value.succession, value.forgotten, value.clients
                 if led.inherited:
                     value, stage = (led, lost), (len(led.inherited), not led.committed, not lost)
-                else:  # a protocol that tells no leadership: what the properties remember
+                else:  # the protocol reports no leaders, so use the state of the properties
                     folds = zip(value.folds, self.system.observer.initial().folds, strict=True)
                     stage = (*[(_roughly(fold), fold == first) for fold, first in folds], not lost)
                     value = value.folds, lost
@@ -112,8 +114,11 @@ class Endings:
         return self._stories[observed]
 
     def _threatening(self, state: int, sketches: list[Sketch]) -> int:
-        """A bit for each envelope on its way that is a threat. One state answers for all others of
-        its gist: to ask each of them would take most of the time."""
+        """Return a mask of the in-flight envelopes that are threats.
+
+        The first state with a given gist decides for all others, because testing each would
+        dominate the run time.
+        """
         system, found = self.system, 0
         late = system.present(state)
         for place, sketch in zip(self.servers, sketches, strict=True):
@@ -153,6 +158,6 @@ def _roughly(value: Any) -> int | str | None:
 
 
 def _branches(sketches: list[Sketch]) -> int:
-    """How many logs there are that are not the beginning of another one."""
+    """Return the number of distinct logs that are not a prefix of another log."""
     logs = {log for sketch in sketches for log in sketch.logs}
     return sum([not any(a is not b and b[: len(a)] == a for b in logs) for a in logs])

@@ -1,23 +1,24 @@
-"""Where walks through a system of nodes go: chapter by chapter, as stories of protocols are told.
+"""Guide walks through a protocol in phases: one stimulus, and its effects on some of the servers.
 
-Most bugs are stories of a few chapters: somebody leads, alone; the others elect one of their own;
-that one is cut off, and the first one comes back. Dice that are thrown afresh for each message tell
-no such story, for what one chapter needs to leave undone is done soon. So in each chapter
+Most protocol bugs need only a few phases: a leader is isolated, the others elect a new one, that
+one is cut off, and the first returns. An independent random choice for each message rarely produces
+such a run, because it soon delivers the messages that must stay delayed. In each phase, therefore:
 
-* **one thing happens**: a client or an operator asks, a timer rings, a host crashes, time passes,
-  or a message arrives that was late;
-* **some servers hear of it**, and the others do not. Clients and operators hear all;
-* **what follows from it follows**, and nothing else does: messages that were sent before stay late.
+* **One stimulus occurs**: a client or operator sends a request, a timer fires, a host crashes, time
+  passes, or a delayed message arrives.
+* **Only some servers are reachable.** Clients and operators always are.
+* **Only the consequences of the stimulus are executed.** Messages sent earlier stay delayed.
 
-A chapter ends when nothing is left to do, and also wherever somebody decides, leads or answers, for
-it matters who hears of that. From an ending that is novel (`endings`), *all* chapters are told in
-which messages arrive in the order of their sending: each thing that can happen, with each group of
-servers. Whether a server belongs to the group is left open until a message would have an effect
-there, so no chapter is told twice. A story of six chapters, each one in a hundred, is then found
-after some thousand endings, where dice would try most chapters many times and some never.
+A phase ends when nothing is left to do. It can also end wherever a node decides, leads or replies,
+because it matters which servers learn of that. From each novel end state (see `corpus`), the guide
+enumerates *all* phases in which messages arrive in sending order: each stimulus with each subset of
+servers. Whether a server is reachable is decided only when a message would first have an effect on
+it, so no phase is run twice. A bug that needs six phases, each one of a hundred, is then found
+after a few thousand end states, whereas random choice would repeat most phases many times and miss
+others.
 
-The other walks are left to the dice, so that every run has a chance: messages overtake each other,
-are doubled or lost, hosts crash within a step, and chapters break off in the middle of things.
+The remaining walks are random, so that every run is possible: messages are reordered, duplicated or
+lost, hosts crash within a step, and phases are cut short.
 """
 
 from collections.abc import Iterator
@@ -30,23 +31,25 @@ from concur.verify.nodes.host import Host, HostState
 from concur.verify.walks.corpus import Endings
 
 BY_DICE = 16
-"""One of so many walks is left to the dice. It is several times as long as the others."""
+"""One in this many walks is random. A random walk is several times as long as the others."""
 STEPS_MAX = 60
-"""Of one chapter; few go on for so long."""
+"""The length limit of a phase, which few phases reach."""
 CUT_MAX = 8
-"""Steps of one that ends in the middle of things."""
+"""The length limit of a phase that is cut short."""
 TELLINGS_MAX = 3
-"""Of one that ends when somebody decides, leads or answers."""
+"""The limit on visible steps (decide, lead, reply) in a phase that ends at such a step."""
 DARING = 8
-"""One of so many messages whose arrival may use up a bound (by a crash in that step) may do so."""
+"""One in this many deliveries that can consume a bound (by a crash in the step) may do so."""
 
 Outcome = tuple[int, int]
-"""A state that follows, and the number of what the observer is told; 0: nothing."""
+"""A successor state, and the number of the emitted events (0 for none)."""
 
 
 class Untold(NamedTuple):
-    """The rest of a chapter: in `state` comes `step`, if any, and then what is `waiting`. A bit for
-    each place says whether it `hears` or is `deaf`; of some neither is said yet."""
+    """The unexplored rest of a phase: from `state`, take `step` if any, then run `waiting`.
+
+    `hears` and `deaf` are masks of actors. An actor that is in neither is still undecided.
+    """
 
     state: int
     step: Outcome | None
@@ -56,11 +59,10 @@ class Untold(NamedTuple):
 
 
 class Chapters:
-    """Guides walks through `system` (`concur.verify.walks.walk`). All of them share what it knows:
-    it is a function of the system and of the dice, in their order.
+    """A guide for `concur.verify.walks.walk` that runs `system` phase by phase.
 
-    What is `waiting` to happen are questions as in `System.outcomes`: the bit of a message, or
-    ~place for what a server does by itself.
+    All walks share the guide's corpus, so each path is determined by the system and the sequence of
+    random streams so far. The `waiting` lists hold triggers, as in `System.outcomes`.
     """
 
     def __init__(self, system: System) -> None:
@@ -75,7 +77,7 @@ class Chapters:
             [len(system.behaviours)] if system.bounds["loss"] or system.bounds["duplicate"] else []
         )
         self.sources = (*movers, *network)
-        """Of what comes from outside: places, and the network, which has the next number."""
+        """The sources of stimuli: actors, and the network, which has the next index."""
         self.endings = Endings(system, self.servers, self.outside)
         self._starts = list(system.initial())
         self._opened: list[int] = []
@@ -84,17 +86,17 @@ class Chapters:
             self.endings.add(state)
 
     def path(self, dice: Stream) -> Iterator[int]:
-        """The states of one walk, from the beginning on or from where others have been."""
+        """Return the states of one walk, from an initial or previously visited state."""
         if not self._untold and (ending := self.endings.take(dice)) is not None:
             self._open(ending)
         if self._untold and dice.below(BY_DICE):
             return self._in_order(self._untold.pop(), dice)
         return self._by_dice(dice)
 
-    # --- all chapters, in order -------------------------------------------------------------------
+    # --- enumerated phases ------------------------------------------------------------------------
 
     def _open(self, state: int) -> None:
-        """A chapter for each thing that can happen."""
+        """Queue one phase for each stimulus that is possible in `state`."""
         self._opened.append(state)
         outside = sum(1 << place for place in self.outside)
         for question in (*(~place for place in self._answers.moves_of), *self._late(state)):
@@ -103,7 +105,7 @@ class Chapters:
                 self._untold.append(Untold(state, step, (), hears, 0))
 
     def _in_order(self, untold: Untold, dice: Stream) -> Iterator[int]:
-        """Where it is still open, a server hears. That it does not is told later."""
+        """Run a phase. Treat an undecided server as reachable, and queue the alternative."""
         state, step, _, hears, deaf = untold
         waiting = list(untold.waiting)
         yield state
@@ -130,11 +132,13 @@ class Chapters:
     def _place(self, question: int) -> int:
         return ~question if question < 0 else self._answers.targets[question // self._packing.width]
 
-    # --- any chapters, by dice --------------------------------------------------------------------
+    # --- random phases ----------------------------------------------------------------------------
 
     def _by_dice(self, dice: Stream) -> Iterator[int]:
-        """Servers are on two sides, often for several chapters, and hear only those on their own.
-        `side` has a bit for each on one of the two."""
+        """Run random phases under a two-way partition, which often lasts for several phases.
+
+        `side` is a mask of the servers on one side.
+        """
         state = dice.choice(self._opened if self._opened and dice.below(2) else self._starts)
         side = self._parted(dice)
         yield state
@@ -149,7 +153,7 @@ class Chapters:
                 return
 
     def _chapter(self, state: int, side: int, dice: Stream) -> Iterator[int]:
-        """The states that follow `state`. Now and then it begins with all that was late."""
+        """Yield the states of one phase. Some phases start by releasing all delayed messages."""
         system, waiting = self.system, list[int]()
         step = self._happens(state, dice) if dice.below(8) else None
         if step is None:
@@ -175,13 +179,13 @@ class Chapters:
         return sum(1 << server for server in self.servers if dice.below(2))
 
     def _hears(self, bit: int, side: int) -> bool:
-        """Whether the envelope at `bit` arrives, where servers are on two sides."""
+        """Return whether the envelope at `bit` is deliverable under the partition `side`."""
         source, target, _ = self._answers.envelopes[bit // self._packing.width]
         from_outside = source in self.outside or target in self.outside
         return from_outside or not (side >> source ^ side >> target) & 1
 
     def _happens(self, state: int, dice: Stream) -> Outcome | None:
-        """What comes from outside, or one message that was late, if anything can."""
+        """Choose an external stimulus or a delayed message. Return None if none is found."""
         system, spends = self.system, self._packing.budget_mask
         if dice.below(4) == 0:
             late = self._late(state)
@@ -202,7 +206,7 @@ class Chapters:
         return None
 
     def _next(self, state: int, waiting: list[int], in_order: bool, dice: Stream) -> Outcome | None:
-        """One of those that are `waiting` has an effect. What has none is late from now on."""
+        """Take a `waiting` trigger that has an effect. Skipped messages become delayed."""
         while waiting:
             question = waiting.pop(0) if in_order else _drawn(waiting, dice)
             found = self.system.outcomes(state, question)
@@ -213,19 +217,19 @@ class Chapters:
                 return dice.choice(free)
         return None
 
-    # --- what follows a step ----------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     def _free(self, state: int, steps: list[Outcome]) -> list[Outcome]:
-        """Those that use up nothing of a bound."""
+        """Return the steps that consume no bound."""
         spends = self._packing.budget_mask
         return [step for step in steps if state & spends == step[0] & spends]
 
     def _late(self, state: int) -> list[int]:
-        """The bits of all envelopes on their way."""
+        """Return the bits of all in-flight envelopes."""
         return bits(self.system.present(state))
 
     def _sent(self, before: int, after: int) -> list[int]:
-        """The bits of the envelopes of which more copies are on their way."""
+        """Return the bits of the envelopes that have more copies in `after` than in `before`."""
         width, found = self._packing.width, []
         mask = (1 << width) - 1
         before, after = before >> self._packing.network, after >> self._packing.network
@@ -239,7 +243,7 @@ class Chapters:
         return found
 
     def _busy(self, before: int, after: int, waiting: list[int]) -> list[int]:
-        """~place of the server that a step has left something to do for, unless that is known."""
+        """Return the move trigger of the server that stepped, if it has work not yet `waiting`."""
         changed, shifts = before ^ after, self._packing.places
         for place in self.servers:
             if changed >> shifts[place] & LOCAL_MASK:
@@ -247,8 +251,10 @@ class Chapters:
         return []
 
     def _goes_on(self, state: int, place: int) -> bool:
-        """Whether something waits to be done on a host: else to ask for its moves would cost a step
-        of each of its timers, and nothing would come of it."""
+        """Return whether a host has pending work.
+
+        Computing the moves of an idle host would run each of its timers for nothing.
+        """
         local: HostState = self.system.local(state, place)
         waits = any(seat.turn or seat.saving for seat in local.seats)
         return bool(local.down or local.inbox or waits)
@@ -259,7 +265,7 @@ def _may_crash(behaviour: Any) -> bool:
 
 
 def _drawn(options: list[int], dice: Stream) -> int:
-    """One of the options, which is taken out."""
+    """Remove a random element from `options` and return it."""
     at = dice.below(len(options))
     options[at], options[-1] = options[-1], options[at]
     return options.pop()

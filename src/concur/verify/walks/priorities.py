@@ -1,28 +1,30 @@
-"""Random walks by priorities, with a guarantee: PCTCP (Ozkan, Majumdar, Niksic, Tabaei Befrouei and
-Weissenbacher, "Randomized Testing of Distributed Systems with Probabilistic Guarantees", OOPSLA
-2018).
+"""Priority-based random walks (PCTCP), with a lower bound on the probability of finding a bug.
 
-A bug of *depth* d shows whenever d certain events come in the right order, whatever the others do.
-Dice thrown for each step rarely keep an event waiting until all others are done; priorities do.
+The algorithm is from Ozkan, Majumdar, Niksic, Tabaei Befrouei and Weissenbacher, "Randomized
+Testing of Distributed Systems with Probabilistic Guarantees", OOPSLA 2018.
 
-* Events are partially ordered by cause: a message comes after the event that sent it, a timer rings
-  after the event that armed it and after it rang before. They are partitioned into **chains** as
-  they appear, by the algorithm of Agarwal and Garg ("Efficient Dependency Tracking for Relevant
-  Events in Concurrent Systems", 2007): if no more than w events are ever independent of each other,
-  there are at most w (w + 1) / 2 chains.
-* A new chain gets a **random place** in the order of priorities. The event that happens next is
-  that of the highest chain that has one which can.
-* d - 1 of the first n events are drawn as **change points**: at the k-th of them its chain falls to
-  the k-th lowest priority.
+A bug of *depth* d appears whenever d particular events occur in the right order, regardless of the
+other events. A uniform choice at each step rarely delays one event until all others are done;
+priorities do.
 
-A tuple of d events comes in its order, each as late as can be, if the chain of the first one is the
-lowest of all and the others are the change points: so a walk that has C chains shows a bug of depth
-d with probability 1 / (C n^(d-1)) at least, which is no less than 1 / (w^2 n^(d-1)).
+* Events are partially ordered by causality: a message follows the event that sent it, and a timer
+  follows the event that armed it and its own previous firing. Events are partitioned into
+  **chains** online, with the algorithm of Agarwal and Garg ("Efficient Dependency Tracking for
+  Relevant Events in Concurrent Systems", 2007). If at most w events are mutually independent, there
+  are at most w (w + 1) / 2 chains.
+* A new chain gets a **random priority**. The next event is taken from the highest-priority chain
+  that has an enabled event.
+* d - 1 of the first n events are drawn as **change points**. At the k-th of them, its chain drops
+  to the k-th lowest priority.
 
-**What that takes for granted:** which events there are does not depend on their order. It does, as
-soon as a message is refused for coming late, and then the guarantee is about the orders in which
-the same events come about. Of several outcomes of one event, dice decide. No message is lost or
-doubled here: what is late for ever is as good as lost.
+A tuple of d events occurs in order, each as late as possible, if the chain of the first has the
+lowest initial priority and the others are the change points. A walk with C chains therefore finds a
+bug of depth d with probability at least 1 / (C n^(d-1)), which is at least 1 / (w^2 n^(d-1)).
+
+**Assumptions.** The bound assumes that the set of events does not depend on their order. That fails
+as soon as a late message is rejected; the bound then applies to the orders that produce the same
+events. If an event has several outcomes, one is chosen at random. Messages are neither lost nor
+duplicated here, but a message that is delayed forever is equivalent to a lost one.
 """
 
 from collections.abc import Callable
@@ -39,17 +41,17 @@ from concur.verify.walks.walk import trace
 
 DEPTH = 4
 EVENTS_MAX = 250
-"""Events of one walk, those counted that never get their turn."""
+"""The number of events per walk, including those that are never scheduled."""
 DEPTH_MAX, EVENTS_LIMIT = 50, 100_000
 
 Key = int | tuple[int, str]
-"""What an event is: the arrival of an envelope, by its bit, or a move of a place, by its name."""
+"""Identifies an event: a delivery by its envelope's bit, or a move by (actor, name)."""
 
 
 class Chains:
-    """A partition of a growing partial order into chains.
+    """An online partition of a partial order into chains.
 
-    `groups[i]` are i + 1 chains, whose last events are independent of each other.
+    `groups[i]` holds i + 1 chains whose last events are mutually independent.
     """
 
     def __init__(self) -> None:
@@ -57,7 +59,7 @@ class Chains:
         self.groups: list[list[int]] = []
 
     def add(self, event: int, before: int) -> tuple[int, bool]:
-        """The chain of `event`, which comes after those that have a bit in `before`; is it new?"""
+        """Add `event`, whose predecessors are the mask `before`. Return (chain, whether new)."""
         for at, group in enumerate(self.groups):
             for chain in group:
                 last = self.last[chain]
@@ -75,7 +77,7 @@ class Chains:
         return first, True
 
     def used(self) -> int:
-        """How many chains have events."""
+        """Return the number of non-empty chains."""
         return sum(last is not None for last in self.last)
 
 
@@ -83,7 +85,7 @@ class Event(NamedTuple):
     number: int
     key: Key
     before: int
-    """A bit for each event that precedes it."""
+    """A mask of the events that causally precede this one."""
 
 
 def walk_by_priorities(
@@ -96,10 +98,10 @@ def walk_by_priorities(
     walks_max: int | None = None,
     progress: Callable[[Progress], None] | None = None,
 ) -> Exploration:
-    """Walks with seeds from `seed` on, until something is wrong or the budget is used up.
+    """Run walks with seeds from `seed` on until a property is violated or a limit is reached.
 
-    `depth` is that of the bugs that are looked for, `events_max` the length of a walk in events.
-    `covered` states the guarantee with the chains that were seen.
+    `depth` is the bug depth to target, and `events_max` the length of a walk in events. The
+    result's `covered` states the probability bound for the number of chains that occurred.
     """
     whole("depth", depth, 1, DEPTH_MAX)
     whole("events_max", events_max, depth, EVENTS_LIMIT)
@@ -144,7 +146,7 @@ def walk_by_priorities(
 
 
 class _Walker:
-    """What all walks share, and the state of the one that is under way."""
+    """The totals of all walks, and the state of the current one."""
 
     def __init__(self, system: System, depth: int, events_max: int) -> None:
         self.system = system
@@ -162,13 +164,13 @@ class _Walker:
         points = dice.sample(range(self.events_max), self.bug_depth - 1)
         self.path = [state]
         self.number = 0
-        self.pending: dict[int, Event] = {}  # by chain; there is one at most
-        self.waiting: dict[Key, list[int]] = {}  # chains of what is pending, by what it is
-        self.rang: dict[Key, int] = {}  # what preceded the last time that a move was made
+        self.pending: dict[int, Event] = {}  # at most one per chain
+        self.waiting: dict[Key, list[int]] = {}  # the chains of the pending events, by key
+        self.rang: dict[Key, int] = {}  # the causal past of each move's last occurrence
         self.partition = Chains()
         self.high: list[int] = []  # chains, the highest priority first
         self.falls = {point: at for at, point in enumerate(points)}
-        self.low: list[int | None] = [None] * len(points)  # those that fell, the lowest first
+        self.low: list[int | None] = [None] * len(points)  # demoted chains, the lowest first
         if self.met(state):
             return ""
         for place, _, _ in self.system.answers.movers:
@@ -200,7 +202,7 @@ class _Walker:
         return ""
 
     def met(self, state: int) -> bool:
-        """Whether a state is wrong."""
+        """Record `state` as visited, and return whether it violates a property."""
         self.seen.add(state)
         self.wrong = self.system.broken(state)
         return self.wrong is not None
@@ -213,7 +215,7 @@ class _Walker:
         return key[0]
 
     def messages(self, before: int, after: int) -> list[tuple[Key, int]]:
-        """Envelopes of which there may be more copies than are waited for: (bit, copies)."""
+        """Return (bit, copies in `after`) for each envelope whose counter has changed."""
         packing = self.system.packing
         width, mask = packing.width, (1 << packing.width) - 1
         network = after >> packing.network
@@ -226,12 +228,12 @@ class _Walker:
         return found
 
     def moves(self, state: int, place: int) -> list[tuple[Key, int]]:
-        """What a place may do by itself."""
+        """Return the enabled moves of an actor, each as (key, 1)."""
         names = dict.fromkeys(name for name, _ in self.named(state, place))
         return [((place, name), 1) for name in names]
 
     def named(self, state: int, place: int) -> list[tuple[str, int]]:
-        """The moves of a place, each with the state that it leads to."""
+        """Return the enabled moves of an actor, each as (name, successor)."""
         system, packing = self.system, self.system.packing
         if place not in system.answers.moves_of:
             return []
@@ -245,7 +247,7 @@ class _Walker:
         return list(zip(names, after, strict=True))
 
     def arrive(self, found: list[tuple[Key, int]], before: int, dice: Stream) -> None:
-        """Give what is new a number, a chain and a priority."""
+        """Give each new event a number, a chain and a priority."""
         for key, copies in found:
             chains = self.waiting.setdefault(key, [])
             while len(chains) < copies:
@@ -262,7 +264,7 @@ class _Walker:
                     self.high = [high for high in self.high if high != chain]
 
     def next(self, state: int, dice: Stream) -> tuple[Event, int] | None:
-        """The event of the highest chain that has one which can happen, and where it leads."""
+        """Remove the enabled event with the highest priority, and return it with a successor."""
         for chain in (*self.high, *[low for low in reversed(self.low) if low is not None]):
             event = self.pending.get(chain)
             if event is None:

@@ -1,10 +1,10 @@
-"""Seeded random walks through a model: often the fastest way to a bug, never a proof.
+"""Seeded random walks through a model. They often find a bug fastest, but never prove anything.
 
-A walk takes one of the transitions at each step, until nothing follows or it is long enough; then
-the next walk begins, with the next seed. A *guide* knows better where to begin and where to go:
-that of systems of nodes tells stories (`concur.verify.walks.phases`).
+A walk takes one transition per step until it reaches a state without successors or its length
+limit. The next walk uses the next seed. A *guide* can choose better starting points and
+transitions; `concur.verify.walks.phases` has the guide for protocols.
 
-The whole is a function of the model and the first seed.
+The sequence of walks is determined by the model and the first seed.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,15 +20,17 @@ S = TypeVar("S")
 T = TypeVar("T", covariant=True)
 
 STEPS_MAX = 150
-"""Of one walk. Bugs of small systems lie within some 50 steps, and a walk strays."""
+"""The length limit of a walk. Small systems show bugs within about 50 steps, plus detours."""
 
 
 class Guide(Protocol[T]):
-    """Says where each walk goes, and may learn from those before."""
+    """Chooses the path of each walk, and may learn from earlier walks."""
 
     def path(self, dice: Stream) -> Iterator[T]:
-        """The states of one walk, each a successor of the one before. It begins where the model
-        does, or where a walk has been."""
+        """Yield the states of one walk, each a successor of the previous one.
+
+        The first state is an initial state or a state that an earlier walk visited.
+        """
         ...
 
 
@@ -41,11 +43,29 @@ def walk(
     guide: Guide[S] | None = None,
     progress: Callable[[Progress], None] | None = None,
 ) -> Exploration:
-    """Walks with seeds from `seed` on, until something is wrong or the budget is used up.
+    """Run random walks until a property is violated or a limit is reached.
 
-    Without a `guide` all successors of a state are as likely, and no walk has more than `STEPS_MAX`
-    steps. `unique_states` counts the different states that were met, `transitions` the steps taken.
-    The verdict is "violated" or "unknown": walks exhaust nothing.
+    Parameters
+    ----------
+    model : Model
+        The model to check.
+    budget : Budget
+        Limits on time, states and memory.
+    seed : int
+        The seed of the first walk. Each further walk uses the next seed.
+    walks_max : int, optional
+        The maximum number of walks.
+    guide : Guide, optional
+        Chooses the paths. By default, each walk starts in an initial state, chooses successors
+        uniformly and takes at most 150 steps.
+    progress : callable, optional
+        Called with a `Progress` a few times per second.
+
+    Returns
+    -------
+    Exploration
+        The verdict is "violated" or "unknown", because walks are never exhaustive. `unique_states`
+        counts the distinct states visited, and `transitions` the steps taken.
     """
     meter = Meter(budget, progress, "walks")
     walker = _Walker(model)
@@ -84,7 +104,7 @@ def walk(
 
 
 class Anywhere:
-    """Goes anywhere, always from the beginning on."""
+    """The default guide: starts in an initial state and chooses successors uniformly."""
 
     def __init__(self, model: Model[Any]) -> None:
         self.model = model
@@ -101,7 +121,7 @@ class Anywhere:
 
 
 class _Walker:
-    """What all walks share. `before` has, for each state that was met, the one it was met from."""
+    """The state shared by all walks. `before` maps each visited state to its first predecessor."""
 
     def __init__(self, model: Model[Any]) -> None:
         self.model = model
@@ -111,7 +131,7 @@ class _Walker:
         self.state: Any = None
 
     def walk(self, path: Iterator[Any], meter: Meter) -> StoppedBy:
-        """One walk, to its end or to a wrong state. What is used up, if anything."""
+        """Follow `path` to its end or to a violation. Return the exceeded limit, or ""."""
         self.walks += 1
         last, depth = None, -1
         for state in path:
@@ -141,7 +161,7 @@ class _Walker:
         return meter.exceeded(done, met, self.steps, 0, self.depth)
 
     def way(self, state: Any) -> list[Any]:
-        """From the beginning to a state that was met."""
+        """Return the path from an initial state to a visited state."""
         found = [state]
         while (before := self.before[found[-1]]) is not None:
             found.append(before)
@@ -149,7 +169,7 @@ class _Walker:
 
 
 def trace(model: Model[Any], path: list[Any]) -> Trace:
-    """The states of a path with the labels that lead from one to the next."""
+    """Return the states of `path` with the labels of the transitions between them."""
     moments = [Moment("", path[0])]
     for after in path[1:]:
         options = model.steps(moments[-1].state)
