@@ -1,12 +1,13 @@
-"""Clocks as values: Lamport's, vector and hybrid logical clocks, wall time with an error bound.
+"""Lamport, vector and hybrid logical clocks, and wall time with an error bound.
 
-They are frozen, so a node holds one in a field and rebinds it; nothing here reads a real clock.
-What is no whole number, or too great or small for 64 bits, is refused with a ValueError.
+All are immutable values: a node stores one in a field and reassigns it. Nothing here reads a real
+clock. Times and counts must be integers that fit in 64 signed bits; anything else raises
+ValueError.
 
-Sources: L. Lamport, "Time, Clocks, and the Ordering of Events in a Distributed System" (1978);
-F. Mattern, "Virtual Time and Global States of Distributed Systems" (1989); J. Corbett et al.,
-"Spanner: Google's Globally-Distributed Database" (OSDI 2012), section 3 (TrueTime); S. Kulkarni,
-M. Demirbas, D. Madappa, B. Avva and M. Leone, "Logical Physical Clocks" (OPODIS 2014).
+Sources: L. Lamport, "Time, Clocks, and the Ordering of Events in a Distributed System" (1978); F.
+Mattern, "Virtual Time and Global States of Distributed Systems" (1989); J. Corbett et al.,
+"Spanner: Google's Globally-Distributed Database" (OSDI 2012), section 3 (TrueTime); S. Kulkarni, M.
+Demirbas, D. Madappa, B. Avva and M. Leone, "Logical Physical Clocks" (OPODIS 2014).
 """
 
 from typing import Self
@@ -14,11 +15,11 @@ from typing import Self
 import msgspec
 
 NUMBER_MAX = 2**63 - 1
-"""Of times and counts: what a signed number of 64 bits holds, on the wire and on other machines."""
+"""Largest time or count: the maximum of a signed 64-bit integer, which every peer can hold."""
 
 
 def _check(what: str, value: int, least: int = -NUMBER_MAX) -> None:
-    """Raise ValueError unless `value` is a whole number that a clock can hold."""
+    """Raise ValueError unless `value` is an integer in [least, NUMBER_MAX]."""
     if type(value) is not int or not least <= value <= NUMBER_MAX:
         raise ValueError(
             f"{what} must be a whole number from {least} to {NUMBER_MAX}, not {value!r}"
@@ -26,10 +27,10 @@ def _check(what: str, value: int, least: int = -NUMBER_MAX) -> None:
 
 
 class LamportClock(msgspec.Struct, frozen=True, order=True, array_like=True):
-    """Lamport's clock: an event that may have caused another has the smaller clock.
+    """A Lamport clock: if event a happens before event b, then a has the smaller clock.
 
-    Ordered by time and then by node, which is Lamport's total order. The converse does not hold:
-    a smaller clock does not mean "caused".
+    The converse does not hold. Clocks compare by `time` and then by `node`, which is Lamport's
+    total order.
     """
 
     time: int = 0
@@ -39,21 +40,21 @@ class LamportClock(msgspec.Struct, frozen=True, order=True, array_like=True):
         _check("the time of a Lamport clock", self.time, 0)
 
     def tick(self) -> Self:
-        """The clock of this node's next local event or send (rule IR1)."""
+        """Return the clock for this node's next local event or send (rule IR1)."""
         return type(self)(self.time + 1, self.node)
 
     def witness(self, other: "LamportClock | int") -> Self:
-        """The clock of receiving a message stamped `other` (rule IR2): later than both."""
+        """Return the clock after receiving timestamp `other` (rule IR2). It exceeds both."""
         seen = other.time if isinstance(other, LamportClock) else other
         _check("what a Lamport clock witnesses", seen, 0)
         return type(self)(max(self.time, seen) + 1, self.node)
 
 
 class VectorClock(msgspec.Struct, frozen=True, array_like=True):
-    """How many events of each node are in an event's past, as sorted (node, count) pairs.
+    """A vector clock: the number of events of each node in an event's causal past.
 
-    Counts are positive: a node that is absent has count 0, so that equal clocks are equal values.
-    Raises ValueError for entries that are unsorted, repeated or not positive.
+    `entries` holds sorted (node, count) pairs. Zero counts are omitted, so that equal clocks are
+    equal values. Raises ValueError if the entries are unsorted, repeated or not positive.
     """
 
     entries: tuple[tuple[str, int], ...] = ()
@@ -67,15 +68,15 @@ class VectorClock(msgspec.Struct, frozen=True, array_like=True):
             last = node
 
     def count(self, node: str) -> int:
-        """How many events of `node` this clock has seen."""
+        """Return the number of events of `node` that this clock includes."""
         return next((count for known, count in self.entries if known == node), 0)
 
     def tick(self, node: str) -> Self:
-        """The clock of the next event at `node`."""
+        """Return the clock for the next event at `node`."""
         return self.merge(type(self)(((node, self.count(node) + 1),)))
 
     def merge(self, other: "VectorClock") -> Self:
-        """The least clock that has seen all that either has. A receiver merges, then ticks."""
+        """Return the element-wise maximum of the two clocks. A receiver merges, then ticks."""
         if other.entries == self.entries:
             return self
         counts = dict(self.entries)
@@ -84,47 +85,49 @@ class VectorClock(msgspec.Struct, frozen=True, array_like=True):
         return type(self)(tuple(sorted(counts.items())))
 
     def includes(self, other: "VectorClock") -> bool:
-        """Has seen everything that `other` has: equal to it or after it."""
+        """Return whether this clock is at least `other` in every entry."""
         counts = dict(self.entries)
         return all(counts.get(node, 0) >= count for node, count in other.entries)
 
     def happens_before(self, other: "VectorClock") -> bool:
-        """The event stamped `self` may have caused the one stamped `other`."""
+        """Return whether the event with this clock happens before the event with `other`."""
         return self.entries != other.entries and other.includes(self)
 
     def concurrent(self, other: "VectorClock") -> bool:
-        """Neither may have caused the other, and they are not the same event."""
+        """Return whether the two events are distinct and neither happens before the other."""
         return not self.includes(other) and not other.includes(self)
 
 
 class TooFarAhead(msgspec.Struct, frozen=True):
-    """What `HybridClock.merge` gives instead of a clock: the other one is ahead of this node's wall
-    clock by `by_ns`, which is more than was allowed."""
+    """The result of `HybridClock.merge` when the remote clock exceeds the allowed skew.
+
+    `by_ns` is how far the remote clock is ahead of this node's wall clock.
+    """
 
     by_ns: int
 
 
 class HybridClock(msgspec.Struct, frozen=True, order=True, array_like=True):
-    """A hybrid logical clock: close to wall time, and never against the order of cause and effect.
+    """A hybrid logical clock, which respects causality and stays close to wall time.
 
-    | paper | here |
+    | paper | code |
     | --- | --- |
-    | pt.j, the physical clock of j | `now_ns`, an argument |
-    | l.j, the largest pt that j has heard of | `latest_ns` |
-    | c.j, tells apart events with the same l | `count` |
+    | pt.j, the physical clock of node j | the argument `now_ns` |
+    | l.j, the largest pt known to j | `latest_ns` |
+    | c.j, which orders events with equal l | `count` |
 
-    As Lamport's clock: an event that may have caused another has the smaller clock, whatever the
-    wall clocks do, be they set back. Beyond that, while all wall clocks are within epsilon of each
-    other:
+    As with a Lamport clock, if event a happens before event b, then a has the smaller clock, even
+    if wall clocks are set back. While all wall clocks are within epsilon of each other, two more
+    properties hold:
 
-    * `now_ns <= latest_ns <= now_ns + epsilon` (theorems 2 and 3 of the paper), so that a clock can
-      be used where a wall time is wanted, for a snapshot as of then;
-    * `count` is at most the number of earlier events that may have caused this one with the same
-      `latest_ns`, so it stays small: a wall clock that moves on resets it.
+    * `now_ns <= latest_ns <= now_ns + epsilon` (theorems 2 and 3 of the paper), so the clock can
+      stand in for wall time, for example as the timestamp of a snapshot read.
+    * `count` is at most the number of causally preceding events with the same `latest_ns`. It stays
+      small because it is reset whenever the wall clock passes `latest_ns`.
 
-    One node whose clock runs a day ahead would drag every other along, for a day. So `merge` takes
-    a bound and refuses. Ordered by time, count and node, which is a total order. A wall clock may
-    show less than 0, for one that was set far back does; this clock does not.
+    A node whose wall clock is a day ahead would pull every other clock forward for a day, so
+    `merge` rejects timestamps beyond a bound. Clocks are totally ordered by `latest_ns`, `count`
+    and `node`. `now_ns` may be negative if a wall clock was set far back; `latest_ns` never is.
     """
 
     latest_ns: int = 0
@@ -136,7 +139,7 @@ class HybridClock(msgspec.Struct, frozen=True, order=True, array_like=True):
         _check("count of a hybrid clock", self.count, 0)
 
     def tick(self, now_ns: int) -> Self:
-        """The clock of this node's next local event or send, at wall time `now_ns`."""
+        """Return the clock for this node's next local event or send, at wall time `now_ns`."""
         _check("now_ns", now_ns)
         if now_ns > self.latest_ns:
             return type(self)(now_ns, 0, self.node)
@@ -145,12 +148,15 @@ class HybridClock(msgspec.Struct, frozen=True, order=True, array_like=True):
     def merge(
         self, other: "HybridClock", now_ns: int, *, ahead_ns_max: int
     ) -> "HybridClock | TooFarAhead":
-        """The clock of receiving a message stamped `other`, at wall time `now_ns`: later than both.
+        """Return the clock after receiving timestamp `other` at wall time `now_ns`.
 
-        `TooFarAhead` if `other` is more than `ahead_ns_max` ahead of the wall clock: the epsilon
-        that clocks are trusted to keep, and no more than one can wait. Then drop the message, or
-        the peer, and keep this clock. What this node has let in before, or its own wall clock from
-        before it was set back, does not count against the message.
+        The result is greater than both clocks. If `other` is more than `ahead_ns_max` ahead of
+        `now_ns`, return `TooFarAhead` instead; the caller should then drop the message, or the
+        peer, and keep its clock. Set `ahead_ns_max` to the assumed clock skew (epsilon), and no
+        higher than the node can afford to wait.
+
+        Only `other` is compared with the bound. The message is not rejected because this clock is
+        ahead, whether from an earlier merge or because the wall clock was set back.
         """
         _check("now_ns", now_ns)
         _check("ahead_ns_max", ahead_ns_max, 0)
@@ -166,14 +172,16 @@ class HybridClock(msgspec.Struct, frozen=True, order=True, array_like=True):
         return type(self)(latest_ns, count + 1, self.node)
 
     def ahead_ns(self, now_ns: int) -> int:
-        """How far this clock is ahead of the wall clock (l - pt); 0 or less if it is not."""
+        """Return how far this clock is ahead of the wall clock (l - pt); at most 0 if it is not."""
         _check("now_ns", now_ns)
         return self.latest_ns - now_ns
 
 
 class Interval(msgspec.Struct, frozen=True, array_like=True):
-    """Wall time with an error bound, as TrueTime's `TT.now()`: the true time in nanoseconds is in
-    [earliest_ns, latest_ns], both included. Raises ValueError if earliest_ns > latest_ns."""
+    """Wall time with an error bound, like the result of TrueTime's `TT.now()`.
+
+    The true time lies in [earliest_ns, latest_ns]. Raises ValueError if earliest_ns > latest_ns.
+    """
 
     earliest_ns: int
     latest_ns: int
@@ -188,7 +196,7 @@ class Interval(msgspec.Struct, frozen=True, array_like=True):
 
     @classmethod
     def around(cls, now_ns: int, error_ns: int) -> Self:
-        """A clock that shows `now_ns` and is off by at most `error_ns`."""
+        """Return the interval for a clock that reads `now_ns` with an error of up to `error_ns`."""
         _check("now_ns", now_ns)
         _check("error_ns", error_ns, 0)
         return cls(now_ns - error_ns, now_ns + error_ns)
@@ -198,24 +206,26 @@ class Interval(msgspec.Struct, frozen=True, array_like=True):
         return self.latest_ns - self.earliest_ns
 
     def definitely_before(self, other: "Interval") -> bool:
-        """Whatever the true times are, this one's is smaller."""
+        """Return whether this interval ends before `other` starts."""
         return self.latest_ns < other.earliest_ns
 
     def overlaps(self, other: "Interval") -> bool:
-        """The two share an instant, so their order is unknown."""
+        """Return whether the intervals share an instant, in which case their order is unknown."""
         return self.earliest_ns <= other.latest_ns and other.earliest_ns <= self.latest_ns
 
     def definitely_past(self, timestamp_ns: int) -> bool:
-        """`TT.after`: by now, every correct clock's true time is beyond `timestamp_ns`."""
+        """Return whether the true time is certainly after `timestamp_ns` (`TT.after`)."""
         return self.earliest_ns > timestamp_ns
 
     def definitely_ahead(self, timestamp_ns: int) -> bool:
-        """`TT.before`: `timestamp_ns` has not come anywhere yet."""
+        """Return whether the true time is certainly before `timestamp_ns` (`TT.before`)."""
         return self.latest_ns < timestamp_ns
 
     def commit_wait_ns(self, timestamp_ns: int) -> int:
-        """How long to wait, on a clock that does not drift, until `timestamp_ns` is definitely
-        past; 0 if it is. Spanner (section 4.1.2) picks `latest_ns` as the timestamp and waits this
-        long before it lets anybody see the commit. Look at the interval again after waiting: a
-        drifting clock may need more."""
+        """Return the time until `timestamp_ns` is definitely past, or 0 if it already is.
+
+        Spanner (section 4.1.2) picks `latest_ns` as the commit timestamp and waits this long before
+        making the commit visible. The result assumes no clock drift, so check a fresh interval
+        after waiting.
+        """
         return max(0, timestamp_ns - self.earliest_ns + 1)

@@ -1,13 +1,14 @@
-"""`Log`: an immutable, shared-structure, compactable sequence of entries, numbered from 1.
+"""`Log`: an immutable, compactable sequence of entries for replicated logs, indexed from 1.
 
-Versions of one log share a buffer that only grows: a version is the buffer and a length, like a
-slice in Go, so that append, truncation and the comparison of two versions are O(1). Appending to
-anything but the newest version copies, which happens when a log is truncated and grows again.
+Versions of one log share an append-only buffer. A version is the buffer plus a length, like a slice
+in Go, so appending, truncating and computing the delta between two versions are O(1). Appending to
+a version other than the newest copies the buffer; this happens when a log is truncated and then
+grows again.
 
-Equality and hash use a running chain hash (128 bits of XXH3 over the entries' encodings), computed
-when first asked for; the compaction base (index, mark, chain) is part of both. So the step that
-compacts hashes all that it drops, and its replica is silent meanwhile: with SHA-256 that was long
-enough for an election. The hash tells logs apart that differ by chance, not those of a forger.
+Equality and hashing use the compaction base (index, mark, chain) and a lazily computed chain hash:
+128-bit XXH3 over the encoded entries. Compaction therefore hashes every entry that it drops, and
+the replica sends nothing meanwhile. The hash is not cryptographic because SHA-256 makes that pause
+long enough to trigger an election. It detects accidental differences, not forgeries.
 """
 
 from collections.abc import Iterable, Iterator
@@ -21,13 +22,13 @@ from concur.values import _convert, encode_collection
 E = TypeVar("E")
 
 Mark = tuple[int, str]
-"""What a protocol notes about its last compacted entry: a ballot, or (term, "")."""
+"""A protocol's metadata for the last compacted entry: a ballot, or `(term, "")`."""
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=encode_collection)
 
 
 class Base(msgspec.Struct, frozen=True, array_like=True):
-    """Where a log begins: everything up to `index` was compacted away."""
+    """The compacted prefix of a log: its last `index`, that entry's `mark`, and its chain hash."""
 
     index: int = 0
     mark: Mark = (0, "")
@@ -35,7 +36,11 @@ class Base(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LogDelta(msgspec.Struct, Generic[E], frozen=True, array_like=True):
-    """What turns one log into another: a new base if any, the last index kept, what follows."""
+    """The difference between two versions of a `Log`.
+
+    `base` is the new base, or None if it is unchanged. Entries up to index `keep` are retained, and
+    `appended` follows them.
+    """
 
     base: Base | None
     keep: int
@@ -43,7 +48,7 @@ class LogDelta(msgspec.Struct, Generic[E], frozen=True, array_like=True):
 
 
 class _Buffer(Generic[E]):
-    """Entries that versions share, and the chain hashes of a prefix of them."""
+    """The entries shared by the versions of a log, and the chain hashes computed so far."""
 
     __slots__ = ("base", "chains", "entries")
 
@@ -61,7 +66,25 @@ class _Buffer(Generic[E]):
 
 
 class Log(Generic[E]):
-    """Entries `first_index` to `last_index`; what came before is behind `base`."""
+    """An immutable log that holds the entries from `first_index` to `last_index`, inclusive.
+
+    Updates return a new log. `log[index]` and `index in log` take log indices, which start at 1 and
+    are unaffected by compaction. `len` and iteration cover only the entries that have not been
+    compacted.
+
+    Parameters
+    ----------
+    entries : iterable, optional
+        The entries that follow `base`.
+    base : Base, optional
+        The compacted prefix. Default: nothing is compacted.
+
+    Examples
+    --------
+    >>> log = Log().append("a", "b", "c").compact(1, (1, ""))
+    >>> log.first_index, log[3], log.since(1)
+    (2, 'c', ('b', 'c'))
+    """
 
     __slots__ = ("_buffer", "_length")
     _buffer: _Buffer[E]
@@ -73,17 +96,21 @@ class Log(Generic[E]):
 
     @property
     def base(self) -> Base:
+        """The compacted prefix."""
         return self._buffer.base
 
     @property
     def first_index(self) -> int:
+        """The index of the first entry that has not been compacted."""
         return self._buffer.base.index + 1
 
     @property
     def last_index(self) -> int:
+        """The index of the last entry, compacted or not; 0 for a new log."""
         return self._buffer.base.index + self._length
 
     def append(self, *entries: E) -> "Log[E]":
+        """Return a log with `entries` added at the end."""
         buffer = self._buffer
         if len(buffer.entries) != self._length:
             buffer = self._fork(self._length)
@@ -91,14 +118,30 @@ class Log(Generic[E]):
         return _log(buffer, self._length + len(entries))
 
     def truncate(self, last_index: int) -> "Log[E]":
-        """Keep entries up to and with `last_index`. Raises IndexError below the base."""
+        """Return a log without the entries after `last_index`.
+
+        Raises IndexError if `last_index` is below `base.index`.
+        """
         length = last_index - self._buffer.base.index
         if length < 0:
             raise IndexError(f"cannot truncate to {last_index}: compacted to {self.base.index}")
         return self if length >= self._length else _log(self._buffer, length)
 
     def compact(self, index: int, mark: Mark) -> "Log[E]":
-        """Forget entries up to and with `index`, which must be in the log."""
+        """Return a log without the entries up to and including `index`.
+
+        Parameters
+        ----------
+        index : int
+            The last entry to drop.
+        mark : tuple of (int, str)
+            That entry's ballot, or `(term, "")`. It remains available as `base.mark`.
+
+        Raises
+        ------
+        IndexError
+            If `index` is below `base.index` or above `last_index`.
+        """
         dropped = index - self._buffer.base.index
         if dropped == 0:
             return self
@@ -109,7 +152,20 @@ class Log(Generic[E]):
         return _log(_Buffer(base, kept), len(kept))
 
     def since(self, index: int, most: int | None = None) -> tuple[E, ...]:
-        """Entries after `index`, `most` at the most. Raises IndexError if some are compacted."""
+        """Return the entries after `index`.
+
+        Parameters
+        ----------
+        index : int
+            The index just before the first entry to return.
+        most : int, optional
+            The maximum number of entries. Default: no limit.
+
+        Raises
+        ------
+        IndexError
+            If an entry after `index` has been compacted.
+        """
         start = index - self._buffer.base.index
         if start < 0:
             raise IndexError(f"entries after {index} are compacted to {self.base.index}")
@@ -132,15 +188,19 @@ class Log(Generic[E]):
         return iter(self._buffer.entries[: self._length])
 
     def items(self) -> Iterator[tuple[int, E]]:
+        """Iterate over (index, entry) pairs."""
         return enumerate(self, start=self.first_index)
 
     def chain(self) -> bytes:
-        """The running hash of all entries ever appended, compacted ones with them."""
+        """Return the chain hash of all entries, including compacted ones."""
         return self._buffer.chain(self._length)
 
     @staticmethod
     def delta(old: "Log[E]", new: "Log[E]") -> LogDelta[E]:
-        """What turns `old` into `new`: O(1) plus what was appended, if they share a buffer."""
+        """Return the delta that turns `old` into `new`.
+
+        If they share a buffer, the cost is proportional to the number of appended entries.
+        """
         if old._buffer is new._buffer:
             keep = min(old._length, new._length)
             first = new._buffer.base.index
@@ -159,6 +219,7 @@ class Log(Generic[E]):
         return LogDelta(base, start + same, tuple(theirs[same : new._length]))
 
     def patch(self, delta: LogDelta[E]) -> "Log[E]":
+        """Return the log that results from applying `delta`."""
         log = self
         if delta.base is not None:
             start = delta.base.index
@@ -201,8 +262,9 @@ class Log(Generic[E]):
 
 
 class Leadership(NamedTuple):
-    """A leader's ballot (or term, or view: anything ordered), its log, and up to which index it
-    takes that for committed."""
+    """A leader's ballot, log and commit index. `ballot` may be any ordered value, such as a
+    term.
+    """
 
     ballot: Any
     log: Log[Any]

@@ -1,21 +1,21 @@
-"""Messages, commands, and the one codec for wire, disk, trace and fingerprint.
+"""Base types for messages and commands, and the codec for the wire, disk, traces and fingerprints.
 
-Everything is encoded as MessagePack arrays by msgspec and decoded against the declared types, so
-that malformed input from a peer is refused here, before any step of a node. Nothing is unpickled.
+msgspec encodes values as MessagePack arrays and decodes them against their declared types, so
+malformed input from a peer is rejected before it reaches a node. Nothing is unpickled.
 
-**Versions.** Peers may run an older or a newer version of a protocol. What may change, and what the
-other side makes of it (`concur.testing` checks it for every message of a protocol):
+**Compatibility.** Peers may run different versions of a protocol. The table lists the permitted
+changes; `concur.testing` checks them for every message of a protocol.
 
-| the newer version | reads what an older one sent | is read by an older one |
+| change in the new version | new node reads an old message | old node reads a new message |
 | --- | --- | --- |
-| adds a field at the end, with a default | the field has its default | which ignores the field |
-| adds a kind of message | never gets one | which refuses it: BadInput, no step is taken |
-| lets a role handle one more kind | | whose node drops it: `observe("unhandled", ...)` |
-| adds, at the end, to a Struct inside | as for a message | as for a message |
+| append a field with a default | the field takes its default | the field is ignored |
+| add a message type | never receives one | rejected with BadInput; no step runs |
+| let a role handle one more type | | dropped, with `observe("unhandled", ...)` |
+| append a field to a nested Struct | as for a message | as for a message |
 
-Everything else (another order, type or meaning, a field removed, a tuple of another length) is
-another message and needs another name. A default must mean what its absence meant before. What is
-ignored is lost when it is passed on, so an old peer must not be trusted to hand on new fields.
+Any other change needs a new message name: reordering or removing fields, or changing a type, a
+meaning or a tuple's length. A default must mean what the field's absence meant before. An old peer
+drops unknown fields when it forwards a message, so a protocol must not rely on it to relay them.
 """
 
 import hashlib
@@ -33,29 +33,47 @@ from concur.values import Map, Set, decode_collection, encode_collection
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Base of all messages. Give a message exactly the name of the arrow in the paper.
+    """Base class of all protocol messages. Name each subclass after the message in the paper.
 
-    Travels as `["ClassName", field, ...]`: fields added at the end, with defaults, stay readable
-    for older peers and the other way round.
+    A message is encoded as `["ClassName", field, ...]`. Appending a field with a default is
+    compatible with older peers in both directions. Fields must hold immutable values (see
+    `concur.values`).
+
+    Examples
+    --------
+    >>> class RequestVote(Message, frozen=True):
+    ...     term: Count
+    ...     last_index: int
     """
 
 
 COUNT_MAX = 1 << 48
 Count = Annotated[int, msgspec.Meta(ge=0, le=COUNT_MAX)]
-"""A number in a message that everybody counts on from, one at a time: a term, a view, the round of
-a ballot. A million elections a second take nine years to get to COUNT_MAX, so whoever claims to be
-beyond it is refused by the codec. Who had believed 2**64 - 1 could not write down what follows."""
+"""Type of a message field that nodes increment, such as a term, a view or a ballot's round.
+
+The codec rejects values above `COUNT_MAX`, which a million elections per second would take nine
+years to reach. Without the bound, a node that adopted the term 2**64 - 1 from a faulty peer could
+not encode the next one.
+"""
 
 
 SessionName = Annotated[str, msgspec.Meta(max_length=256)]
-"""The name of a client's session. Every replica writes it down with every command, so whoever comes
-with a long one is refused by the codec."""
+"""Type of a client session's name. Replicas store it with every command, so the codec rejects names
+of more than 256 characters.
+"""
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False, order=True):
-    """What a client asks a machine to do. Its identity is `(session, seq)`; `body` is opaque.
+    """A client's request to the state machine, identified by `(session, seq)`.
 
-    Protocols never look into `body`. `concur.machines` encodes and decodes it.
+    Parameters
+    ----------
+    session : str
+        The name of the client's session.
+    seq : int
+        The command's sequence number within the session.
+    body : bytes
+        The operation, as encoded by a `concur.machines.Machine`. It is opaque to protocols.
     """
 
     session: SessionName
@@ -64,16 +82,17 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False, order=True
 
     @property
     def id(self) -> tuple[str, int]:
+        """The pair `(session, seq)`."""
         return self.session, self.seq
 
     @property
     def weight(self) -> int:
-        """About how many bytes it takes in a message, and on a disk."""
+        """The approximate size in bytes, in a message or on disk."""
         return 32 + len(self.session) + len(self.body)
 
 
 NOOP = Command("", 0, b"")
-"""Fills a slot without asking the machine for anything."""
+"""A command that fills a log slot without running anything on the state machine."""
 
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=encode_collection)
@@ -87,14 +106,14 @@ def _decoder(kind: Any) -> "msgspec.msgpack.Decoder[Any]":
 
 
 def decode(data: bytes, kind: Any) -> Any:
-    """Decode `data` as a value of type `kind`. Raises BadInput if it is not one."""
+    """Decode `data` as a value of type `kind`. Raises BadInput if it is malformed."""
     try:
         return _decoder(kind).decode(data)
     except _MALFORMED as error:
         raise _malformed(data, kind, error) from None
 
 
-_MALFORMED = ValueError, TypeError, RecursionError, OverflowError  # msgspec's with them
+_MALFORMED = ValueError, TypeError, RecursionError, OverflowError  # includes msgspec's errors
 
 
 def _malformed(data: bytes, kind: Any, error: Exception) -> BadInput:
@@ -105,7 +124,8 @@ def _malformed(data: bytes, kind: Any, error: Exception) -> BadInput:
 class Codec:
     """Encodes and decodes the messages of one protocol.
 
-    The whole vocabulary is fixed at construction; anything else is refused with BadInput.
+    The message types are fixed at construction. `decode` raises BadInput for any other type, for
+    malformed data, and for more than `message_bytes_max` bytes.
     """
 
     def __init__(self, kinds: Iterable[type[Message]], message_bytes_max: int = 64 << 20) -> None:
@@ -130,10 +150,10 @@ class Codec:
 
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Message]":
-        return _decoder(self._union)  # to look it up hashes every kind
+        return _decoder(self._union)  # cached here because the lookup hashes every message type
 
     def _unknown(self, data: bytes) -> BadInput | None:
-        """What to say of a message of a kind that is not known here, else None."""
+        """Return an error if `data` is a message of an unknown type, else None."""
         try:
             name = _decoder(list[Any]).decode(data)[0]
         except (ValueError, RecursionError, IndexError):
@@ -147,25 +167,25 @@ class Codec:
 
 
 def size(message: Message) -> int:
-    """The number of bytes that `message` takes on a wire."""
+    """Return the encoded size of `message` in bytes."""
     return len(encode(message))
 
 
 def digest(data: bytes) -> bytes:
-    """16 bytes that tell whether `data` arrived whole (BLAKE2b)."""
+    """Return a 16-byte BLAKE2b checksum of `data`."""
     return hashlib.blake2b(data, digest_size=16).digest()
 
 
-# --- what counts as a value (CORE.md, 2) ----------------------------------------------------------
+# --- allowed value types (docs/contract.md, rule 2) -----------------------------------------------
 
 _PLAIN = (type(None), bool, int, str, bytes, tuple, float)
 _EXPECTED = "expected None, bool, int, str, bytes, tuple, a frozen Struct, Set, Map or Log"
 
 
 def check_annotation(annotation: Any, where: str) -> None:
-    """Raise TypeError unless `annotation` names only values that nodes may hold.
+    """Raise TypeError unless `annotation` names only value types that nodes may hold.
 
-    `Any` and forward references pass: what they stand for is checked as values, in tests.
+    `Any` and forward references are accepted. Tests check the actual values with `check_value`.
     """
     origin: Any = typing.get_origin(annotation)
     if isinstance(annotation, str | TypeVar | typing.ForwardRef) or annotation in (..., Any):
@@ -188,14 +208,14 @@ def check_annotation(annotation: Any, where: str) -> None:
 
 @cache
 def check_message(kind: type[Message]) -> None:
-    """Raise TypeError unless every field of a message class is annotated as a value."""
+    """Raise TypeError unless every field of a message class has an allowed value type."""
     for name, annotation in typing.get_type_hints(kind).items():
         if typing.get_origin(annotation) is not typing.ClassVar:
             check_annotation(annotation, f"{kind.__name__}.{name}")
 
 
 def check_value(value: Any, where: str) -> None:
-    """Raise TypeError unless `value` is one that nodes may hold, all the way down."""
+    """Raise TypeError unless `value` and everything inside it are values that nodes may hold."""
     if value is None or type(value) in (bool, int, str, bytes):
         return
     if type(value) is float:

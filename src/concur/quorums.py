@@ -1,25 +1,28 @@
-"""Quorums: which sets of votes are enough, and why.
+"""Quorum systems: majority, flexible, fast, grid, weighted and joint.
 
-Consensus rests on one fact: any two quorums that matter share a member, who remembers. Phase 1 (win
-an election, read what was chosen) and phase 2 (choose a value) must intersect; H. Howard,
-D. Malkhi and A. Spiegelman, "Flexible Paxos: Quorum intersection revisited" (OPODIS 2016), FP,
-showed that phase 2 quorums need not intersect each other. A fast quorum chooses without a leader,
-so a phase 1 quorum must intersect any *two* of them in a common member.
+Consensus is safe because every phase 1 quorum (which elects a leader and learns what was chosen)
+intersects every phase 2 quorum (which chooses a value). Phase 2 quorums need not intersect each
+other: H. Howard, D. Malkhi and A. Spiegelman, "Flexible Paxos: Quorum intersection revisited"
+(OPODIS 2016), cited below as FP. A fast quorum chooses a value without a leader, so a phase 1
+quorum and any *two* fast quorums must have a member in common.
 
-| made by | a quorum is | why any phase 1 quorum meets any phase 2 quorum |
+| function | quorum | why phase 1 and phase 2 quorums intersect |
 | --- | --- | --- |
-| `majority` | more than half of the members | two halves and more do not fit into the whole |
-| `flexible` | so many for phase 1, so many for phase 2 | `phase1 + phase2 > N` (FP) |
-| `fast` | the same, and a larger one without a leader | `phase1 + 2 * fast > 2 * N` |
+| `majority` | more than half of the members | two majorities exceed N together |
+| `flexible` | a separate size for each phase | `phase1 + phase2 > N` (FP) |
+| `fast` | one size with a leader, a larger one without | also `phase1 + 2 * fast > 2 * N` |
 | `grid` | a row for phase 1, a column for phase 2 | they cross in one member (FP's grid quorums) |
-| `weighted` | votes of enough weight | `phase1 + phase2 >` the weight of all |
-| `joint` | one of the old members and one of the new | both contain one of either system |
+| `weighted` | votes of enough total weight | `phase1 + phase2 >` the total weight |
+| `joint` | a quorum of both the old and the new system | each contains a quorum of both systems |
 
-All have the interface of `Quorums` and refuse, when they are made, what could miss each other.
-Votes from outside the members never count.
+All implement `Quorums`, and construction raises BadInput if quorums could fail to intersect. Votes
+from non-members never count.
 
-Further sources: L. Lamport, "Fast Paxos" (2006), section 3.1; H. Howard, A. Charapko and
-R. Mortier, "Fast Flexible Paxos" (2021); D. Gifford, "Weighted Voting for Replicated Data" (SOSP
+>>> majority(["r1", "r2", "r3"]).is_phase2({"r1", "r3"})
+True
+
+Further sources: L. Lamport, "Fast Paxos" (2006), section 3.1; H. Howard, A. Charapko and R.
+Mortier, "Fast Flexible Paxos" (2021); D. Gifford, "Weighted Voting for Replicated Data" (SOSP
 1979); H. Heydari, G. Silvestre and A. Bessani, "How Hard is Asynchronous Weight Reassignment?"
 (ICDCS 2023), on weighted majority quorum systems; D. Ongaro and J. Ousterhout, "In Search of an
 Understandable Consensus Algorithm" (ATC 2014), section 6, on joint consensus.
@@ -34,52 +37,53 @@ from concur.errors import BadInput
 
 
 class Quorums(msgspec.Struct, frozen=True):
-    """What every quorum system can say. For annotations; the functions of this module make them.
+    """The interface of all quorum systems. Create instances with this module's functions.
 
-    Votes are a collection of ids (a tuple, a `Set`, a `Map` by voter ...), never an iterator. More
-    votes never make less of a quorum.
+    `votes` is a collection of node ids (such as a tuple, a `Set`, or a `Map` keyed by voter), never
+    an iterator. The predicates are monotonic: a superset of a quorum is a quorum.
     """
 
     @property
     def members(self) -> tuple[str, ...]:
-        """Whose votes count."""
+        """The ids of the nodes whose votes count."""
         raise NotImplementedError
 
     def is_phase1(self, votes: Collection[str]) -> bool:
-        """The votes contain a phase 1 quorum: they elect, or tell what was chosen."""
+        """Return whether `votes` contains a phase 1 quorum, enough to elect a leader."""
         raise NotImplementedError
 
     def is_phase2(self, votes: Collection[str]) -> bool:
-        """The votes contain a phase 2 quorum: what they voted for is chosen."""
+        """Return whether `votes` contains a phase 2 quorum, enough to choose a value."""
         raise NotImplementedError
 
     def is_fast(self, votes: Collection[str]) -> bool:
-        """The votes contain a fast quorum; never true without a fast path."""
+        """Return whether `votes` contains a fast quorum; always False without a fast path."""
         return False
 
     def crash_tolerance(self) -> int:
-        """The largest t for which both phases have a quorum whichever t members are down. Exact."""
+        """Return the largest t such that both phases have a quorum after any t members crash."""
         raise NotImplementedError
 
     def describe(self) -> str:
-        """Sizes and fault tolerance, in a sentence or a few."""
+        """Return a short description of the quorum sizes and the fault tolerance."""
         raise NotImplementedError
 
     def explain(self, votes: Iterable[str]) -> str:
-        """Draw in ASCII who voted, what each phase still lacks, and which votes do not count."""
+        """Return an ASCII diagram of who voted, what each phase lacks, and any ignored votes."""
         raise NotImplementedError
 
     def count(self, votes: Collection[str]) -> int:
-        """How many members voted; outsiders and repetitions do not count."""
+        """Return the number of distinct members in `votes`."""
         assert not isinstance(votes, str), "votes are a collection of ids, not one id"
         return len({*self.members}.intersection(votes))
 
 
 class QuorumSystem(Quorums, frozen=True):
-    """Members, and how many of them each phase needs. Use `majority`, `flexible` or `fast`.
+    """A quorum system with a fixed size per phase. Create it with `majority`, `flexible` or `fast`.
 
-    Members are kept sorted (r2 before r10). `fast_size` is 0 where there is no fast path. Raises
-    BadInput for no members, a repeated one, a size out of 1..N, or quorums that may not intersect.
+    Members are stored sorted (r2 before r10). `fast_size` is 0 if there is no fast path. Raises
+    BadInput if the members are empty or repeated, a size is outside 1..N, or quorums may not
+    intersect.
     """
 
     members: tuple[str, ...]
@@ -91,27 +95,23 @@ class QuorumSystem(Quorums, frozen=True):
         _check(self.members, self.phase1_size, self.phase2_size, self.fast_size)
         msgspec.structs.force_setattr(self, "members", _sorted(self.members))
 
-    # Called for each vote that arrives: `len` settles most calls without a look at the members.
-    # A protocol that counts on its own may compare with the sizes, if it counts members only.
+    # These run for every incoming vote, so `len` decides most calls before members are counted. A
+    # protocol may compare its own count with the sizes, provided that it counts only members.
 
     def is_phase1(self, votes: Collection[str]) -> bool:
-        """The votes (a collection of ids, never an iterator) contain a phase 1 quorum."""
         return len(votes) >= self.phase1_size and self.count(votes) >= self.phase1_size
 
     def is_phase2(self, votes: Collection[str]) -> bool:
-        """The votes contain a phase 2 quorum: what they voted for is chosen."""
         return len(votes) >= self.phase2_size and self.count(votes) >= self.phase2_size
 
     def is_fast(self, votes: Collection[str]) -> bool:
-        """The votes contain a fast quorum; never true without a fast path."""
         return 0 < self.fast_size <= len(votes) and self.count(votes) >= self.fast_size
 
     def crash_tolerance(self) -> int:
-        """As `Quorums.crash_tolerance`; the fast path may need more members than these phases."""
+        """Return the crash tolerance of phases 1 and 2. The fast path may need more members."""
         return len(self.members) - max(self.phase1_size, self.phase2_size)
 
     def describe(self) -> str:
-        """Sizes and fault tolerance, in one sentence or two."""
         n = len(self.members)
         if n == 1:
             return _alone(self.members)
@@ -133,10 +133,10 @@ class QuorumSystem(Quorums, frozen=True):
         return text
 
     def explain(self, votes: Iterable[str]) -> str:
-        """Draw in ASCII who voted, what each phase still lacks, and which votes do not count.
+        """Return an ASCII diagram of who voted, what each phase lacks, and any ignored votes.
 
-        One column for each member: `#` voted, `.` did not. One bar for each phase: `#` a vote,
-        `-` a vote that is missing, `|` where the phase is satisfied.
+        Each member has a column: `#` if it voted, `.` if not. Each phase has a bar: `#` for a vote,
+        `-` for a missing vote, and `|` at the quorum size.
         """
         given = frozenset(votes)
         voters = self.count(given)
@@ -151,11 +151,11 @@ class QuorumSystem(Quorums, frozen=True):
 
 
 class Grid(Quorums, frozen=True):
-    """Members in rows of equal length, as given. Use `grid`.
+    """A quorum system whose members form a grid, in the given order. Create it with `grid`.
 
-    A row and a column cross in exactly one member, so a phase 1 quorum (all of some row) and a
-    phase 2 quorum (all of some column) share that member. Two rows share nobody, and need not.
-    Raises BadInput for no members, a repeated one, or rows of unequal lengths.
+    A phase 1 quorum is a full row and a phase 2 quorum is a full column, so they share exactly one
+    member. Two rows are disjoint, which is safe. Raises BadInput if the members are empty or
+    repeated, or the rows differ in length.
     """
 
     rows: tuple[tuple[str, ...], ...]
@@ -170,15 +170,17 @@ class Grid(Quorums, frozen=True):
         return tuple(member for row in self.rows for member in row)
 
     def is_phase1(self, votes: Collection[str]) -> bool:
-        """All of some row voted."""
+        """Return whether `votes` contains a full row."""
         return len(votes) >= len(self.rows[0]) and _contain_one(votes, self.rows)
 
     def is_phase2(self, votes: Collection[str]) -> bool:
-        """All of some column voted."""
+        """Return whether `votes` contains a full column."""
         return len(votes) >= len(self.rows) and _contain_one(votes, zip(*self.rows, strict=True))
 
     def crash_tolerance(self) -> int:
-        """The fewest members that break every row are one of each; columns likewise."""
+        """Return min(rows, columns) - 1: one crash in every row, or every column, blocks a
+        phase.
+        """
         return min(len(self.rows), len(self.rows[0])) - 1
 
     def describe(self) -> str:
@@ -193,7 +195,7 @@ class Grid(Quorums, frozen=True):
         )
 
     def explain(self, votes: Iterable[str]) -> str:
-        """As `Quorums.explain`: the grid, with brackets around those who voted."""
+        """Return a diagram of the grid with the voters in brackets, and each phase's status."""
         given = frozenset(votes)
         width = max(len(member) for member in self.members)
         lines = []
@@ -211,12 +213,13 @@ class Grid(Quorums, frozen=True):
 
 
 class Weighted(Quorums, frozen=True):
-    """Members, each with a weight, and the weight that each phase needs. Use `weighted`.
+    """A quorum system with a weight per member and a threshold per phase. Create it with
+    `weighted`.
 
-    Two disjoint sets weigh no more together than all members do, so with thresholds whose sum is
-    above that a phase 1 and a phase 2 quorum cannot be disjoint (Gifford's r + w > N, where a
-    member of weight w has w votes). Weight 0 is a member whose vote never counts. Members are kept
-    sorted. Raises BadInput for thresholds that could miss each other or can never be reached.
+    Two disjoint sets together weigh at most the total. If the thresholds add up to more than the
+    total, a phase 1 and a phase 2 quorum therefore intersect (Gifford's r + w > N, where a member
+    of weight w has w votes). The vote of a member of weight 0 never counts. Members are stored
+    sorted. Raises BadInput if quorums may not intersect or a threshold is unreachable.
     """
 
     weights: tuple[tuple[str, int], ...]
@@ -253,24 +256,22 @@ class Weighted(Quorums, frozen=True):
 
     @property
     def total(self) -> int:
-        """The weight of all members."""
+        """The total weight of all members."""
         return sum(weight for _, weight in self.weights)
 
     def weigh(self, votes: Collection[str]) -> int:
-        """The weight of the members that voted."""
+        """Return the total weight of the members in `votes`."""
         assert not isinstance(votes, str), "votes are a collection of ids, not one id"
         return sum(weight for member, weight in self.weights if member in votes)
 
     def is_phase1(self, votes: Collection[str]) -> bool:
-        """The votes weigh enough to elect."""
         return self.weigh(votes) >= self.phase1_weight
 
     def is_phase2(self, votes: Collection[str]) -> bool:
-        """The votes weigh enough to choose."""
         return self.weigh(votes) >= self.phase2_weight
 
     def crash_tolerance(self) -> int:
-        """Whichever t are down, no t take away more weight than the t heaviest."""
+        """Return the crash tolerance in the worst case, where the heaviest members crash."""
         return min(self._survives(self.phase1_weight), self._survives(self.phase2_weight))
 
     def _survives(self, needed: int) -> int:
@@ -307,7 +308,7 @@ class Weighted(Quorums, frozen=True):
         return f"{heaviest}, the heaviest, may not crash"
 
     def explain(self, votes: Iterable[str]) -> str:
-        """As `Quorums.explain`, with weights; bars count weight, up to BAR_MAX of it."""
+        """Return a diagram with the weights. It has bars if the total is at most `BAR_MAX`."""
         given = frozenset(votes)
         reached, total = self.weigh(given), self.total
         weights = tuple(str(weight) for _, weight in self.weights)
@@ -322,13 +323,12 @@ class Weighted(Quorums, frozen=True):
 
 
 class Joint(Quorums, frozen=True):
-    """Two quorum systems at once, while members change from one to the other. Use `joint`.
+    """The joint quorum system of a membership change. Create it with `joint`.
 
-    A quorum is a quorum of the old *and* of the new system. So each phase 1 quorum of the joint
-    system contains one of the old and one of the new: it meets every phase 2 quorum of the old
-    system, of the new one, and of the joint one. That is why a change may go from old to joint and
-    from joint to new, one step at a time, but never from old to new in one step: a quorum of the
-    old and one of the new may share nobody (Raft, section 6).
+    A joint quorum is a quorum of *both* the old and the new system. Every joint phase 1 quorum
+    therefore intersects every phase 2 quorum of the old, the new and the joint system. This makes
+    the steps from old to joint and from joint to new safe. A direct step from old to new is unsafe,
+    because an old and a new quorum may be disjoint (Raft, section 6).
     """
 
     old: Quorums
@@ -347,20 +347,17 @@ class Joint(Quorums, frozen=True):
         return _sorted(dict.fromkeys((*self.old.members, *self.new.members)))
 
     def is_phase1(self, votes: Collection[str]) -> bool:
-        """A phase 1 quorum of both."""
         return self.old.is_phase1(votes) and self.new.is_phase1(votes)
 
     def is_phase2(self, votes: Collection[str]) -> bool:
-        """A phase 2 quorum of both."""
         return self.old.is_phase2(votes) and self.new.is_phase2(votes)
 
     def is_fast(self, votes: Collection[str]) -> bool:
-        """A fast quorum of both; never true unless both have a fast path."""
+        """Return whether `votes` contains a fast quorum of both systems."""
         return self.old.is_fast(votes) and self.new.is_fast(votes)
 
     def crash_tolerance(self) -> int:
-        """The smaller of the two: t members that are down are at most t of each, and may all be
-        members of the one that tolerates less."""
+        """Return the smaller of the two tolerances, since all crashes may hit the weaker system."""
         return min(self.old.crash_tolerance(), self.new.crash_tolerance())
 
     def describe(self) -> str:
@@ -372,27 +369,31 @@ class Joint(Quorums, frozen=True):
         )
 
     def explain(self, votes: Iterable[str]) -> str:
-        """As `Quorums.explain`, for one system after the other."""
+        """Return the diagrams of the old and the new system."""
         given = tuple(votes)
         known = frozenset(self.members)
         parts = []
         for name, system in (("old", self.old), ("new", self.new)):
-            # Who is a member of only one of them is no stranger to the other.
+            # Do not report a member of the other system as a non-member.
             mine = [vote for vote in given if vote not in known or vote in system.members]
             parts.append(f"{name}\n{system.explain(mine)}")
         return "\n".join(parts)
 
 
 def majority(members: Collection[str]) -> QuorumSystem:
-    """More than half of the members, for both phases. Memoised. Raises BadInput for no members."""
+    """Return the system in which both phases need more than half of `members`.
+
+    The result is cached. Raises BadInput if `members` is empty.
+    """
     half = len(members) // 2 + 1
     return _system(tuple(members), half, half, 0)
 
 
 def flexible(members: Collection[str], phase1: int, phase2: int) -> QuorumSystem:
-    """Flexible Paxos: a small phase 2 quorum makes commands cheap and elections demanding.
+    """Return a Flexible Paxos system whose phases need `phase1` and `phase2` of `members`.
 
-    Memoised. Raises BadInput unless phase1 + phase2 > N and both are in 1..N.
+    A smaller phase 2 quorum makes commits cheaper, but elections need more votes. The result is
+    cached. Raises BadInput unless phase1 + phase2 > N and both sizes are in 1..N.
     """
     return _system(tuple(members), phase1, phase2, 0)
 
@@ -400,10 +401,11 @@ def flexible(members: Collection[str], phase1: int, phase2: int) -> QuorumSystem
 def fast(
     members: Collection[str], classic: int | None = None, fast: int | None = None
 ) -> QuorumSystem:
-    """Fast Paxos: `classic` votes for both phases under a leader, `fast` votes without one.
+    """Return a Fast Paxos system: `classic` votes per phase with a leader, `fast` without one.
 
-    Default: a majority and ceil(3N/4). Not floor: 3 of 5 lets two fast quorums and a majority share
-    nobody. Memoised. Raises BadInput unless 2 * classic > N and classic + 2 * fast > 2N.
+    The defaults are a majority and ceil(3N/4). Rounding down would be unsafe: with 3 of 5, two fast
+    quorums and a majority may have no common member. The result is cached. Raises BadInput unless 2
+    * classic > N and classic + 2 * fast > 2N.
     """
     n = len(members)
     size = n // 2 + 1 if classic is None else classic
@@ -411,11 +413,11 @@ def fast(
 
 
 def grid(members: Collection[str], rows: int, columns: int | None = None) -> Grid:
-    """Members, in the order given, fill `rows` rows: a row elects, a column chooses.
+    """Return a grid system in which a full row elects a leader and a full column chooses a value.
 
-    With many rows and few columns, elections are cheap and commands dear; the other way round, few
-    rows make commands cheap. Twenty members in 4 rows of 5 choose with 4 votes. Memoised. Raises
-    BadInput unless rows * columns is the number of members.
+    `members` fill `rows` rows in the given order. More rows make elections cheaper and commits more
+    expensive. For example, twenty members in 4 rows of 5 commit with 4 votes. The result is cached.
+    Raises BadInput unless rows * columns equals the number of members.
     """
     return _grid(tuple(members), rows, columns)
 
@@ -425,11 +427,11 @@ def weighted(
     phase1: int | None = None,
     phase2: int | None = None,
 ) -> Weighted:
-    """Members with whole-number weights; a phase needs votes of so much weight.
+    """Return a system with integer `weights`, whose phases need weight `phase1` and `phase2`.
 
-    Default: more than half of the weight of all, for both phases; with one threshold given, the
-    other is the least that goes with it. Memoised. Raises BadInput unless phase1 + phase2 is above
-    the weight of all and both can be reached.
+    By default both phases need more than half of the total weight. If only one threshold is given,
+    the other is the smallest safe one. The result is cached. Raises BadInput unless phase1 + phase2
+    exceeds the total weight and both thresholds are reachable.
     """
     pairs = tuple(map(tuple, weights.items() if isinstance(weights, Mapping) else weights))
     for pair in pairs:
@@ -439,15 +441,15 @@ def weighted(
 
 
 def joint(old: Quorums, new: Quorums) -> Joint:
-    """Quorums of both systems, for the time of a change from `old` to `new`. Memoised."""
+    """Return the joint system for a membership change from `old` to `new`. The result is cached."""
     return _joint(old, new)
 
 
 WEIGHT_MAX = 1 << 31
-"""Weights above it are refused: they are ratios, not amounts."""
+"""Largest weight of a member. Only the ratios between weights matter."""
 
 BAR_MAX = 80
-"""Weight up to which `Weighted.explain` draws a bar."""
+"""Largest total weight for which `Weighted.explain` draws bars."""
 
 
 @lru_cache(maxsize=1024, typed=True)
@@ -468,7 +470,7 @@ def _grid(members: tuple[str, ...], rows: int, columns: int | None) -> Grid:
 def _weighted(
     weights: tuple[tuple[str, int], ...], phase1: int | None, phase2: int | None
 ) -> Weighted:
-    # Wrong weights are for the constructor to refuse: what is summed here need only be numbers.
+    # Skip non-integer weights here; the constructor rejects them.
     total = sum(weight for _, weight in weights if type(weight) is int)
     half = total // 2 + 1
     first = max(1, total + 1 - phase2) if type(phase2) is int else half
@@ -565,7 +567,7 @@ def _bar(reached: int, needed: int, whole: int) -> str:
 
 
 def _absent(members: tuple[str, ...], given: frozenset[str], short: bool) -> list[str]:
-    """Who could still vote, if votes are missing, and who voted without being a member."""
+    """Return lines that list the members yet to vote (if `short`) and the non-members who voted."""
     lines = []
     if short:
         lines.append("silent   " + " ".join(member for member in members if member not in given))

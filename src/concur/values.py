@@ -1,8 +1,8 @@
-"""Immutable values that nodes may hold: `Set`, `Map`, and the rule of what counts as a value.
+"""Immutable collections for node fields and messages: `Set` and `Map`.
 
-A node's fields and messages hold only None, bool, int, str, bytes, tuples, frozen Structs and the
-collections of this module and of `concur.logs`. Plain frozensets and dicts are excluded because
-equal ones may iterate in different orders, which would let PYTHONHASHSEED leak into a run.
+A node's fields and messages hold only None, bool, int, float, str, bytes, tuples, frozen Structs,
+and the collections of this module and of `concur.logs`. Plain frozensets and dicts are excluded
+because equal ones may iterate in different orders, which would make a run depend on PYTHONHASHSEED.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -20,18 +20,18 @@ T = TypeVar("T")
 D = TypeVar("D")
 
 RECENT_MAX = 64
-"""How many changes a `Map` remembers, so that `delta` need not compare the maps whole."""
+"""Number of changed keys that a `Map` tracks, so that `delta` can avoid a full comparison."""
 RECENT_KEPT = 8
-"""How many of them it keeps when it begins to forget."""
+"""Number of recent changes that survive when the change chain exceeds `RECENT_MAX`."""
 
 _MISSING: Any = object()
 _first: Any = itemgetter(0)
 
 
 def canonical(items: Iterable[T]) -> list[T]:
-    """Sort values into the one order in which collections iterate, whatever their types.
+    """Sort values of any types into the canonical order in which collections iterate.
 
-    Values of one ordered type sort naturally; others by their type's name and their encoding.
+    Mutually comparable values sort naturally. Others sort by type name, then by encoding.
     """
     unordered = list(items)
     try:
@@ -45,7 +45,21 @@ def _sort_key(value: object) -> tuple[str, bytes]:
 
 
 class Set(Generic[T]):
-    """An immutable set that iterates in canonical order. Made for quorums: `add` is O(n)."""
+    """An immutable set that iterates in canonical (sorted) order.
+
+    It is meant for small sets, such as the votes of a quorum: `add` and `discard` copy, in O(n). It
+    supports `|`, `&`, `-`, `<=`, `in` and `len`, and is hashable.
+
+    Parameters
+    ----------
+    items : iterable, optional
+        The initial members.
+
+    Examples
+    --------
+    >>> Set(["r2"]).add("r1")
+    Set(('r1', 'r2'))
+    """
 
     __slots__ = ("_items",)
     _items: frozenset[T]
@@ -54,9 +68,11 @@ class Set(Generic[T]):
         self._items = frozenset(items)
 
     def add(self, item: T) -> "Set[T]":
+        """Return a set that also contains `item`."""
         return self if item in self._items else _set(self._items | {item})
 
     def discard(self, item: T) -> "Set[T]":
+        """Return a set without `item`, which may be absent."""
         return _set(self._items - {item}) if item in self._items else self
 
     def __or__(self, other: "Set[T]") -> "Set[T]":
@@ -100,15 +116,18 @@ def _set(items: frozenset[T]) -> Set[T]:
 
 
 class MapDelta(msgspec.Struct, Generic[K, V], frozen=True, array_like=True):
-    """What turns one `Map` into another: pairs to put, then keys to remove."""
+    """The difference between two versions of a `Map`: pairs to put, then keys to remove."""
 
     put: tuple[tuple[K, V], ...]
     removed: tuple[K, ...]
 
 
 class _Version:
-    """Names a version of a map, by its identity: `keys` were changed since the one `before`, and
-    `length` keys since the first that is remembered."""
+    """A link in a map's change chain. Its identity identifies one version of the map.
+
+    `keys` are the keys changed since the version `before`. `length` is the number of changed keys
+    since the start of the chain.
+    """
 
     __slots__ = ("before", "keys", "length")
     before: "_Version | None"
@@ -117,11 +136,22 @@ class _Version:
 
 
 class Map(Generic[K, V]):
-    """An immutable map with shared structure: `put` and `get` cost about half a microsecond.
+    """An immutable map with structural sharing that iterates in canonical (sorted) key order.
 
-    It iterates in canonical key order. The last changes are remembered as a chain of keys, never as
-    older maps, so that the delta of one step costs what the step changed. That memory, like the
-    cached hash, is no part of the value.
+    Updates return a new map. Each map tracks its recent changes as a chain of keys, without
+    references to older maps, so the cost of computing a step's delta is proportional to what the
+    step changed. Neither that chain nor the cached hash affects equality.
+
+    Parameters
+    ----------
+    items : mapping or iterable of (key, value) pairs, optional
+        The initial contents.
+
+    Examples
+    --------
+    >>> empty = Map()
+    >>> empty.put("b", 2).put("a", 1), empty
+    (Map({'a': 1, 'b': 2}), Map({}))
     """
 
     __slots__ = ("_hash", "_items", "_recent")
@@ -136,40 +166,42 @@ class Map(Generic[K, V]):
         self._hash = None
 
     def put(self, key: K, value: V) -> "Map[K, V]":
-        """This map with `key` bound to `value`; the map itself if it already was, identically."""
+        """Return a map with `key` set to `value`; this map if it already holds that very object."""
         items = self._items.set(key, value)
         return self if items is self._items else _map(items, _link(self._recent, (key,)))
 
     def remove(self, key: K) -> "Map[K, V]":
-        """This map without `key`. Raises KeyError if it is absent."""
+        """Return a map without `key`. Raises KeyError if the key is absent."""
         return _map(self._items.delete(key), _link(self._recent, (key,)))
 
     def discard(self, key: K) -> "Map[K, V]":
+        """Return a map without `key`, which may be absent."""
         return self.remove(key) if key in self._items else self
 
     def update(self, pairs: Mapping[K, V] | Iterable[tuple[K, V]]) -> "Map[K, V]":
-        """This map with each of the pairs put, in turn."""
+        """Return a map with all of `pairs` put, in order."""
         bound = dict(pairs)
         return _map(self._items.update(bound), _link(self._recent, tuple(bound))) if bound else self
 
     def exchange(self, pairs: dict[K, V]) -> "tuple[Map[K, V], list[V | None]]":
-        """As `update`, and the values that those keys had before, None for none. Faster for a
-        large map that goes from one exchange to the next (`concur._internal.transient`).
+        """Return `update(pairs)` and the keys' previous values, with None for absent keys.
 
-        The result keeps what later exchanges overwrite, so `settle` one that is kept for long.
+        This is faster than `update` on a large map if each call is made on the result of the
+        previous one (see `concur._internal.transient`). The result retains every value that later
+        exchanges overwrite, so call `settle` on a version that is kept for long.
         """
         items: Any
         items, old = Draft.exchange(self._items, pairs)
         return _map(items, _link(self._recent, tuple(pairs))), old
 
     def settle(self) -> None:
-        """See `exchange`. Changes nothing that shows."""
+        """Detach a result of `exchange` from later versions. The contents do not change."""
         items: Any = self._items
         if type(items) is Draft:
             self._items = items.settled()
 
     def without(self, keys: Iterable[K]) -> "Map[K, V]":
-        """This map without any of `keys`; absent ones are ignored."""
+        """Return a map without any of `keys`. Absent keys are ignored."""
         present = dict.fromkeys(filter(self._items.__contains__, keys))
         return self.patch(MapDelta((), tuple(present)))
 
@@ -178,27 +210,31 @@ class Map(Generic[K, V]):
     @overload
     def get(self, key: K, default: D) -> V | D: ...
     def get(self, key: K, default: Any = None) -> Any:
+        """Return the value of `key`, or `default` if the key is absent."""
         items = self._items
         return items[key] if key in items else default  # noqa: SIM401 - their `get` is slower
 
     def get_all(self, keys: Iterable[K]) -> list[V | None]:
-        """`get` of each."""
+        """Return the value of each of `keys`, with None for absent keys."""
         return list(map(self._items.get, keys))
 
     def keys(self) -> list[K]:
+        """Return the keys in canonical order."""
         return canonical(self._items)
 
     def values(self) -> list[V]:
+        """Return the values in the order of their keys."""
         return [value for _, value in self.items()]
 
     def items(self) -> list[tuple[K, V]]:
+        """Return the (key, value) pairs in the order of their keys."""
         try:
             return sorted(self._items.items(), key=_first)
         except TypeError:
             return [(key, self._items[key]) for key in self.keys()]
 
     def patch(self, delta: MapDelta[K, V]) -> "Map[K, V]":
-        """Apply a delta in one go."""
+        """Return the map that results from applying `delta`."""
         if not delta.put and not delta.removed:
             return self
         if len(delta.put) + len(delta.removed) == 1:
@@ -212,9 +248,9 @@ class Map(Generic[K, V]):
         return _map(items, _link(self._recent, (*map(_first, delta.put), *delta.removed)))
 
     def delta(self, new: "Map[K, V]") -> MapDelta[K, V]:
-        """What turns this map into `new`; empty if they are equal."""
+        """Return the delta that turns this map into `new`. It is empty if they are equal."""
         link: Any = new._recent
-        if link.before is self._recent and len(link.keys) == 1:  # by far the commonest case
+        if link.before is self._recent and len(link.keys) == 1:  # fast path: one key changed
             key = link.keys[0]
             value = new.get(key, _MISSING)
             if value is _MISSING:
@@ -228,8 +264,7 @@ class Map(Generic[K, V]):
         while link is not None and link is not origin:
             changed += link.keys
             link = link.before
-        # In canonical order, because what is remembered is no part of the value: equal maps must
-        # have equal deltas.
+        # Sort the keys: equal maps must produce equal deltas, whatever their change chains.
         if link is not None:
             keys: list[K] = canonical(dict.fromkeys(changed))
         else:
@@ -291,13 +326,13 @@ def _link(before: _Version | None, keys: tuple[Any, ...]) -> _Version:
         oldest = link
         for _ in range(RECENT_KEPT + 1):
             oldest = oldest.before or oldest
-        oldest.before = None  # forget what is older; `delta` then compares the maps whole
+        oldest.before = None  # drop older changes; `delta` falls back to a full comparison
         link.length = RECENT_KEPT + 1
     return link
 
 
 def encode_collection(value: object) -> object:
-    """msgspec's hook: collections travel as arrays in canonical order."""
+    """Convert a collection to an array in canonical order (msgspec's `enc_hook`)."""
     if isinstance(value, Set):
         return tuple(value)
     if isinstance(value, Map):
@@ -309,7 +344,7 @@ def encode_collection(value: object) -> object:
 
 
 def decode_collection(kind: Any, plain: Any) -> object:
-    """msgspec's hook: the inverse of `encode_collection`, typed by the annotation."""
+    """Rebuild a collection of the annotated type `kind` (msgspec's `dec_hook`)."""
     origin = getattr(kind, "__origin__", kind)
     args = getattr(kind, "__args__", ())
     if origin is Set:

@@ -1,4 +1,4 @@
-"""Python's cycle collector, resting while much is made that forms no cycles."""
+"""Context managers that limit Python's cyclic garbage collector during allocation-heavy work."""
 
 import gc
 from collections.abc import Iterator
@@ -10,8 +10,11 @@ NEVER = 1 << 30
 
 @contextmanager
 def resting() -> Iterator[None]:
-    """No collection within the block. What is frozen forms no cycles, and looking for some in a big
-    heap takes a quarter of the time of a simulation, and a fifth of that of a long check."""
+    """Disable cyclic garbage collection within the block.
+
+    Immutable values form no cycles, and scanning a large heap for cycles takes a substantial share
+    of the time of a simulation or a long check.
+    """
     collecting = gc.isenabled()
     gc.disable()
     try:
@@ -23,8 +26,10 @@ def resting() -> Iterator[None]:
 
 @contextmanager
 def young_only() -> Iterator[None]:
-    """Within the block only what was made since the last collection is looked at: for work that
-    keeps very much, and whose cycles are short-lived."""
+    """Collect only the youngest generation within the block.
+
+    This suits work that retains many objects and creates only short-lived cycles.
+    """
     before = gc.get_threshold()
     gc.set_threshold(YOUNG_MAX, NEVER, NEVER)
     try:

@@ -1,4 +1,4 @@
-"""Files that results are written to: checked before anything runs, so that no run is in vain."""
+"""Write result files atomically, and check their paths before a long run starts."""
 
 import os
 from pathlib import Path
@@ -7,9 +7,10 @@ from concur.errors import BadInput
 
 
 def check_target(what: str, path: str | Path) -> None:
-    """Raise BadInput if the `what` of a run cannot be written to `path`. Leaves nothing behind.
+    """Raise BadInput if a result cannot be written to `path`. Creates no file.
 
-    Results appear under their name by renaming, which would take the place of a link or a device.
+    `what` names the result in errors. Links and devices are rejected because results are moved into
+    place by a rename, which would replace them.
     """
     target = Path(path)
     folder = target.parent
@@ -24,9 +25,9 @@ def check_target(what: str, path: str | Path) -> None:
 
 
 def write_whole(what: str, path: str | Path, text: str) -> None:
-    """Write the `what` of a run, which appears under its name only once it is whole.
+    """Write `text` to `path` atomically, through a temporary file and a rename.
 
-    Raises BadInput if it cannot be written, and leaves nothing behind then.
+    `what` names the result in errors. On failure, removes the temporary file and raises BadInput.
     """
     check_target(what, path)
     target = Path(path)

@@ -1,4 +1,4 @@
-"""Work in several processes, which leave Ctrl-C to the one that asked for it, and end with it."""
+"""Run work in worker processes that ignore Ctrl-C and exit when their parent does."""
 
 import os
 import signal
@@ -17,11 +17,11 @@ R = TypeVar("R")
 def in_processes(
     work: Callable[[T], R], items: Iterable[T], jobs: int, *, ordered: bool
 ) -> Generator[R, None, None]:
-    """`work` of each item, in the order of the items or as they come; -1 jobs is one for each core.
+    """Yield `work(item)` for each item, in input order if `ordered`, else as results complete.
 
-    The workers start while Ctrl-C is ignored, which they inherit, so that not even their start
-    prints a traceback. Closing the generator ends them; so does SIGTERM, and whatever else ends
-    this process.
+    `jobs` is the number of processes; -1 means one per core. SIGINT is ignored while the workers
+    start. They inherit that setting, so Ctrl-C prints no traceback even during their start-up. The
+    workers exit when the generator is closed or this process ends, by SIGTERM or otherwise.
     """
     if jobs == 1:
         yield from map(work, items)
@@ -45,14 +45,14 @@ def in_processes(
 
 
 ENDING = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
-"""Signals that end a process at once, unless it says otherwise."""
+"""Signals whose default action terminates the process without running any clean-up."""
 
 
 @contextmanager
 def unwinding() -> Iterator[None]:
-    """Let a signal that would end this process raise SystemExit, so that what is open is closed.
+    """Turn SIGTERM and SIGHUP into SystemExit within the block, so that clean-up code runs.
 
-    Someone else's handler stays, and so does the will to ignore one.
+    A signal that is ignored or already has a handler is left unchanged.
     """
     if threading.current_thread() is not threading.main_thread():
         yield
@@ -68,7 +68,7 @@ def unwinding() -> Iterator[None]:
 
 
 def _leave(number: int, _: Any) -> None:
-    sys.exit(128 + number)  # the status that shells give to what a signal has ended
+    sys.exit(128 + number)  # the shell convention for termination by a signal
 
 
 def _deaf(work: Callable[[T], R], item: T, parent: int) -> R:
@@ -80,12 +80,12 @@ def _deaf(work: Callable[[T], R], item: T, parent: int) -> R:
 
 
 WATCH_S = 1.0
-"""How often a worker looks whether it is still wanted."""
+"""Interval at which a worker checks that its parent is still alive."""
 
 
 @cache
 def _end_with(parent: int) -> None:
-    """End this worker when its parent has been killed, which has no time to tell it."""
+    """Start a thread that exits this worker if its parent dies without shutting it down."""
 
     def watch() -> None:
         while os.getppid() == parent:

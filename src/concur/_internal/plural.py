@@ -1,6 +1,6 @@
-"""Numbers of things, as people say them."""
+"""Format a count with a singular or plural noun."""
 
 
 def counted(number: int, one: str, many: str = "") -> str:
-    """`1 state`, `2,000 states`; `many` is the plural where an s will not do."""
+    """Return text such as `1 state` or `2,000 states`. Pass `many` for an irregular plural."""
     return f"{number:,} {one if number == 1 else many or one + 's'}"

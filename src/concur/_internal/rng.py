@@ -1,15 +1,16 @@
-"""Random numbers that stay what they are: counter-based streams, one for each seed and purpose.
+"""Reproducible random numbers: one independent counter-based stream per seed and purpose.
 
-A run is replayed and shrunk by changing one thing and keeping everything else. With one shared
-generator that is impossible: a fault that is removed shifts every later draw. So each stream is a
-pure function of (seed, purpose) and draws of one never depend on draws of another:
+Shrinking a run changes one thing and must keep everything else the same. A shared generator cannot
+do that, because removing a fault shifts every later draw. Each stream is therefore a pure function
+of (seed, purpose), and drawing from one stream never affects another:
 
     delays = Stream(seed, "delay", "r1", "r2")
     losses = Stream(seed, "loss", "r1", "r2")
 
-Draw `i` of a stream is word `i % 16` of BLAKE2b(key = digest of seed and purpose, message =
-i // 16 as 8 little-endian bytes). BLAKE2b is specified bit by bit (RFC 7693), so draws are the same
-on every platform, Python version and PYTHONHASHSEED. Not for secrets: a seed is short and printed.
+Draw `i` of a stream is word `i % 16` of BLAKE2b(key = digest of seed and purpose, message = i // 16
+as 8 little-endian bytes). RFC 7693 specifies BLAKE2b exactly, so draws do not depend on the
+platform, the Python version or PYTHONHASHSEED. Do not use streams for secrets: seeds are short and
+get printed.
 """
 
 import struct
@@ -27,12 +28,13 @@ _words = struct.Struct("<16I").unpack
 
 
 class Stream(chain[int]):
-    """An endless iterator of uniform 32-bit integers, and what one usually makes of them.
+    """An infinite iterator of uniform 32-bit integers, with methods for common distributions.
 
-    `seed` is any int; `purpose` is any number of strings and ints, and streams whose seed or
-    purpose differ (also in type: `1` is not `"1"`) are independent. Raises TypeError for other
-    purposes. A subclass of `itertools.chain` so that `next(stream)` never enters Python code
-    except for one block in sixteen draws. Cannot be copied or pickled: rebuild it from its key.
+    `seed` is any int, and `purpose` is any number of strings and ints; other types raise TypeError.
+    Streams are independent if their seeds or purposes differ, even only in type (`1` and `"1"`).
+
+    The class extends `itertools.chain` so that `next(stream)` runs Python code only once per block
+    of sixteen draws. A stream cannot be copied or pickled; recreate it from its seed and purpose.
     """
 
     __slots__ = ()
@@ -41,7 +43,7 @@ class Stream(chain[int]):
         return cast(Self, cls.from_iterable(_blocks(_key(seed, *purpose))))
 
     def below(self, n: int) -> int:
-        """A uniform int in [0, n), without bias. Raises ValueError unless n > 0."""
+        """Return an unbiased uniform int in [0, n). Raises ValueError unless n > 0."""
         if not 0 < n <= WORD:
             return self._below_large(n)
         # Lemire, "Fast random integer generation in an interval" (2019): the high word of the
@@ -54,25 +56,31 @@ class Stream(chain[int]):
         return product >> 32
 
     def uniform(self, lo: float, hi: float) -> float:
-        """A float in [lo, hi) (rounding may give hi), with 53 random bits; takes two draws."""
+        """Return a float in [lo, hi) with 53 random bits, using two draws. It may round to hi."""
         fraction = ((next(self) >> 5) * 67108864 + (next(self) >> 6)) / 9007199254740992
         return lo + (hi - lo) * fraction
 
     def between(self, lo: int, hi: int) -> int:
-        """A uniform int in [lo, hi], both included. Raises ValueError if lo > hi."""
+        """Return a uniform int in [lo, hi], inclusive. Raises ValueError if lo > hi."""
         return lo + self.below(hi - lo + 1)
 
     def chance(self, p: float) -> bool:
-        """True with probability p. Takes one draw whatever p is, so that changing a rate, even
-        to 0 or 1, leaves the later draws of the stream as they were."""
+        """Return True with probability `p`.
+
+        This always consumes one draw, so changing a probability, even to 0 or 1, does not shift the
+        later draws of the stream.
+        """
         return next(self) < p * 4294967296.0
 
     def choice(self, options: Sequence[T]) -> T:
-        """One of the options. Raises ValueError if there are none."""
+        """Return a random element of `options`. Raises ValueError if it is empty."""
         return options[self.below(len(options))]
 
     def sample(self, options: Sequence[T], k: int) -> list[T]:
-        """k different positions of `options`, in random order. Raises ValueError if too few."""
+        """Return `k` of the options without replacement, in random order.
+
+        Raises ValueError if there are fewer than `k`.
+        """
         if not 0 <= k <= len(options):
             raise ValueError(f"cannot sample {k} of {len(options)} options")
         pool = list(options)
@@ -82,7 +90,7 @@ class Stream(chain[int]):
         return pool[:k]
 
     def shuffled(self, options: Sequence[T]) -> list[T]:
-        """All options in random order, as a new list."""
+        """Return the options in random order, as a new list."""
         return self.sample(options, len(options))
 
     def _below_large(self, n: int) -> int:
@@ -100,7 +108,7 @@ class Stream(chain[int]):
 
 
 def _key(*parts: str | int) -> bytes:
-    """A digest of the parts in which types and boundaries count: ("a", "b") is not ("ab",)."""
+    """Hash the parts with their types and lengths, so that ("a", "b") differs from ("ab",)."""
     digest = blake2b(digest_size=32, person=b"concur.chance")
     for part in parts:
         if isinstance(part, str):

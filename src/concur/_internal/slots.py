@@ -1,9 +1,9 @@
-"""Room for the fields of nodes.
+"""Numbered `__slots__` that store the fields of all node classes.
 
-Python reads a slot quicker than an entry of an object's dictionary, and while that dictionary is
-small it need not look there for every method either. But classes that have `__slots__` of their own
-cannot be combined, as the parts of a protocol are. So all nodes have the same slots, numbered, and
-each class gives them the names of its fields.
+Python reads a slot faster than an entry of the instance dictionary, and method lookups can skip
+that dictionary while it is small. However, classes that declare their own `__slots__` cannot be
+combined by multiple inheritance, as protocol parts are. All nodes therefore share one set of
+numbered slots, and each class binds its field names to them.
 """
 
 from typing import Any
@@ -14,4 +14,4 @@ class Slotted:
 
 
 SLOTS: tuple[Any, ...] = tuple(getattr(Slotted, name) for name in Slotted.__slots__)
-"""Their descriptors, which work under any name."""
+"""The slot descriptors. A class can bind them under any attribute name."""

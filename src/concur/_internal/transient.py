@@ -1,11 +1,12 @@
-"""Drafts: versions of a hash trie of which the newest is changed in place.
+"""A transient hash trie: the newest version is updated in place, older ones are rebuilt on demand.
 
-    Baker: Shallow binding makes functional arrays fast, SIGPLAN Notices 26(8), 1991
+A persistent put copies every trie node on the path to its key, and in a large trie those nodes miss
+the CPU cache. The copying is wasted if the older version is never read again. A `Draft` therefore
+passes its nodes to its successor and keeps only an undo record of the overwritten values. Reading
+an old version rebuilds it from the newest one and the undo records, so every version still behaves
+as an immutable map.
 
-A persistent put copies every node on the way to its key, and in a large trie those are in no cache.
-That is wasted where nobody looks at the older version again. So a draft hands its nodes on to the
-next one, and keeps only what that has overwritten. Whoever does look at it gets a trie made of the
-newest version and of what was overwritten since: the same as if it had never changed.
+Source: Baker, "Shallow binding makes functional arrays fast", SIGPLAN Notices 26(8), 1991.
 """
 
 from collections.abc import Iterator
@@ -19,18 +20,20 @@ _ABSENT = object()
 
 
 class Draft:
-    """Stands in for an `immutables.Map` inside a `concur.values.Map`."""
+    """A replacement for the `immutables.Map` inside a `concur.values.Map`."""
 
     __slots__ = ("_newer", "_nodes", "_overwritten")
 
     def __init__(self, nodes: Any) -> None:
-        self._nodes = nodes  # a mutation; a trie once it is settled; None while a newer one has it
+        # An open mutation; an immutable trie once settled; None while a newer version owns the
+        # nodes.
+        self._nodes = nodes
         self._newer: Draft | None = None
-        self._overwritten: tuple[tuple[Any, ...], list[Any]] = (), []  # keys, their values
+        self._overwritten: tuple[tuple[Any, ...], list[Any]] = (), []  # undo record: keys, values
 
     @staticmethod
     def exchange(items: "Trie | Draft", pairs: dict[Any, Any]) -> "tuple[Draft, list[Any]]":
-        """`items` with the pairs put, and the values that their keys had, None for none."""
+        """Return `items` updated with `pairs`, and the previous values (None for absent keys)."""
         before = items if isinstance(items, Draft) else Draft(items)
         nodes = before._readable()
         old = list(map(nodes.get, pairs))
@@ -44,7 +47,7 @@ class Draft:
         return after, old
 
     def settled(self) -> Trie:
-        """The trie itself, which from now on depends on no other version, and keeps none alive."""
+        """Return this version as an immutable trie, and drop its references to newer versions."""
         changes, newest = [], self
         while newest._newer is not None:
             changes.append(newest._overwritten)
@@ -66,11 +69,11 @@ class Draft:
     def _readable(self) -> Any:
         return self._nodes if self._newer is None else self.settled()
 
-    # Looking up leaves the newest version open for changes; everything else settles it.
+    # Lookups leave the newest version mutable. Every other operation settles it.
 
     @property
     def get(self) -> Any:
-        """Good until the next exchange."""
+        """The trie's `get` method, which is valid until the next `exchange`."""
         return self._readable().get
 
     def __getitem__(self, key: object) -> Any:

@@ -1,5 +1,8 @@
 # cython: auto_pickle=False
-"""`concur._internal.slots` as a C type. What Cython makes of public attributes are no slots to Python."""
+"""`concur._internal.slots` as a C type.
+
+Cython's public attributes are not slot descriptors, so this module creates the descriptors itself.
+"""
 
 from cpython.object cimport PyTypeObject
 from cpython.type cimport PyType_Modified

@@ -1,7 +1,8 @@
-"""Replicated state machines: what a protocol replicates, and what checkers hold histories against.
+"""State machines that protocols replicate and that checkers use as sequential specifications.
 
-`machine("kv")` gives one by name, `all_machines()` gives all of them, `Adaptor` makes one of your
-own mutable object, `check_machine` says whether one is fit to be replicated.
+`machine("kv")` returns a built-in machine by name, and `all_machines()` returns all of them. To
+write your own, subclass `Machine` or wrap a mutable object in `Adaptor`, then test it with
+`check_machine`.
 """
 
 from typing import Any
@@ -49,15 +50,28 @@ __all__ = [
 
 
 def all_machines() -> tuple[Machine[Any, Any], ...]:
-    """One of each machine that Concur brings, in order of name."""
+    """Return an instance of each built-in state machine, sorted by name."""
     return Counter(), KeyValue(), Lock(), Queue(), Redis(), Register()
 
 
 def machine(name: str) -> Machine[Any, Any]:
-    """The machine of that name, or at `package.module:Class` (or `:instance`); `kv-batch` is
-    batches of `kv`.
+    """Return the state machine with the given name or import path.
 
-    Raises BadInput, listing the names, if there is none.
+    Parameters
+    ----------
+    name : str
+        "counter", "kv", "lock", "queue", "redis", "register", or `package.module:attribute` for a
+        `Machine` class or instance. The suffix "-batch", as in "kv-batch", wraps it in a `Batch`.
+
+    Raises
+    ------
+    BadInput
+        If there is no such machine.
+
+    Examples
+    --------
+    >>> machine("kv")
+    KeyValue()
     """
     if name.endswith("-batch"):
         return Batch(machine(name.removesuffix("-batch")))

@@ -1,45 +1,8 @@
-"""The adaptor: replicate an ordinary mutable object.
+"""`Adaptor`: replicate an ordinary mutable Python object as a state machine.
 
-    class Bank:
-        def __init__(self) -> None:
-            self.balances: dict[str, int] = {}
-
-        def apply(self, command):                   # returns the result; may raise
-            match command:
-                case ("deposit", owner, amount):
-                    self.balances[owner] = self.balances.get(owner, 0) + amount
-                    return self.balances[owner]
-                case ("balance", owner):
-                    return self.balances.get(owner, 0)
-
-        def snapshot(self) -> bytes:                # all of the state, in a canonical order
-            return json.dumps(self.balances, sort_keys=True).encode()
-
-        def restore(self, data: bytes) -> None:     # forget everything, take this instead
-            self.balances = json.loads(data)
-
-    bank = Adaptor(Bank, {"deposit": (str, int), "balance": (str,)}, read_only=("balance",))
-
-Commands are tuples of a name and arguments, whose types are declared by a mapping as above; or
-frozen, tagged Structs (`MachineCommand` makes them so), declared by a tuple of their types and
-handed to `apply` as they are. What arrives over a network is checked against the declaration
-before `apply` sees it. Results are None, bool, int, str, bytes and tuples of such.
-
-`apply` must be a function of the object and the command alone: no clock, no chance, no order of
-sets (a dict's order is that of insertion and fine), no files, no network. `check_machine(bank)`
-looks for these.
-
-**Only for protocols that never roll back.** The object is changed in place, so older states are
-gone. A state here is a ticket for one version of one object: a ticket that is not the newest
-raises `RolledBack`, which stops the node instead of letting it diverge. Speculative protocols and
-the model checker, which need old states, ask `machine.pure` and refuse; simulator and real
-cluster do not mind. Write a `Machine` over `concur.values` instead to get everything.
-
-**An apply that raises changes nothing**, although it may have got half way: the object is put
-back to its last checkpoint and the commands since are applied again. A checkpoint is taken every
-CHECKPOINT_COMMANDS_MAX commands and after every such repair (so that a stream of failing commands
-costs one restore and one snapshot each). An `apply` that checks before it changes still pays this;
-return an error value instead of raising where failures are ordinary.
+The object is updated in place, so a state is only a `Ticket`: a handle to one version of one
+object. If `apply` raises, the adaptor undoes any partial update by restoring the last checkpoint
+and replaying the commands applied since.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -51,12 +14,14 @@ from concur.errors import BadInput
 from concur.machines.base import Machine, RolledBack, kebab
 
 CHECKPOINT_COMMANDS_MAX = 1000
-"""Commands applied again, at most, after one that raised. Lower: cheaper failures; higher: fewer
-snapshots."""
+"""Commands between checkpoints, and thus the most that are replayed after `apply` raises.
+
+A lower value makes failures cheaper; a higher one takes fewer snapshots.
+"""
 
 
 class Replicable(Protocol):
-    """What the adaptor asks of a user's object."""
+    """The methods that an object needs in order to be wrapped by `Adaptor`."""
 
     def apply(self, command: Any, /) -> Any: ...
 
@@ -66,7 +31,7 @@ class Replicable(Protocol):
 
 
 class Ticket:
-    """The state of an adapted machine: version `number` of the object in `cell`."""
+    """The state of an `Adaptor`: a handle to version `number` of the object in `cell`."""
 
     __slots__ = ("cell", "number")
 
@@ -80,7 +45,7 @@ class Ticket:
 
 
 class _Cell:
-    """A live object, its version, and how to get back to it."""
+    """The live object, its version number, its last checkpoint, and the commands applied since."""
 
     __slots__ = ("checkpoint", "number", "since", "target")
 
@@ -94,11 +59,69 @@ class _Cell:
 
 
 class Adaptor(Machine[Ticket, Any]):
-    """A machine out of a factory of mutable objects. See the module's description.
+    """A state machine that wraps an ordinary mutable object.
 
-    `factory` makes an object in its initial state: usually its class. To pickle the machine (for
-    processes of a campaign) it must be importable. `read_only` names commands that change nothing:
-    by name, or by type for Structs. Raises BadInput for a declaration that does not make sense.
+    The object needs three methods. `apply(command)` returns None, a bool, int, str or bytes, or a
+    tuple of these. `snapshot()` returns the whole state as bytes, in a canonical order.
+    `restore(data)` replaces the whole state.
+
+    `apply` must depend only on the object and the command: no clocks, randomness, files, network or
+    set order (dicts iterate in insertion order, which is fine). `check_machine` looks for these.
+
+    Parameters
+    ----------
+    factory : callable
+        Returns a new object in its initial state; usually the object's class. It must be importable
+        if the machine is pickled, for example for the workers of a campaign.
+    commands : mapping of str to tuple of types, or iterable of Struct types
+        With a mapping from names to argument types, commands are tuples `(name, *arguments)`.
+        Otherwise they are instances of the given frozen, tagged Structs (see `MachineCommand`).
+        Incoming commands are checked against this declaration before they reach `apply`.
+    read_only : iterable of str or Struct types, optional
+        The commands that never change the object.
+    name : str, optional
+        The machine's name. Default: the factory's name in kebab-case.
+
+    Raises
+    ------
+    BadInput
+        If the class lacks a method, or `commands` or `read_only` is invalid.
+
+    Notes
+    -----
+    **The protocol must never roll back.** The object is updated in place, so using an older state
+    raises `RolledBack`, which stops the node before it can diverge. Speculative protocols and the
+    model checker need old states, and reject machines whose `pure` is False. The simulator and the
+    real cluster accept them. Subclass `Machine` to avoid this limit.
+
+    **An `apply` that raises has no effect**, even after a partial update: the adaptor restores the
+    last checkpoint and replays the commands since. It takes a checkpoint every 1,000 commands and
+    after each such repair, so consecutive failures cost one restore and one snapshot each. This
+    cost applies even if `apply` changed nothing; return an error value for routine failures.
+
+    Examples
+    --------
+    >>> import json
+    >>> class Bank:
+    ...     def __init__(self):
+    ...         self.balances = {}
+    ...
+    ...     def apply(self, command):
+    ...         match command:
+    ...             case ("deposit", owner, amount):
+    ...                 self.balances[owner] = self.balances.get(owner, 0) + amount
+    ...                 return self.balances[owner]
+    ...             case ("balance", owner):
+    ...                 return self.balances.get(owner, 0)
+    ...
+    ...     def snapshot(self):
+    ...         return json.dumps(self.balances, sort_keys=True).encode()
+    ...
+    ...     def restore(self, data):
+    ...         self.balances = json.loads(data)
+    >>> bank = Adaptor(Bank, {"deposit": (str, int), "balance": (str,)}, read_only=["balance"])
+    >>> bank.apply(bank.initial(), ("deposit", "ann", 5))[1]
+    5
     """
 
     pure = False
@@ -113,7 +136,8 @@ class Adaptor(Machine[Ticket, Any]):
         self.factory = factory
         self.declared = dict(commands) if isinstance(commands, Mapping) else tuple(commands)
         label = name or kebab(getattr(factory, "__name__", type(factory).__name__))
-        # Of the instance, where other machines have them of the class: one adaptor, many objects.
+        # `name` and `commands` are instance attributes here, because they depend on the wrapped
+        # type.
         self.name = label  # type: ignore[misc]
         for needed in ("apply", "snapshot", "restore"):
             if isinstance(factory, type) and not callable(getattr(factory, needed, None)):
@@ -158,12 +182,12 @@ class Adaptor(Machine[Ticket, Any]):
         return Ticket(cell, cell.number), result
 
     def is_command(self, command: object) -> bool:
-        return True  # a tuple, which `decode` looks at: a wrong one is answered by an error
+        return True  # `decode` checks the command, and an invalid one gets an error result
 
     def read_only(self, command: Any) -> bool:
         return self._label(command) in self._reads
 
-    # --- tuples or Structs ----------------------------------------------------------------------
+    # --- commands as tuples or Structs ------------------------------------------------------------
 
     def decode(self, body: bytes) -> Any:
         return self._given(super().decode(body))
@@ -177,7 +201,7 @@ class Adaptor(Machine[Ticket, Any]):
         return self._given(super().command(f, key, value))
 
     def _given(self, command: Any) -> Any:
-        """The command in the form that the user declared."""
+        """Convert a decoded command to a tuple if the commands were declared by a mapping."""
         if isinstance(self.declared, dict) and not isinstance(command, tuple):
             return (self._label(command), *msgspec.structs.astuple(command))
         return command
@@ -203,7 +227,7 @@ class Adaptor(Machine[Ticket, Any]):
             )
         return tuple(kinds)
 
-    # --- states ---------------------------------------------------------------------------------
+    # --- snapshots --------------------------------------------------------------------------------
 
     def snapshot(self, state: Ticket) -> bytes:
         if state.cell.number != state.number:

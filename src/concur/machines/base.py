@@ -1,37 +1,23 @@
-"""`Machine`: a replicated state machine as pure functions over values.
+"""`Machine`: the base class of replicated state machines, written as pure functions over values.
 
-A machine is what a protocol replicates and, at the same time, the sequential specification that
-the checkers hold a history against: one description, so the two cannot drift apart. A subclass
-names its command types and writes two methods:
+The same class is replicated by protocols and serves as the sequential specification for history
+checkers, so implementation and specification cannot diverge.
 
-    class Add(MachineCommand, frozen=True):
-        amount: int
+**Errors.** If `apply` raises, the state is unchanged and the result is a `MachineError` with the
+exception's type name and message. That result is as deterministic as the code that raised it:
 
-    class Total(Machine[int, Add]):
-        name = "total"
-        commands = (Add,)
-
-        def initial(self) -> int:
-            return 0
-
-        def apply(self, state: int, command: Add) -> tuple[int, int]:
-            return state + command.amount, state + command.amount
-
-Everything else has a safe default. `concur.machines.check_machine(Total)` says whether it is fit.
-
-**What an error does.** An `apply` that raises changes nothing, and its result is a `MachineError`
-of the exception's type name and message, which is as deterministic as the code that raised it:
-
-* `Refused` and other exceptions with a message of one's own are the same on every replica.
-* Wording of the interpreter's own errors may change between Python versions, so the replicas of a
-  cluster should run one minor version. A message never decides what a machine does: after a mixed
-  upgrade two replicas may word a refusal differently, but their states stay equal.
-* Memory addresses in messages are blotted out; messages end after ERROR_LENGTH_MAX characters.
-* RecursionError depends on how deep the caller's stack already was. So the command is applied once
-  more on a fresh stack, and what happens there is what counts: the same on every replica.
-* MemoryError depends on the host and never becomes a result: the node stops (CORE 1). The limits
-  of a machine (`KEY_LENGTH_MAX` and the like) keep commands far away from it.
-* What is not an Exception (KeyboardInterrupt, SystemExit) is nobody's result and passes through.
+* `Refused`, and any other exception whose message the machine writes, is the same on every replica.
+* The interpreter's own messages may change between Python versions, so all replicas should run the
+  same minor version. Messages never affect the state: during a rolling upgrade two replicas may
+  word an error differently, but their states stay equal.
+* Memory addresses in messages are masked, and messages are truncated to `ERROR_LENGTH_MAX`
+  characters.
+* RecursionError depends on the caller's stack depth. The command is therefore retried on a fresh
+  stack, whose outcome is the same on every replica.
+* MemoryError depends on the host, so it stops the node instead of becoming a result
+  (docs/contract.md, rule 1). Size limits such as `KEY_LENGTH_MAX` keep a single command from
+  causing it.
+* Exceptions that do not derive from Exception (KeyboardInterrupt, SystemExit) propagate.
 """
 
 import re
@@ -51,35 +37,48 @@ C = TypeVar("C")
 if TYPE_CHECKING:
     Scalar: TypeAlias = bool | int | str | bytes | None
 else:
-    # msgspec refuses unions of str and bytes, so the type is checked by `refuse_scalar` instead.
+    # msgspec does not support a union of str and bytes, so `refuse_scalar` checks the type.
     Scalar = Any
 
 INT_MIN = -(1 << 63)
 INT_MAX = (1 << 63) - 1
-"""Bounds of the integers in commands, states and results: what every client library can hold."""
+"""Range of integers in commands, states and results. Every client library can represent it."""
 
 ERROR_LENGTH_MAX = 200
-"""Characters of an exception's message that a result keeps: enough to understand it."""
+"""Maximum number of characters of an exception's message that a result keeps."""
 
 MEMO_BODIES_MAX = 256
 MEMO_BYTES_MAX = 4096
-"""Decoded commands that are remembered, each of at most so many bytes: 1 MiB in all. Clients
-and replicas of a simulation decode the same bodies within a short time. To remember more costs more
-in the processor's cache than it saves."""
+"""Limits of the cache of decoded commands: entries, and bytes per entry (1 MiB in total).
 
-_ERROR_CODE = 1  # MessagePack extension type that sets errors apart from results
+In a simulation, clients and replicas decode the same bodies in quick succession. A larger cache
+costs more in CPU cache misses than it saves.
+"""
+
+_ERROR_CODE = 1  # MessagePack extension type that distinguishes errors from other results
 
 
 class Refused(ConcurError):
-    """Raised by an `apply` which understands a command and will not do it. Changes nothing."""
+    """Raised by `apply` to reject a well-formed command. The state does not change."""
 
 
 class RolledBack(ConcurError):
-    """A machine that cannot go back was asked to. Never a result: it stops the node."""
+    """An outdated state of a machine that cannot roll back, such as an `Adaptor`, was used.
+
+    This error stops the node; it never becomes a command's result.
+    """
 
 
 class MachineError(msgspec.Struct, frozen=True, array_like=True):
-    """The result of a command whose `apply` raised: it did not happen, on any replica."""
+    """The result of a command whose `apply` raised. The command had no effect on any replica.
+
+    Parameters
+    ----------
+    type : str
+        The name of the exception's class.
+    message : str
+        The exception's message, truncated to 200 characters.
+    """
 
     type: str
     message: str
@@ -89,72 +88,112 @@ class MachineError(msgspec.Struct, frozen=True, array_like=True):
 
 
 def kebab(name: str) -> str:
-    """`FetchAdd` -> `fetch-add`."""
+    """Convert CamelCase to kebab-case: `FetchAdd` becomes `fetch-add`."""
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name).lower()
 
 
 class MachineCommand(msgspec.Struct, frozen=True, array_like=True, tag=kebab):
-    """Base of typed commands: immutable, and travels as `["fetch-add", field, ...]`.
+    """Base class of a machine's commands. `FetchAdd` is encoded as `["fetch-add", field, ...]`.
 
-    Type checkers want `frozen=True` repeated in each subclass.
+    Commands are immutable. Repeat `frozen=True` in each subclass to satisfy type checkers.
     """
 
 
 class Machine(Generic[S, C]):
-    """A deterministic, stateless description. Equal by name and type; pickles by reference."""
+    """Base class of deterministic state machines.
+
+    A subclass sets `name` and `commands` and implements `initial` and `apply`. All other methods
+    have safe defaults. The machine object holds no state: states are passed in and returned.
+    Machines are equal if their types and names are equal, and their classes must be importable to
+    be pickled. Use `check_machine` to test that a machine is safe to replicate.
+
+    Attributes
+    ----------
+    name : str
+        The name used in messages and reports.
+    commands : tuple of type
+        The command types, which are subclasses of `MachineCommand`.
+
+    Examples
+    --------
+    >>> class Add(MachineCommand, frozen=True):
+    ...     amount: int
+    >>> class Total(Machine[int, Add]):
+    ...     name = "total"
+    ...     commands = (Add,)
+    ...
+    ...     def initial(self) -> int:
+    ...         return 0
+    ...
+    ...     def apply(self, state: int, command: Add) -> tuple[int, int]:
+    ...         return state + command.amount, state + command.amount
+    >>> Total().apply(1, Add(2))
+    (3, 3)
+    """
 
     name: ClassVar[str]
     commands: ClassVar[tuple[type[msgspec.Struct], ...]]
     pure: ClassVar[bool] = True
-    """States are immutable values: old ones may be kept, compared and gone back to. The model
-    checker and protocols that speculate need this."""
+    """Whether states are immutable values, so that old ones can be kept, compared and reused.
+
+    The model checker and speculative protocols require this.
+    """
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         if "commands" in cls.__dict__:
             refuse_kinds(getattr(cls, "name", cls.__name__), cls.commands)
 
-    # --- what a machine is ---------------------------------------------------------------------
+    # --- semantics --------------------------------------------------------------------------------
 
     def initial(self) -> S:
-        """The state before any command. Its return annotation types the default `restore`."""
+        """Return the initial state. The default `restore` decodes to this method's return type."""
         raise NotImplementedError
 
     def apply(self, state: S, command: C) -> tuple[S, Any]:
-        """The state after `command`, and its result: None, bool, int, str, bytes or a tuple of
-        such. Pure: no clock, no chance, no order of sets, no change of `state`."""
+        """Apply `command` to `state`, and return the new state and the result.
+
+        The result is None, a bool, int, str or bytes, or a tuple of these. The method must be pure:
+        it must not read a clock, use randomness, depend on set order or mutate `state`. Raise
+        `Refused` to reject the command.
+        """
         raise NotImplementedError
 
     def validate(self, command: C) -> None:
-        """Raise BadInput if a field is out of bounds; `encode` and `decode` both ask."""
+        """Raise BadInput if a field of `command` is out of range. `encode` and `decode` call it."""
 
     def validate_all(self, commands: tuple[C, ...]) -> None:
-        """`validate` of each, for batches."""
+        """Call `validate` on each command of a batch."""
         if type(self).validate is not Machine.validate:
             for command in commands:
                 self.validate(command)
 
     def read_only(self, command: C) -> bool:
-        """Whether `command` leaves every state as it is. The default claims nothing."""
+        """Return whether `command` never changes the state. The default is False."""
         return False
 
     def conflicts(self, a: C, b: C) -> bool:
-        """Whether the order of `a` and `b` may matter, to the state or to either result."""
+        """Return whether the order of `a` and `b` can affect the state or either result."""
         return not (self.read_only(a) and self.read_only(b))
 
     def key(self, command: C) -> Any:
-        """The part of the state that `command` touches, or None for all of it. Commands of
-        different keys never affect each other, so that a history may be checked key by key."""
+        """Return the key of the part of the state that `command` accesses, or None for all of it.
+
+        Commands with different keys must not affect each other, so that a history can be checked
+        one key at a time.
+        """
         return None
 
-    # --- bytes ---------------------------------------------------------------------------------
+    # --- encoding and execution -------------------------------------------------------------------
 
     def is_command(self, command: object) -> bool:
-        """Whether it is made like a command of this machine; `validate` looks inside."""
+        """Return whether `command` has one of this machine's types. `validate` checks its
+        fields.
+        """
         return type(command) in self.commands
 
     def encode(self, command: C) -> bytes:
-        """Raises BadInput if it is no command, or a field is out of bounds or not encodable."""
+        """Encode `command`. Raises BadInput if its type is unknown or a field is invalid."""
         if not self.is_command(command):
             names = ", ".join(kind.__name__ for kind in self.commands)
             raise BadInput(f"command {self.name}: {_short(command)}, expected one of {names}")
@@ -165,11 +204,11 @@ class Machine(Generic[S, C]):
             raise BadInput(f"command {self.name}: {error}, got {_short(command)}") from None
 
     def decode(self, body: bytes) -> C:
-        """Raises BadInput if `body` is not a command of this machine, or out of its bounds."""
+        """Decode a command. Raises BadInput if `body` is malformed or a field is out of range."""
         try:
             command: C = self._decoder.decode(body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            # No words of msgspec's: they change between versions and this becomes a result.
+            # Omit msgspec's message: it varies by version, and this error becomes a result.
             names = ", ".join(kind.__name__ for kind in self.commands)
             raise BadInput(
                 f"command {self.name}: {len(body)} malformed bytes, expected one of {names}"
@@ -178,11 +217,14 @@ class Machine(Generic[S, C]):
         return command
 
     def recall(self, body: bytes) -> C:
-        """`decode`, which remembers what it has decoded of late."""
+        """Like `decode`, but with a cache of recently decoded commands."""
         return self._remember(body) if len(body) <= MEMO_BYTES_MAX else self.decode(body)
 
     def run(self, state: S, body: bytes) -> tuple[S, bytes]:
-        """Decode, apply, encode the result. An error is a result and leaves `state` as it was."""
+        """Decode `body`, apply it to `state`, and return the new state and the encoded result.
+
+        An exception becomes an encoded `MachineError` and leaves the state unchanged.
+        """
         try:
             after, result = self.apply(state, self.recall(body))
             if result is None:
@@ -202,13 +244,17 @@ class Machine(Generic[S, C]):
     def run_all(
         self, state: S, commands: tuple[C, ...], bytes_max: int
     ) -> tuple[S, tuple[bytes, ...]] | None:
-        """A short cut for batches: the state after all `commands` and their encoded results, just
-        as one by one, if these have less than `bytes_max`. None, as by default, if there is none.
+        """Apply a batch on an optional fast path, or return None (the default) if there is none.
+
+        An override returns the final state and the encoded results, exactly as if `commands` had
+        been applied one by one. It must return None unless the results total less than `bytes_max`.
         """
         return None
 
     def encode_result(self, result: Any) -> bytes:
-        """Raises BadInput if `result` is not made of None, bool, int, str, bytes and tuples."""
+        """Encode a result or a `MachineError`. Raises BadInput for a type that `apply` may not
+        return.
+        """
         if isinstance(result, MachineError):
             return _encode(msgspec.msgpack.Ext(_ERROR_CODE, _encode(result)))
         wrong = refuse_result(result)
@@ -217,7 +263,9 @@ class Machine(Generic[S, C]):
         return _encode(result)
 
     def decode_result(self, data: bytes) -> Any:
-        """A value, or a MachineError. Raises BadInput if `data` is neither."""
+        """Decode a result, which may be a `MachineError`. Raises BadInput if `data` is
+        malformed.
+        """
         try:
             result = _decode(data)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -225,7 +273,7 @@ class Machine(Generic[S, C]):
         return _tuples(result) if type(result) is list else result
 
     def encode_error(self, error: BaseException) -> bytes:
-        """The result that stands for a raised `error`, the same in every process."""
+        """Encode `error` as a `MachineError` result that is identical in every process."""
         try:
             words = str(error)
         except Exception:
@@ -234,15 +282,18 @@ class Machine(Generic[S, C]):
         words = words.encode("utf-8", "replace").decode()
         return self.encode_result(MachineError(type(error).__name__, words))
 
-    # --- history: the machine as a sequential specification ---------------------------------------
+    # --- conversion to and from history events ----------------------------------------------------
 
     def event(self, command: C) -> tuple[str, Any, Any]:
-        """`(f, key, value)` of the invoke event of a history (DESIGN, section 5)."""
+        """Return the `(f, key, value)` of the invoke event that records `command` in a history."""
         struct: Any = command
         return _tag(type(struct)), None, msgspec.structs.astuple(struct)
 
     def command(self, f: str, key: Any, value: Any) -> C:
-        """The inverse of `event`; tuples may come as lists. Raises BadInput."""
+        """Return the command for an invoke event; the inverse of `event`.
+
+        Lists are accepted in place of tuples. Raises BadInput if the event is invalid.
+        """
         try:
             made: C = msgspec.convert([f, *value], self._union)
         except (TypeError, msgspec.ValidationError) as error:
@@ -251,39 +302,43 @@ class Machine(Generic[S, C]):
         return made
 
     def completion(self, command: C, result: Any) -> tuple[str, Any, str | None]:
-        """`(type, value, error)` of the completing event: ok, or fail when it did not happen."""
+        """Return the `(type, value, error)` of the event that records `result` in a history.
+
+        The type is "ok", or "fail" if the command had no effect.
+        """
         if type(result) is MachineError:
             return "fail", self.event(command)[2], str(result)
         return "ok", result, None
 
     def unknown_event(self, f: str, key: Any, value: Any, why: str = "") -> BadInput:
+        """Return the error for `command` to raise for an invalid event; `why` is the reason."""
         known = ", ".join(_tag(kind) for kind in self.commands)
         return BadInput(
             f"event {_short(f)} (key {_short(key)}, value {_short(value)}): {why or 'unknown'}, "
             f"expected an operation of {self.name}: {known}"
         )
 
-    # --- states --------------------------------------------------------------------------------
+    # --- snapshots --------------------------------------------------------------------------------
 
     def snapshot(self, state: S) -> bytes:
-        """The canonical encoding: equal states give equal bytes."""
+        """Encode `state` canonically: equal states must give equal bytes."""
         return messages.encode(state)
 
     def restore(self, data: bytes) -> S:
-        """The inverse of `snapshot`. Raises BadInput if `data` is not a snapshot."""
+        """Decode the state in a snapshot. Raises BadInput if `data` is malformed."""
         state: S = messages.decode(data, self._state_type)
         return state
 
     def capture(self, state: S) -> Any:
-        """What a protocol keeps as the machine's part of its snapshot: here the state itself."""
+        """Return the value that a protocol stores in its snapshot; by default `state` itself."""
         return state
 
     def release(self, captured: Any) -> S:
-        """A state to go on from, out of what `capture` returned, any number of times."""
+        """Return a usable state from a result of `capture`, which may be released repeatedly."""
         state: S = captured
         return state
 
-    # --- below -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     @cached_property
     def _union(self) -> Any:
@@ -313,7 +368,11 @@ class Machine(Generic[S, C]):
         return kind
 
     def _run_on_fresh_stack(self, state: S, body: bytes) -> tuple[S, bytes]:
-        """Success on a deep stack implies success on a shallow one, so the shallow one decides."""
+        """Rerun a command in a new thread after a RecursionError, and return that outcome.
+
+        A command that succeeds on a deep stack also succeeds on an empty one, so replicas agree
+        whether or not they had to retry.
+        """
         outcome: list[tuple[S, bytes] | BaseException] = []
 
         def attempt() -> None:
@@ -352,7 +411,7 @@ class Machine(Generic[S, C]):
 
 
 def refuse_kinds(name: str, kinds: tuple[type[msgspec.Struct], ...]) -> None:
-    """Raise BadInput unless `kinds` can be told apart in bytes and never change."""
+    """Raise BadInput unless `kinds` is a non-empty tuple of frozen, tagged, array-like Structs."""
     if not kinds:
         raise BadInput(f"machine {name}: no commands, expected at least one Struct type")
     for kind in kinds:
@@ -365,12 +424,12 @@ def refuse_kinds(name: str, kinds: tuple[type[msgspec.Struct], ...]) -> None:
 
 
 def same(a: Any, b: Any) -> bool:
-    """Equality that tells `1` from `True`."""
+    """Return whether `a` and `b` have equal values and types, so that `1` differs from `True`."""
     return bool(a == b) and type(a) is type(b)
 
 
 def refuse_scalar(value: Any, length_max: int) -> str | None:
-    """Why `value` is no scalar of at most `length_max` characters or bytes; None if it is one."""
+    """Return why `value` is not a scalar of at most `length_max` characters or bytes, or None."""
     kind = type(value)
     if kind is str or kind is bytes:
         return refuse_length(value, length_max)
@@ -395,7 +454,7 @@ def refuse_int(value: int) -> str | None:
 
 
 def refuse_result(result: Any) -> str | None:
-    """Why `result` is not a result: something that does not come back equal from its bytes."""
+    """Return why `result` would not survive encoding and decoding unchanged, or None."""
     if type(result) is tuple:
         return next(filter(None, map(refuse_result, result)), None)
     if type(result) is int:

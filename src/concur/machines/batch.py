@@ -1,16 +1,16 @@
-"""Many commands of a machine as one command: one log entry, one execution, one reply.
+"""`Batch`: run many commands of a machine as one log entry, with one execution and one reply.
 
-Whoever has many commands at a time, as a gateway has of all its connections, joins them. Each is
-applied in turn, and none of another batch comes between. A command that raises or is malformed has
-an error for a result, as it would have alone, and the others are executed all the same.
+A caller with many concurrent commands, such as the Redis gateway, joins them into a batch. They are
+applied in order, with no other batch interleaved. A command that raises or is malformed gets the
+same error result as it would alone, and the other commands still run.
 
-The body is a MessagePack array of the commands, so that joining is no more than writing one behind
-the other; the result is an array of encoded results, each as the machine alone would give it.
+The body is a MessagePack array of the encoded commands, so joining is a concatenation. The result
+is an array of the inner machine's encoded results.
 
-**A result is bounded.** Once the results fill RESULT_BYTES_MAX the rest of the batch is left out:
-not executed, for certain, on any replica. So there may be fewer results than commands, but never
-none. Ask again for the rest. Every replica keeps the results of writes, in case that somebody
-asks for them again; and a leader is silent while it copies those of reads.
+**Results are bounded.** Once they reach `RESULT_BYTES_MAX`, every replica skips the rest of the
+batch. A non-empty batch may thus return fewer results than it has commands, but at least one, and
+the caller must resubmit the rest. The bound exists because every replica keeps the results of
+writes to answer retries, and a leader sends nothing while it copies the results of reads.
 """
 
 from collections import deque
@@ -27,23 +27,42 @@ S = TypeVar("S")
 C = TypeVar("C")
 
 COMMANDS_MAX = 1 << 16
-"""Commands of one batch."""
+"""Maximum number of commands in a batch."""
 
 RESULT_BYTES_MAX = 1 << 20
-"""Bytes of results after which a batch ends; the last one may exceed it."""
+"""Total size of results at which a batch stops. The last result may exceed it."""
 
 RECALLED_MAX = 2
-"""Decoded batches that are remembered: what a client has looked at, its replica executes next."""
+"""Number of decoded batches to cache. A replica usually executes the batch that its co-located
+client has just decoded.
+"""
 
 
 class Malformed(msgspec.Struct, frozen=True, array_like=True, tag="malformed"):
-    """Stands where a command should be that cannot be decoded."""
+    """A placeholder for a command in a batch that could not be decoded."""
 
     words: str
 
 
 class Batch(Machine[S, tuple[Any, ...]]):
-    """`Batch(KeyValue())` replicates key-value stores by batches of their commands."""
+    """A machine whose commands are tuples of another machine's commands, applied in order.
+
+    The result is a tuple of encoded results. A batch stops early once these reach 1 MiB; the
+    remaining commands are not executed and must be resubmitted.
+
+    Parameters
+    ----------
+    inner : Machine
+        The machine that executes the individual commands.
+
+    Examples
+    --------
+    >>> from concur.machines.kv import Get, KeyValue, Put
+    >>> batch = Batch(KeyValue())
+    >>> _, results = batch.apply(batch.initial(), (Put("k", 1), Get("k")))
+    >>> [batch.inner.decode_result(result) for result in results]
+    [None, 1]
+    """
 
     def __init__(self, inner: Machine[S, Any]) -> None:
         self.inner = inner
@@ -54,12 +73,12 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     @staticmethod
     def join(bodies: Sequence[bytes]) -> bytes:
-        """The batch of these encoded commands."""
+        """Return the encoded batch that consists of the encoded commands `bodies`."""
         return _header(len(bodies)) + b"".join(bodies)
 
     @staticmethod
     def split(result: bytes) -> list[bytes]:
-        """The encoded results of a batch. Raises BadInput if `result` is none of a batch."""
+        """Split a batch's `result` into encoded results. Raises BadInput if it is malformed."""
         try:
             return _split(result)
         except msgspec.DecodeError:
@@ -83,7 +102,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
                 encoded = _NONE if result is None else _encode(result)
             except (MemoryError, RolledBack):
                 raise
-            except RecursionError:  # the machine knows how to give the same result everywhere
+            except RecursionError:  # `run` retries on a fresh stack, so that all replicas agree
                 state, encoded = inner.run(state, inner.encode(each))
             except Exception as error:
                 encoded = inner.encode_error(error)
@@ -104,7 +123,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         known = [each for each in b if type(each) is not Malformed]
         return any(conflicts(x, y) for x in a if type(x) is not Malformed for y in known)
 
-    # --- bytes -----------------------------------------------------------------------------------
+    # --- encoding ---------------------------------------------------------------------------------
 
     def is_command(self, command: object) -> bool:
         return isinstance(command, tuple)
@@ -115,7 +134,10 @@ class Batch(Machine[S, tuple[Any, ...]]):
         return self.join([self.inner.encode(each) for each in command])
 
     def decode(self, body: bytes) -> tuple[Any, ...]:
-        """The commands, `Malformed` in the place of each that is none. Raises BadInput."""
+        """Decode a batch, with `Malformed` in place of each invalid command.
+
+        Raises BadInput if `body` is not an array or has too many commands.
+        """
         commands = self._at_once(body)
         if commands is None:
             commands = self._one_by_one(body)
@@ -124,7 +146,9 @@ class Batch(Machine[S, tuple[Any, ...]]):
         return commands
 
     def recall(self, body: bytes) -> tuple[Any, ...]:
-        """By identity: comparing large bodies would cost what decoding does."""
+        """Decode with a cache keyed by identity: comparing large bodies costs as much as
+        decoding.
+        """
         for known, commands in self._recalled:
             if known is body:
                 return commands
@@ -133,7 +157,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         return commands
 
     def _at_once(self, body: bytes) -> tuple[Any, ...] | None:
-        """None if one of them is malformed, or the machine has a way of its own to decode."""
+        """Decode in one call. Return None if a command is invalid or `inner` overrides `decode`."""
         inner = self.inner
         if type(inner).decode is not Machine.decode:
             return None
@@ -164,7 +188,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         command: Any = self.inner._union
         return msgspec.msgpack.Decoder(tuple[command, ...])
 
-    # --- history ---------------------------------------------------------------------------------
+    # --- history events ---------------------------------------------------------------------------
 
     def event(self, command: tuple[Any, ...]) -> tuple[str, Any, Any]:
         return "batch", None, tuple([self.inner.event(each) for each in command])
@@ -174,7 +198,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
             raise self.unknown_event(f, key, value)
         return tuple([self.inner.command(*event) for event in value])
 
-    # --- states ----------------------------------------------------------------------------------
+    # --- snapshots --------------------------------------------------------------------------------
 
     def snapshot(self, state: S) -> bytes:
         return self.inner.snapshot(state)
@@ -202,7 +226,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
 
 def _header(count: int) -> bytes:
-    """The beginning of a MessagePack array of `count` elements."""
+    """Return the header of a MessagePack array with `count` elements."""
     if count < 16:
         return bytes((0x90 | count,))
     if count < 1 << 16:

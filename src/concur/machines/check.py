@@ -1,20 +1,9 @@
-"""`check_machine`: is a machine fit to be replicated?
+"""`check_machine`: test that a state machine is deterministic and safe to replicate.
 
-Replicas apply the same commands and must end up the same. What breaks that is seldom visible in
-one process: a clock, dice, the order of a set, a state changed in place. So the same sequences of
-commands are applied in two fresh processes under two values of PYTHONHASHSEED (and two time zones),
-each watched for hidden inputs, and what they report is compared. What is looked at:
-
-* results, states and snapshots are equal in both processes, and when applied twice in one;
-* apply calls no clock, no dice, nothing of the outside world, and leaves its input as it was;
-* states hold only immutable values; results encode; commands and snapshots survive a round trip;
-* a replica restored from a snapshot in the middle goes on as the others do;
-* read_only commands change nothing; what conflicts() or key() declare independent commutes
-  (sampled); conflicts() is symmetric; command() is the inverse of event().
-
-Sampling finds what the commands provoke and no more: pass your own `commands` where random ones
-do not get far into the machine. An adapted mutable object (`Adaptor`) is held to the rules that
-make sense for it.
+Replicas apply the same commands and must reach the same state. The usual causes of divergence
+(clocks, randomness, set order, in-place mutation) are rarely visible in a single process. The check
+therefore applies the same commands in two fresh processes with different PYTHONHASHSEED values and
+time zones, and compares their reports. `concur.machines.probe` runs in those processes.
 """
 
 import os
@@ -35,14 +24,14 @@ from concur.machines.probe import Report, show
 from concur.machines.sampling import Sampler
 
 SEQUENCE_COMMANDS = 150
-"""Drawn commands for each seed."""
+"""Number of random commands generated for each seed."""
 
 HASH_SEEDS = ("1", "2")
 TIME_ZONES = ("UTC", "Asia/Kathmandu")
 
 
 class CheckFailed(AssertionError):
-    """The machine is not fit to be replicated. The message says what it does and how to fix it."""
+    """A machine failed `check_machine`. The message describes the defect and how to fix it."""
 
 
 def check_machine(
@@ -51,12 +40,47 @@ def check_machine(
     seeds: Iterable[int] = (0, 1, 2),
     timeout_s: float = 60.0,
 ) -> None:
-    """Raise CheckFailed if `machine` is not fit to be replicated.
+    """Test that a state machine is deterministic and safe to replicate.
 
-    `machine` is a Machine, its class, or `package.module:Class`; it must be importable, since two
-    other processes import it. `commands` is applied as one sequence; without it one sequence is
-    drawn for each seed from the fields' types, the same ones every time. Takes about a second.
-    Raises BadInput if there is nothing to check with.
+    The same commands are applied in two subprocesses, to check that:
+
+    * results and snapshots are equal in both processes, and applying a command twice to the same
+      state gives the same outcome;
+    * `apply` uses no clock, randomness or I/O, and does not mutate its input;
+    * states hold only immutable values, results can be encoded, and commands and snapshots survive
+      a round trip;
+    * a replica restored from a snapshot halfway through behaves like the others;
+    * `read_only` commands change nothing, and `command` is the inverse of `event`;
+    * `conflicts` is symmetric, and commands that `conflicts` or `key` declares independent commute
+      (on sampled pairs).
+
+    An `Adaptor` is exempt from the checks that need immutable states. Only defects that the
+    commands trigger are found, so pass `commands` if random ones do not reach interesting states.
+
+    Parameters
+    ----------
+    machine : Machine, Machine subclass or str
+        The machine, or its path as `package.module:Class`. The subprocesses must be able to import
+        it.
+    commands : iterable, optional
+        Commands to apply, as one sequence. Default: for each seed, 150 commands generated
+        deterministically from the types of their fields.
+    seeds : iterable of int, default (0, 1, 2)
+        The seeds of the generated sequences. Ignored if `commands` is given.
+    timeout_s : float, default 60.0
+        How long to wait for each subprocess, in seconds.
+
+    Raises
+    ------
+    CheckFailed
+        If a check fails or a subprocess times out.
+    BadInput
+        If the machine cannot be imported, or there are no commands to apply.
+
+    Examples
+    --------
+    >>> from concur.machines import Register
+    >>> check_machine(Register)
     """
     subject = load(machine)
     where = f"machine {subject.name}"
@@ -143,7 +167,7 @@ def _job(machine: Machine[Any, Any], sequences: list[list[bytes]]) -> bytes:
 
 
 def _run(job: bytes, where: str, timeout_s: float) -> list[Report]:
-    """Both processes at once; neither outlives this call."""
+    """Run the job in two concurrent subprocesses. Both have exited when this returns or raises."""
     source = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
     start = f"import sys; sys.path.insert(0, {source!r})\n"
     start += "from concur.machines import probe; probe.main()"
@@ -183,8 +207,8 @@ def _run(job: bytes, where: str, timeout_s: float) -> list[Report]:
 def _communicate(
     children: "list[subprocess.Popen[bytes]]", job: bytes, where: str, timeout_s: float
 ) -> list[tuple[bytes, bytes]]:
-    # A job is larger than a pipe holds, and a child reads all of it before it does anything, so
-    # write to both first: then they work at the same time.
+    # Send the job to both children before waiting for either, so that they run concurrently. A job
+    # exceeds the pipe buffer, but a child reads all of it first, so the writes cannot deadlock.
     for child in children:
         assert child.stdin is not None
         try:

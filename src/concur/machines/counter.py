@@ -1,4 +1,6 @@
-"""A counter: read, add, fetch-and-add. Its additions commute, which some protocols exploit."""
+"""A counter state machine: read, add and fetch-and-add. Some protocols exploit that adds
+commute.
+"""
 
 from typing import Any
 
@@ -14,21 +16,21 @@ from concur.machines.base import (
 )
 
 AMOUNT_MAX = 1 << 31
-"""Largest amount, either way, of one addition."""
+"""Largest absolute amount of one addition."""
 
 
 class Read(MachineCommand, frozen=True):
-    """-> the total, 0 at first."""
+    """Return the total, which is initially 0."""
 
 
 class Add(MachineCommand, frozen=True):
-    """-> None."""
+    """Add `amount` to the total. Returns None."""
 
     amount: int
 
 
 class FetchAdd(MachineCommand, frozen=True):
-    """-> the total before."""
+    """Add `amount` to the total, and return the previous total."""
 
     amount: int
 
@@ -39,8 +41,9 @@ CounterCommand = Read | Add | FetchAdd
 class Counter(Machine[int, CounterCommand]):
     """An integer that is read and added to.
 
-    The total itself has no bounds, so that additions always commute; what is refused is to tell
-    a total that does not fit 64 bits, and for a fetch-add that means that nothing is added.
+    Its commands are `Read`, `Add` and `FetchAdd` in `concur.machines.counter`. The total is
+    unbounded, so that adds always commute. While it does not fit in 64 bits, `Read` and `FetchAdd`
+    are rejected, and `FetchAdd` adds nothing.
     """
 
     name = "counter"
@@ -90,7 +93,7 @@ class Counter(Machine[int, CounterCommand]):
         return made
 
     def completion(self, command: CounterCommand, result: Any) -> tuple[str, Any, str | None]:
-        """An add that is ok repeats its amount; a fetch-add has the total before."""
+        """Record the amount for an add, and the result for a read or fetch-add."""
         if type(result) is MachineError:
             return "fail", self.event(command)[2], str(result)
         return "ok", (command.amount if isinstance(command, Add) else result), None

@@ -1,9 +1,9 @@
-"""Patterns of keys as Redis has them: `*`, `?`, `[a-z]`, `[^a-z]`, and `\\` before a character.
+"""Match keys against Redis glob patterns: `*`, `?`, `[a-z]`, `[^a-z]` and backslash escapes.
 
-Every star but the last takes the first fit and never goes back, which is as good as trying all;
-what follows the last star has a length, and stands at the end of the key or nowhere. So a match
-tries each piece between two stars at each place of the key at most once: `cost` is a bound, and
-whoever has many keys to look at can see beforehand what that takes.
+Matching never backtracks across stars. Each segment between two stars takes its leftmost match,
+which is equivalent to trying all of them. The segment after the last star has a fixed length and
+can only match at the end of the key. Each segment is thus tried at most once per position, and
+`Glob.cost` lets a caller bound the work before matching many keys.
 """
 
 import re
@@ -11,17 +11,17 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 PATTERNS_MAX = 256
-"""Patterns that are remembered."""
+"""Number of compiled patterns to cache."""
 
 
 class Glob:
-    """A pattern, ready to be held against keys."""
+    """A compiled glob pattern."""
 
     __slots__ = ("_all", "_begin", "_end", "_end_length", "_searched", "_starred")
 
     def __init__(self, pattern: bytes) -> None:
         first, *rest = _pieces(pattern)
-        middle = [piece for piece in rest[:-1] if piece]  # between two stars, stands somewhere
+        middle = [piece for piece in rest[:-1] if piece]  # the segments between two stars
         begin = b"".join(first) + b"".join(b"(?>.*?" + b"".join(p) + b")" for p in middle)
         end = rest[-1] if rest else []
         self._starred = bool(rest)
@@ -44,9 +44,11 @@ class Glob:
         return begun.end() <= at and self._end.fullmatch(key, at) is not None
 
     def cost(self, key: bytes) -> int:
-        """Characters that may be compared to find out, but for some that do not depend on both:
-        regular expressions do over 100 million in a second, and to compare one with a choice of
-        several takes as long as three."""
+        """Return a bound on the character comparisons needed to search `key` for the segments.
+
+        It omits work that does not grow with the lengths of both the key and the pattern. A
+        character class counts as three comparisons.
+        """
         return len(key) * self._searched
 
 
@@ -60,7 +62,7 @@ def _cost(character: bytes) -> int:
 
 
 def _pieces(pattern: bytes) -> list[list[bytes]]:
-    """Regular expressions of single characters, in the pieces between the stars."""
+    """Split a pattern at its stars into segments, each a list of single-character regexes."""
     pieces: list[list[bytes]] = [[]]
     at = 0
     while at < len(pattern):
@@ -82,7 +84,10 @@ def _pieces(pattern: bytes) -> list[list[bytes]]:
 
 
 def _choice(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """What follows `[`, as one that is not closed is closed by the end; and where it ends."""
+    """Parse the character class that starts at `at`, just after `[`.
+
+    Return its regex and the position after it. An unclosed class extends to the end of the pattern.
+    """
     negated = pattern[at : at + 1] == b"^"
     at += negated
     ranges = b""

@@ -1,18 +1,18 @@
-"""What the Redis machine holds: values by key, and which keys expire when.
+"""The state of the Redis machine: values by key, with expiry times.
 
-A persistent structure, like every state: `bind` and `unbind` return another keyspace and leave this
-one as it is. Two indices stand beside the values, both of keys in groups by number:
+A keyspace is immutable: `bind` and `unbind` return a new one. It has two indexes, each of which
+maps a bucket number to a sorted tuple of keys:
 
-* `places` groups all keys by a checksum of theirs. `scan` walks the groups in order, so that its
-  cursor is a number, needs no memory between calls, and misses no key that is there throughout.
-* `agenda` groups the keys that expire by the time at which they do.
+* `places` buckets all keys by checksum. SCAN visits the buckets in order, so its cursor is a plain
+  number, needs no server-side state, and misses no key that exists throughout the scan.
+* `agenda` buckets the keys that have a TTL by expiry time.
 
-**Time.** `now_ms` is the time of the log: `advance` moves it, and while any key expires never back.
-A key is expired if and only if its time is not after `now_ms`, whether it was swept already or not.
-Sweeping frees memory, a bounded number of keys at a time, and shows nowhere but in `len(values)`.
+**Time.** `now_ms` is the time recorded in the replicated log, and `advance` moves it. A key is
+expired if and only if its expiry time is at or before `now_ms`, whether or not it has been swept.
+Sweeping frees a bounded number of keys at a time, and is visible only in `len(values)`.
 
-While no key expires nothing shows what the time is, and so it may go back then: a clock that was a
-year ahead, and was believed, does not spoil the lifetimes of a year to come.
+Time never goes back while any key has a TTL. Otherwise the time is unobservable and may go back, so
+that one tick from a clock that was a year ahead does not break TTLs for the following year.
 """
 
 from bisect import bisect_left
@@ -25,31 +25,34 @@ from concur.messages import decode, encode
 from concur.values import Map
 
 PLACES = 4096
-"""Groups of keys for scans: few enough to walk all of an empty store in a millisecond, and with a
-million keys a group has 250, which is what the smallest step of a scan returns."""
+"""Number of scan buckets. It is small enough to scan an empty store quickly. With a million keys a
+bucket holds about 250, which is then the smallest step of a scan.
+"""
 
 AGENDA_SHIFT = 6
 """Keys that expire within the same 64 ms are swept together."""
 
 SWEEP_MAX = 1000
-"""Keys that one `advance` sweeps: some milliseconds."""
+"""Maximum number of keys that one `advance` sweeps, which bounds its duration."""
 
 STALE_MS = 60_000
-"""Time passes at least so often while anything expires, so that a look at what is due is short."""
+"""Longest interval between ticks while any key has a TTL. It bounds the buckets that `due`
+checks.
+"""
 
 Groups = Map[int, tuple[bytes, ...]]
-"""Sorted keys by number; no group is empty."""
+"""Sorted keys by bucket number. Empty buckets are removed."""
 
 
 class Expiring(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A value that ceases to be at `at_ms`."""
+    """A value that expires at `at_ms`."""
 
     value: bytes
     at_ms: int
 
 
 class Keyspace(msgspec.Struct, frozen=True, array_like=True):
-    """`horizon` is the first group of the agenda that has not been swept empty."""
+    """The values and their indexes. `horizon` is the first expiry bucket not yet fully swept."""
 
     values: Map[bytes, bytes | Expiring] = Map()
     places: Groups = Map()
@@ -59,7 +62,7 @@ class Keyspace(msgspec.Struct, frozen=True, array_like=True):
 
 
 def value_at(space: Keyspace, key: bytes) -> bytes | None:
-    """The value; None if there is none, or none any more."""
+    """Return the value of `key`, or None if it is absent or expired."""
     found = space.values.get(key)
     if type(found) is Expiring:
         return found.value if found.at_ms > space.now_ms else None
@@ -67,18 +70,18 @@ def value_at(space: Keyspace, key: bytes) -> bytes | None:
 
 
 def expiry_at(space: Keyspace, key: bytes) -> int | None:
-    """When a key that is there expires; None if never."""
+    """Return the expiry time of an existing key, or None if it has no TTL."""
     found = space.values.get(key)
     return found.at_ms if type(found) is Expiring else None
 
 
 def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) -> Keyspace:
-    """With `key` bound to `value`, until `at_ms` or for ever."""
+    """Return a keyspace with `key` set to `value`, expiring at `at_ms` if that is given."""
     values, places, agenda, now_ms, horizon = (
         space.values, space.places, space.agenda, space.now_ms, space.horizon,
     )  # fmt: skip
     old = values.get(key)
-    if at_ms is None and type(old) is bytes:  # by far the commonest case
+    if at_ms is None and type(old) is bytes:  # fast path: overwrite without a TTL
         return Keyspace(values.put(key, value), places, agenda, now_ms, horizon)
     if at_ms is not None and at_ms <= now_ms:
         return unbind(space, key)
@@ -93,7 +96,7 @@ def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) ->
 
 
 def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
-    """As `bind` of each, for ever."""
+    """Return a keyspace with all `pairs` set, without TTLs."""
     values, before = space.values.exchange(pairs)  # type: ignore[arg-type]
     places, agenda = space.places, space.agenda
     if set(map(type, before)) != {bytes}:
@@ -106,7 +109,7 @@ def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
 
 
 def unbind(space: Keyspace, key: bytes) -> Keyspace:
-    """Without `key`."""
+    """Return a keyspace without `key`."""
     old = space.values.get(key)
     if old is None:
         return space
@@ -118,7 +121,7 @@ def unbind(space: Keyspace, key: bytes) -> Keyspace:
 
 
 def cleared(space: Keyspace) -> Keyspace:
-    """Without any key; time stays."""
+    """Return an empty keyspace with the same time."""
     return Keyspace(now_ms=space.now_ms, horizon=space.horizon)
 
 
@@ -126,8 +129,10 @@ def cleared(space: Keyspace) -> Keyspace:
 
 
 def advance(space: Keyspace, now_ms: int) -> Keyspace:
-    """At `now_ms`, if that is later or no key expires; and without up to SWEEP_MAX of the keys that
-    have expired."""
+    """Move the time to `now_ms` and sweep up to `SWEEP_MAX` expired keys.
+
+    The time does not go back while any key has a TTL.
+    """
     if not len(space.agenda):
         return Keyspace(space.values, space.places, space.agenda, now_ms, now_ms >> AGENDA_SHIFT)
     now_ms = max(now_ms, space.now_ms)
@@ -145,7 +150,7 @@ def advance(space: Keyspace, now_ms: int) -> Keyspace:
 
 
 def due(space: Keyspace, now_ms: int) -> bool:
-    """Whether `advance` to `now_ms` is worth a command: it would sweep a key, or it is long ago."""
+    """Return whether a tick at `now_ms` is needed: it would sweep a key, or the time is stale."""
     if not len(space.agenda):
         return False
     late = now_ms - space.now_ms >= STALE_MS
@@ -153,7 +158,7 @@ def due(space: Keyspace, now_ms: int) -> bool:
 
 
 def _past(space: Keyspace, end: int) -> Iterator[int]:
-    """The numbers of the agenda's groups before `end`, in order."""
+    """Iterate over the numbers of the non-empty expiry buckets before `end`, in order."""
     agenda, begin = space.agenda, space.horizon
     numbers: Iterable[int]
     if end - begin > len(agenda):
@@ -163,11 +168,11 @@ def _past(space: Keyspace, end: int) -> Iterator[int]:
     return (number for number in numbers if number in agenda)
 
 
-# --- walking over all keys -----------------------------------------------------------------------
+# --- scans ----------------------------------------------------------------------------------------
 
 
 def walk(space: Keyspace, cursor: int) -> Iterator[tuple[int, tuple[bytes, ...]]]:
-    """The groups of keys from `cursor` on, with their numbers."""
+    """Yield the number and the unexpired keys of each scan bucket from `cursor` on."""
     group = space.places.get
     some_expire = len(space.agenda) > 0
     for number in range(cursor, PLACES):
@@ -179,11 +184,11 @@ def walk(space: Keyspace, cursor: int) -> Iterator[tuple[int, tuple[bytes, ...]]
         yield number, keys
 
 
-# --- bytes ---------------------------------------------------------------------------------------
+# --- snapshots ------------------------------------------------------------------------------------
 
 
 class _Image(msgspec.Struct, frozen=True, array_like=True):
-    """What a snapshot holds: the indices follow from it."""
+    """The contents of a snapshot. The indexes are rebuilt from it."""
 
     now_ms: int
     horizon: int
@@ -199,7 +204,7 @@ def image(space: Keyspace) -> bytes:
 
 
 def keyspace(data: bytes) -> Keyspace:
-    """The inverse of `image`. Raises BadInput."""
+    """Rebuild a keyspace from a snapshot. Raises BadInput if `data` is malformed."""
     plain: _Image = decode(data, _Image)
     lasting, expiring = plain.lasting, plain.expiring
     values: dict[bytes, bytes | Expiring] = dict(lasting)
@@ -214,7 +219,7 @@ def keyspace(data: bytes) -> Keyspace:
 
 
 def _groups(pairs: Iterable[tuple[int, bytes]]) -> Groups:
-    """Of pairs in order of their keys."""
+    """Build an index from (bucket number, key) pairs that are sorted by key."""
     gathered: dict[int, list[bytes]] = {}
     for number, key in pairs:
         gathered.setdefault(number, []).append(key)

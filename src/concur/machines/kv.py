@@ -1,7 +1,7 @@
-"""A key-value store: get, put, append, compare-and-set, delete, scan.
+"""A key-value state machine: get, put, append, compare-and-set, delete and scan.
 
-A key is bound to a value or absent, and reads of an absent key give None. So None and absent are
-one: to put None is to delete, `Cas(key, None, new)` creates, `Cas(key, old, None)` deletes.
+None stands for an absent key. Reading an absent key returns None and putting None deletes the key.
+`Cas(key, None, new)` creates a key and `Cas(key, old, None)` deletes one.
 """
 
 from bisect import bisect_left
@@ -22,36 +22,39 @@ from concur.machines.base import (
 from concur.values import Map
 
 KEY_LENGTH_MAX = 1024
-"""Characters of a key: generous for a name, and a thousand keys of a scan stay a message."""
+"""Maximum characters in a key. The thousand keys of a scan must still fit in one message."""
 
 VALUE_LENGTH_MAX = 1 << 20
-"""Characters of a str, bytes of a bytes: one message's worth, not a file's. Appends stop there."""
+"""Maximum characters or bytes in a value, also after appends. A value must fit in one message."""
 
 SCAN_LIMIT_MAX = 1000
-"""Entries of one scan."""
+"""Maximum number of entries that one scan returns."""
 
 SCAN_LENGTH_MAX = 4 << 20
-"""Characters and bytes of one scan, keys and values: it ends early rather than exceed this, but
-never before its first entry."""
+"""Maximum total length of the keys and values of one scan.
+
+A scan stops early to stay within it, but always includes its first entry.
+"""
 
 
 class Get(MachineCommand, frozen=True):
-    """-> the value, None if absent."""
+    """Return the value of `key`, or None if it is absent."""
 
     key: str
 
 
 class Put(MachineCommand, frozen=True):
-    """-> None."""
+    """Set `key` to `value`, or delete it if `value` is None. Returns None."""
 
     key: str
     value: Scalar
 
 
 class Append(MachineCommand, frozen=True):
-    """Extend a str or bytes by another; an absent key counts as empty -> None.
+    """Append `value`, a str or bytes, to the value of `key`. Returns None.
 
-    Refused if the value has another type or would become too long.
+    An absent key counts as empty. The command is rejected if the types differ or the result would
+    exceed `VALUE_LENGTH_MAX`.
     """
 
     key: str
@@ -59,7 +62,9 @@ class Append(MachineCommand, frozen=True):
 
 
 class Cas(MachineCommand, frozen=True):
-    """Set to `new` if the value is `old`, in type too -> whether it was."""
+    """Set `key` to `new` if its value equals `old` and has the same type. Returns whether it
+    did.
+    """
 
     key: str
     old: Scalar
@@ -67,13 +72,13 @@ class Cas(MachineCommand, frozen=True):
 
 
 class Delete(MachineCommand, frozen=True):
-    """-> None, whether the key was there or not."""
+    """Delete `key` if it exists. Returns None."""
 
     key: str
 
 
 class Scan(MachineCommand, frozen=True):
-    """-> up to `limit` pairs (key, value) in order of keys, from the first key >= `start`."""
+    """Return up to `limit` (key, value) pairs in key order, from the first key >= `start`."""
 
     start: str
     limit: int
@@ -84,7 +89,17 @@ KvState = Map[str, Scalar]
 
 
 class KeyValue(Machine[KvState, KvCommand]):
-    """A map from strings to scalars."""
+    """A key-value store with string keys and scalar values (None, bool, int, str or bytes).
+
+    Its commands are `Get`, `Put`, `Append`, `Cas`, `Delete` and `Scan` in `concur.machines.kv`.
+
+    Examples
+    --------
+    >>> kv = KeyValue()
+    >>> state, _ = kv.apply(kv.initial(), Put("greeting", "hello"))
+    >>> kv.apply(state, Get("greeting"))[1]
+    'hello'
+    """
 
     name = "kv"
     commands = (Get, Put, Append, Cas, Delete, Scan)
@@ -93,7 +108,7 @@ class KeyValue(Machine[KvState, KvCommand]):
         return Map()
 
     def apply(self, state: KvState, command: KvCommand) -> tuple[KvState, Any]:
-        # mypy does not narrow by `type(x) is`, which is twice as fast here as isinstance.
+        # `type(x) is` is faster than isinstance here, but mypy does not narrow by it.
         kind = type(command)
         if kind is Get:
             return state, state.get(command.key)  # type: ignore[union-attr]
@@ -140,7 +155,7 @@ class KeyValue(Machine[KvState, KvCommand]):
     def conflicts(self, a: KvCommand, b: KvCommand) -> bool:
         if self.read_only(a) and self.read_only(b):
             return False
-        if isinstance(a, Scan):  # its limit does not help: where it ends depends on the state
+        if isinstance(a, Scan):  # ignore the limit: where a scan ends depends on the state
             return not isinstance(b, Scan) and b.key >= a.start
         if isinstance(b, Scan):
             return a.key >= b.start
@@ -186,7 +201,7 @@ class KeyValue(Machine[KvState, KvCommand]):
         return made
 
     def completion(self, command: KvCommand, result: Any) -> tuple[str, Any, str | None]:
-        """A put or append that is ok repeats the value; a get or scan has what was read."""
+        """Record the written value for a put or append, and the result for a get or scan."""
         if type(result) is MachineError:
             return "fail", self.event(command)[2], str(result)
         kind = type(command)
@@ -216,7 +231,7 @@ def _bind(state: KvState, key: str, value: Scalar) -> KvState:
 
 def _append(state: KvState, key: str, value: Scalar) -> KvState:
     old = state.get(key)
-    assert isinstance(value, str | bytes)  # validate has seen to it
+    assert isinstance(value, str | bytes)  # checked by `validate`
     if old is None:
         return state.put(key, value)
     if type(old) is not type(value):
@@ -232,8 +247,11 @@ _sorted: deque[tuple[KvState, list[str]]] = deque(maxlen=8)  # about one for eac
 
 
 def _sorted_keys(state: KvState) -> list[str]:
-    """The keys in order. Remembered by identity for the last few states that were scanned: in a
-    workload of scans most meet a state that an earlier one has met, and sorting is the cost."""
+    """Return the sorted keys, cached by identity for the most recently scanned states.
+
+    Sorting dominates the cost of a scan, and in a scan-heavy workload most scans see the same state
+    as the previous one.
+    """
     for known, keys in tuple(_sorted):
         if known is state:
             return keys

@@ -1,4 +1,4 @@
-"""Find a machine that somebody named: by class, instance, or import path."""
+"""Resolve a state machine from a class, an instance or an import path."""
 
 import importlib
 from typing import Any
@@ -8,7 +8,7 @@ from concur.machines.base import Machine
 
 
 def load(source: Any) -> Machine[Any, Any]:
-    """The machine that `source` is, makes or names as `package.module:Class`. Raises BadInput."""
+    """Return the machine for a class, an instance or `package.module:Class`. Raises BadInput."""
     found = _import(source) if isinstance(source, str) else source
     if isinstance(found, type) and issubclass(found, Machine):
         try:

@@ -1,8 +1,8 @@
-"""A lock with fencing tokens.
+"""A lock state machine with fencing tokens.
 
-A lock service alone cannot protect a resource: a holder may pause, lose the lock and wake up. So
-each grant carries a token, strictly larger than every earlier one, and the resource refuses a token
-smaller than the largest that it has seen.
+A lock service alone cannot protect a resource, because a holder may pause, lose the lock and then
+resume. Each grant therefore carries a token larger than all earlier ones, and the resource must
+reject any token smaller than the largest that it has seen.
 """
 
 from typing import Any
@@ -13,27 +13,27 @@ from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand, refuse_int, refuse_length
 
 OWNER_LENGTH_MAX = 256
-"""Characters of an owner's name."""
+"""Maximum characters in an owner's name."""
 
 
 class Acquire(MachineCommand, frozen=True):
-    """-> a token, or None if anyone holds the lock, the owner itself included.
+    """Acquire the lock. Returns a fencing token, or None if it is held, even by `owner`.
 
-    An owner that lost the answer asks `Holder`.
+    A client that lost the reply can recover its token with `Holder`.
     """
 
     owner: str
 
 
 class Release(MachineCommand, frozen=True):
-    """-> whether `owner` held the lock by that `token`; if so, it is free now."""
+    """Release the lock if `owner` holds it with `token`. Returns whether it was released."""
 
     owner: str
     token: int
 
 
 class Holder(MachineCommand, frozen=True):
-    """-> (owner, token), or None if the lock is free."""
+    """Return (owner, token), or None if the lock is free."""
 
 
 LockCommand = Acquire | Release | Holder
@@ -47,7 +47,10 @@ class LockState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Lock(Machine[LockState, LockCommand]):
-    """A lock with one owner at a time and strictly increasing fencing tokens."""
+    """A lock with one owner at a time and strictly increasing fencing tokens.
+
+    Its commands are `Acquire`, `Release` and `Holder` in `concur.machines.lock`.
+    """
 
     name = "lock"
     commands = (Acquire, Release, Holder)

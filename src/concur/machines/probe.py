@@ -1,8 +1,8 @@
-"""What `check_machine` does inside each of its two processes.
+"""The subprocess side of `check_machine`: apply commands to a machine and look for defects.
 
-The parent starts two of these under different hash seeds, hands both the same machine and the same
-commands, and compares what they report. Clocks, dice and their like are seen as they are called,
-by a profile function that is told of every call into C.
+The parent starts two such processes with different hash seeds, sends both the same machine and
+commands, and compares their reports. A `sys.setprofile` hook sees every call to a C function, and
+so detects the use of clocks, randomness and I/O.
 """
 
 import copy
@@ -23,21 +23,25 @@ from concur.machines.load import load
 from concur.values import Map, Set
 
 PAIRS_MAX = 400
-"""Pairs of commands that are tried in both orders, for each sequence."""
+"""Number of command pairs per sequence that are applied in both orders."""
 
 MISTAKES = (NameError, AttributeError, TypeError, ImportError)
-"""Exceptions that no author means to raise, when a command raises nothing else."""
+"""Exceptions that indicate a bug in `apply` if a command type always raises one of them."""
 
 
 class Trace(msgspec.Struct):
-    """What one sequence of commands did: encoded results and snapshots, for comparison."""
+    """The encoded results and snapshots of one command sequence, for the parent to compare."""
 
     results: list[bytes] = []
     snapshots: list[bytes] = []
 
 
 class Report(msgspec.Struct):
-    """`late` is a failure that a difference between the processes would explain better."""
+    """The outcome of one subprocess.
+
+    `late` is a failure to report only if the processes agree, because a difference between them
+    explains the defect better.
+    """
 
     failure: str | None
     late: str | None = None
@@ -45,14 +49,14 @@ class Report(msgspec.Struct):
 
 
 class Failure(Exception):
-    """The machine is not fit; the message says why and what to do."""
+    """A check failed. The message describes the defect and how to fix it."""
 
 
 def main() -> None:
-    """Read a job from stdin, write a report to stdout. Whatever else prints goes to stderr."""
+    """Read a job from stdin and write a report to stdout. Other output is redirected to stderr."""
     answers = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    job = pickle.load(sys.stdin.buffer)  # of the parent, our own process
+    job = pickle.load(sys.stdin.buffer)  # trusted: written by the parent process
     sys.path[:] = job["path"]
     report = Report(None)
     try:
@@ -71,7 +75,7 @@ def main() -> None:
 
 
 class Probe:
-    """Tries one machine. Raises Failure."""
+    """Runs the checks on one machine. Its methods raise Failure."""
 
     def __init__(self, machine: Machine[Any, Any]) -> None:
         self.machine = machine
@@ -79,6 +83,7 @@ class Probe:
         self.late: str | None = None
 
     def sequence(self, bodies: list[bytes]) -> Trace:
+        """Apply one sequence of encoded commands, running every check, and return its trace."""
         machine = self.machine
         trace = Trace([], [])
         commands = [self.encoding(body) for body in bodies]
@@ -86,7 +91,7 @@ class Probe:
             self.event(command)
         state = self.start()
         half: Any = None
-        past: list[tuple[Any, Any, str]] = []  # (state, its picture, what it was given)
+        past: list[tuple[Any, Any, str]] = []  # (state, its frozen copy, the command applied)
         for number, command in enumerate(commands):
             if number == len(bodies) // 2:
                 half = machine.snapshot(state)
@@ -140,7 +145,7 @@ class Probe:
         return state
 
     def apply(self, state: Any, command: Any) -> tuple[Any, Any]:
-        """Apply under watch; an error is a result, as in `Machine.run`."""
+        """Apply a command and detect hidden inputs. An error becomes a result, as in `run`."""
         machine = self.machine
         before = picture(state) if machine.pure else None
         outcomes = self.raised.setdefault(kind_of(command), [])
@@ -174,7 +179,7 @@ class Probe:
         return answer
 
     def finish(self) -> None:
-        """Look at what was raised overall."""
+        """Fail if some command type always raised an exception that indicates a bug."""
         for kind, outcomes in sorted(self.raised.items()):
             if len(outcomes) >= 5 and all(isinstance(error, MISTAKES) for error in outcomes):
                 error = outcomes[0]
@@ -183,7 +188,7 @@ class Probe:
                     "It looks like a mistake in apply; raise concur.machines.Refused to refuse."
                 )
 
-    # --- single rules -----------------------------------------------------------------------------
+    # --- individual checks ------------------------------------------------------------------------
 
     def encoding(self, body: bytes) -> Any:
         command = self.machine.decode(body)
@@ -242,7 +247,7 @@ class Probe:
         wrong = refuse_state(state)
         if wrong:
             state = self.machine.initial()
-            for command in commands:  # a change in place, if there is one, is worse: say that first
+            for command in commands:  # report in-place mutation first; it is the worse defect
                 before = picture(state)
                 after, _ = self.apply(state, command)
                 self.unchanged(state, before, command)
@@ -250,7 +255,7 @@ class Probe:
             raise Failure(f"the state {what} holds {wrong}")
 
     def snapshot(self, state: Any, what: str) -> bytes:
-        """The snapshot, after a look at whether it can be restored."""
+        """Return the snapshot of `state`, after checking that it survives a round trip."""
         machine = self.machine
         try:
             data = machine.snapshot(state)
@@ -279,7 +284,7 @@ class Probe:
         return data
 
     def resume(self, half: bytes, commands: list[Any], trace: Trace) -> None:
-        """A replica that starts from a snapshot in the middle must get to the same end."""
+        """Check that a replica restored from the halfway snapshot reaches the same final state."""
         state = self.machine.restore(half)
         for number in range(len(commands) // 2, len(commands)):
             state, result = self.apply(state, commands[number])
@@ -298,7 +303,7 @@ class Probe:
             )
 
     def pairs(self, commands: list[Any], past: list[tuple[Any, Any, str]]) -> None:
-        """Sampled: what is said to commute does, and conflicts() is symmetric."""
+        """Check on sampled pairs that `conflicts` is symmetric and independent commands commute."""
         machine = self.machine
         stream = Stream(len(commands), "pairs of commands")
         for _ in range(min(PAIRS_MAX, len(commands) ** 2)):
@@ -351,7 +356,7 @@ FROZEN = (
 )
 
 
-# --- watching for hidden inputs ------------------------------------------------------------------
+# --- detection of hidden inputs -------------------------------------------------------------------
 
 _CLOCK = "Times differ between replicas. Let the client put the time into the command."
 _DICE = "Draws differ between replicas. Let the client put the random number into the command."
@@ -382,7 +387,7 @@ _DATES = ("now", "utcnow", "today")
 
 
 class Watch:
-    """Notes calls of clocks, dice and the outside world while it is entered."""
+    """A context manager that records calls to clocks, random number generators and I/O."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[str, str]] = []
@@ -406,7 +411,7 @@ class Watch:
         if found is None:
             return
         if found[1] is _ADDRESS and (
-            # A dataclass hashes its fields, the copy module remembers by id: to no visible end.
+            # Harmless: dataclasses hash their fields, and the copy module memoises by id().
             frame.f_code.co_name == "__hash__"
             or caller.partition(".")[0] in sys.stdlib_module_names
         ):
@@ -415,11 +420,11 @@ class Watch:
 
 
 _TRUSTED = ("importlib.", "logging", "linecache", "concur.values", "concur.logs")
-"""Callers whose use of clocks, files and hashes does not reach a state."""
+"""Modules whose use of clocks, files and hashes cannot affect a state."""
 
 
 def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
-    """What a C function reads besides its arguments, and what to do about it; None if nothing."""
+    """Return the name of a non-deterministic C function and advice on it; None for any other."""
     name = getattr(function, "__name__", "")
     owner = getattr(function, "__self__", None)
     module = getattr(function, "__module__", None)
@@ -449,11 +454,11 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
     return f"{shown.get(module, module)}.{name}()", _MODULES[module]
 
 
-# --- looking at values -------------------------------------------------------------------------
+# --- inspection of values -------------------------------------------------------------------------
 
 
 def picture(value: Any) -> Any:
-    """A deep copy in plain tuples, types included, that no later change of `value` can reach."""
+    """Return an immutable deep copy of `value`, including its types, for later comparison."""
     return _picture(value, 0)
 
 
@@ -487,7 +492,7 @@ def _picture(value: Any, depth: int) -> Any:
 
 
 def refuse_state(value: Any) -> str | None:
-    """Why `value` is no value that a state may hold, with what to use instead."""
+    """Return why a state may not hold `value` and what to use instead, or None if it may."""
     if value is None or isinstance(value, bool | int | str | bytes | Log):
         return None
     kind = type(value).__name__
@@ -534,7 +539,7 @@ def kind_of(command: Any) -> str:
 
 
 def _import_main(path: str) -> None:
-    """Load the parent's main script under a name that does not run it, as multiprocessing does."""
+    """Import the parent's main script without running its main block, as multiprocessing does."""
     import runpy
     import types
 

@@ -1,7 +1,7 @@
-"""First-in first-out queues: enqueue, dequeue, peek, length.
+"""A state machine of named FIFO queues: enqueue, dequeue, peek and length.
 
-There are as many queues as there are names. A queue that nothing was put into and one that has run
-empty are the same; a dequeue from either gives None, which therefore no item can be.
+Every name denotes a queue, which is initially empty. Dequeuing from an empty queue returns None, so
+None cannot be enqueued.
 """
 
 from typing import Any
@@ -21,40 +21,41 @@ from concur.machines.base import (
 from concur.values import Map
 
 NAME_LENGTH_MAX = 1024
-"""Characters of a queue's name."""
+"""Maximum characters in a queue's name."""
 
 VALUE_LENGTH_MAX = 1 << 20
-"""Characters of a str, bytes of a bytes: one message's worth, not a file's."""
+"""Maximum characters or bytes in a value. A value must fit in one message."""
 
 LENGTH_MAX = 100_000
-"""Items of one queue. A queue that is full refuses: its consumers are behind, and somebody should
-notice before memory does."""
+"""Maximum number of values in a queue. A full queue rejects enqueues, so that producers notice slow
+consumers before memory runs out.
+"""
 
 
 class Enqueue(MachineCommand, frozen=True):
-    """Put a value, anything but None, at the end -> None. Refused if the queue is full."""
+    """Append `value`, which must not be None. Returns None; rejected if the queue is full."""
 
     queue: str
     value: Scalar
 
 
 class Dequeue(MachineCommand, frozen=True):
-    """Take the oldest value -> that value, None if the queue is empty.
+    """Remove and return the oldest value, or None if the queue is empty.
 
-    Whoever loses the answer has lost the value as well: a dequeue acknowledges itself.
+    There is no separate acknowledgement, so a client that loses the reply loses the value.
     """
 
     queue: str
 
 
 class Peek(MachineCommand, frozen=True):
-    """-> the oldest value, which stays; None if the queue is empty."""
+    """Return the oldest value without removing it, or None if the queue is empty."""
 
     queue: str
 
 
 class Length(MachineCommand, frozen=True):
-    """-> how many values there are."""
+    """Return the number of values in the queue."""
 
     queue: str
 
@@ -63,10 +64,10 @@ QueueCommand = Enqueue | Dequeue | Peek | Length
 
 
 class Items(msgspec.Struct, frozen=True, array_like=True):
-    """What one queue holds: values under consecutive numbers, from `first`, the oldest.
+    """The values of one queue under consecutive indices; `first` is the index of the oldest.
 
-    Numbers go on until the queue runs empty, and begin at 0 again. Both ends are one change of a
-    map away, however long the queue is; a tuple would be copied each time.
+    Indices restart at 0 when the queue becomes empty. With a map, an operation at either end is a
+    single update, whereas a tuple would be copied each time.
     """
 
     first: int
@@ -77,7 +78,10 @@ QueueState = Map[str, Items]
 
 
 class Queue(Machine[QueueState, QueueCommand]):
-    """Named first-in first-out queues of scalars."""
+    """Named first-in first-out queues of scalars.
+
+    Its commands are `Enqueue`, `Dequeue`, `Peek` and `Length` in `concur.machines.queue`.
+    """
 
     name = "queue"
     commands = (Enqueue, Dequeue, Peek, Length)
@@ -136,7 +140,7 @@ class Queue(Machine[QueueState, QueueCommand]):
         return ("peek" if isinstance(command, Peek) else "length"), command.queue, None
 
     def command(self, f: str, key: Any, value: Any) -> QueueCommand:
-        """As `Machine.command`; a history without keys is of one queue, whose name is empty."""
+        """Return the command for an event. An event without a key refers to the queue named ""."""
         made: QueueCommand
         name = "" if key is None else key
         if type(name) is not str:
@@ -155,7 +159,7 @@ class Queue(Machine[QueueState, QueueCommand]):
         return made
 
     def completion(self, command: QueueCommand, result: Any) -> tuple[str, Any, str | None]:
-        """An enqueue that is ok repeats the value; the others have what was told."""
+        """Record the enqueued value for an enqueue, and the result for other commands."""
         if type(result) is MachineError:
             return "fail", self.event(command)[2], str(result)
         return "ok", (command.value if isinstance(command, Enqueue) else result), None

@@ -1,15 +1,15 @@
-"""The strings of Redis: what the gateway of `concur.serve.redis` replicates.
+"""The state machine behind the Redis gateway (`concur.serve.redis`): strings with expiry.
 
-Keys and values are bytes. An absent key reads as None, as in `kv`; but an empty value is a value.
-Refusals have Redis' words, which the gateway hands on.
+Keys and values are bytes. An absent key reads as None, as in `kv`, and is distinct from an empty
+value. Errors use Redis's wording, and the gateway forwards them to clients.
 
-**Time is content of the log.** No replica looks at a clock: `Tick` brings one, and lifetimes are
-counted from the last tick (`concur.machines.keyspace`). So a key that has expired has expired on
-every replica and for every client, and what they see stays linearizable however wrong the clocks
-are. Where clocks differ, a lifetime may be shorter or longer by as much, and no more.
+**Time comes from the log.** Replicas never read a clock. A `Tick` command carries the time, and
+TTLs count from the last tick (see `concur.machines.keyspace`). A key therefore expires at the same
+log position on every replica, and histories stay linearizable however wrong the clocks are. Clock
+skew can only shorten or lengthen a TTL, by at most the skew.
 
-`event` uses the words of `kv` for what kv can do (get, put, append, cas, delete), so a history of
-these can be held against either.
+`event` uses the operation names of `kv` where they apply (get, put, append, cas, delete), so a
+history of those operations can be checked against either machine.
 """
 
 import re
@@ -116,13 +116,16 @@ __all__ = [
 NOT_AN_INTEGER = "value is not an integer or out of range"
 
 _READS = frozenset(READS)
-_HEADER_BYTES_MAX = 5  # of encoded bytes
+_HEADER_BYTES_MAX = 5  # MessagePack's overhead for a bytes value
 _NONE = encode(None)
 _key = attrgetter("key")
 
 
 class Redis(Machine[Keyspace, Any]):
-    """Strings by key, which may expire."""
+    """Redis strings: byte values by key, with optional expiry.
+
+    Its commands, such as `Get`, `Set` and `Expire`, are in `concur.machines.redis`.
+    """
 
     name = "redis"
     commands = (*READS, *WRITES)
@@ -143,7 +146,7 @@ class Redis(Machine[Keyspace, Any]):
     def run_all(
         self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
     ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-        """Nothing but SET; or nothing but GET, of keys that are there and do not expire."""
+        """Handle a batch of only SETs, or only GETs of existing keys without a TTL."""
         kinds = set(map(type, commands))
         if kinds not in ({Get}, {Set}) or type(self).apply is not Redis.apply:
             return None
@@ -177,13 +180,13 @@ class Redis(Machine[Keyspace, Any]):
         return getattr(command, "key", None)
 
     def encode(self, command: Any) -> bytes:
-        """The bounds are in the types, so what cannot be decoded is out of them."""
+        """Encode `command`, then decode it to check the limits that its field types declare."""
         body = super().encode(command)
         try:
             self._decoder.decode(body)
         except msgspec.ValidationError as error:
             words, _, place = str(error).partition(" - at ")
-            at = re.match(r"`\$\[(\d+)\]", place)  # behind the tag come the fields
+            at = re.match(r"`\$\[(\d+)\]", place)  # element 0 is the tag; the fields follow
             field = f".{command.__struct_fields__[int(at[1]) - 1]}" if at else ""
             raise BadInput(f"command redis: {type(command).__name__}{field}: {words}") from None
         return body
@@ -200,7 +203,7 @@ class Redis(Machine[Keyspace, Any]):
         if MSet in set(map(type, commands)) or type(self).validate is not Redis.validate:
             super().validate_all(commands)
 
-    # --- history ---------------------------------------------------------------------------------
+    # --- history events ---------------------------------------------------------------------------
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
         kind = type(command)
@@ -239,7 +242,7 @@ class Redis(Machine[Keyspace, Any]):
             return ("ok", value, None) if result else ("fail", value, "mismatch")
         return super().completion(command, result)
 
-    # --- states ----------------------------------------------------------------------------------
+    # --- snapshots --------------------------------------------------------------------------------
 
     def snapshot(self, state: Keyspace) -> bytes:
         return image(state)
@@ -255,10 +258,10 @@ class Redis(Machine[Keyspace, Any]):
         try:
             return body[1:6] != _EXEC and self.read_only(self.recall(body))
         except BadInput:
-            return True  # it has an error for a result and changes nothing
+            return True  # a malformed command gets an error result and changes nothing
 
     def _named(self, body: bytes) -> int:
-        """How many keys a command names, at least 1."""
+        """Return the number of keys that a command counts toward the limit of a transaction."""
         try:
             command = self.recall(body)
         except BadInput:
@@ -289,8 +292,8 @@ class Redis(Machine[Keyspace, Any]):
 _WORDS: dict[Any, str] = {Set: "put", Delete: "delete-all"}
 _KINDS = {_WORDS.get(kind) or str(kind.__struct_config__.tag): kind for kind in Redis.commands}
 _KINDS["delete"] = Delete
-_EXEC = b"\xa4exec"  # its tag, as it stands in a body behind the header of the array
-_WALKS = (b"\xa9keys", b"\xa4scan")  # the beginnings of keys-like and scan
+_EXEC = b"\xa4exec"  # the encoded tag, which follows the one-byte array header of a body
+_WALKS = (b"\xa9keys", b"\xa4scan")  # the first bytes of the tags "keys-like" and "scan"
 _TOO_COSTLY = "it takes too long to compare so many bytes of keys with this pattern"
 _TOO_LONG = f"the reply would be longer than {REPLY_LENGTH_MAX} bytes"
 
@@ -299,7 +302,7 @@ def _frozen(value: Any) -> Any:
     return tuple(value) if isinstance(value, list) else value
 
 
-# --- what the commands do -------------------------------------------------------------------------
+# --- command implementations ----------------------------------------------------------------------
 
 
 def _mget(state: Keyspace, c: MGet) -> tuple[Keyspace, Any]:
@@ -433,13 +436,13 @@ def _tick(state: Keyspace, c: Tick) -> tuple[Keyspace, Any]:
 
 
 def _rebind(state: Keyspace, key: bytes, value: bytes) -> Keyspace:
-    """With another value, that expires when the old one would have."""
+    """Replace the value of `key` and keep its expiry time, unless it has already expired."""
     at_ms = expiry_at(state, key)
     return bind(state, key, value, at_ms if at_ms is None or at_ms > state.now_ms else None)
 
 
 def _integer(value: bytes) -> int:
-    """A number as Redis writes it: without spaces, signs of plus or zeros in front."""
+    """Parse a 64-bit integer as Redis does: no spaces, plus sign or leading zeros."""
     try:
         number = int(value) if len(value) <= 20 else None
     except ValueError:

@@ -1,4 +1,4 @@
-"""The commands of the Redis machine. Their bounds are in their types, so decoding checks them."""
+"""The commands of the Redis machine. Field types declare the limits, so decoding enforces them."""
 
 from typing import Annotated, Literal
 
@@ -7,39 +7,42 @@ import msgspec
 from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
 
 LENGTH_MAX = 8 << 20
-"""Bytes of a value. A value is a message's worth: it crosses the network as a whole."""
+"""Maximum bytes in a value. A value must fit in one message."""
 
 KEY_LENGTH_MAX = 64 << 10
-"""Bytes of a key: keys are compared, sorted and matched, which should not take long."""
+"""Maximum bytes in a key, which bounds the time to compare, sort and match keys."""
 
 PATTERN_LENGTH_MAX = 1 << 10
-"""Bytes of a pattern."""
+"""Maximum bytes in a glob pattern."""
 
 MATCH_COST_MAX = 1 << 25
-"""What one command may compare with patterns (`concur.machines.globs.Glob.cost`): no more than some
-tens of milliseconds, for everything else waits as long."""
+"""Maximum pattern-matching work of one command, as counted by `concur.machines.globs.Glob.cost`.
+
+It bounds how long the command blocks all others.
+"""
 
 REPLY_LENGTH_MAX = 32 << 20
-"""Bytes of all values or keys in one result."""
+"""Maximum total bytes of the values or keys in one result."""
 
 COUNT_MAX = 1 << 16
-"""Keys or commands in one command."""
+"""Maximum number of keys in a read command, or of commands in a transaction."""
 
 WRITTEN_MAX = 10_000
-"""Keys in one command that writes, and in one transaction: every replica executes it in one go, and
-is silent meanwhile."""
+"""Maximum number of keys in a write command or a transaction. A replica executes either in one step
+and sends nothing meanwhile.
+"""
 
 KEYS_MAX = 100_000
-"""Keys in a store that `Keys` looks at: it holds everything else up, for some 100 ms."""
+"""Largest store, in keys, on which `KeysLike` runs. It blocks all other commands while it does."""
 
 TIME_MAX = 1 << 61
-"""Milliseconds, of a time since 1970 and of a lifetime: their sum still fits 64 bits."""
+"""Maximum Unix time or TTL in milliseconds. The sum of the two still fits in 64 bits."""
 
 WALKS_MAX = 16
-"""KEYS and SCAN in one transaction."""
+"""Maximum number of KEYS and SCAN commands in one transaction."""
 
 NOW_MAX = 1 << 43
-"""The latest time that a clock may show, in ms since 1970: the year 2248."""
+"""Latest time that a `Tick` may carry, in Unix milliseconds: the year 2248."""
 
 Bytes = Annotated[bytes, msgspec.Meta(max_length=LENGTH_MAX)]
 Key = Annotated[bytes, msgspec.Meta(max_length=KEY_LENGTH_MAX)]
@@ -56,46 +59,49 @@ class Command(MachineCommand, frozen=True, gc=False):
     pass
 
 
-# --- commands that read -------------------------------------------------------------------------
+# --- read commands --------------------------------------------------------------------------------
 
 
 class Get(Command, frozen=True):
-    """-> the value, None if absent."""
+    """GET: return the value of `key`, or None if it is absent."""
 
     key: Key
 
 
 class MGet(Command, frozen=True):
-    """-> a value or None for each key."""
+    """MGET: return the value, or None, for each of `keys`."""
 
     keys: Keys
 
 
 class Exists(Command, frozen=True):
-    """-> how many of them are there; one that comes twice counts twice."""
+    """EXISTS: return how many of `keys` exist. A repeated key counts each time."""
 
     keys: Keys
 
 
 class StrLen(Command, frozen=True):
-    """-> bytes of the value, 0 if absent."""
+    """STRLEN: return the length in bytes of the value of `key`, or 0 if it is absent."""
 
     key: Key
 
 
 class ExpireTime(Command, frozen=True):
-    """-> when it expires, in ms since 1970; -1 if never, -2 if absent."""
+    """PEXPIRETIME: return when `key` expires, in Unix ms; -1 if it has no TTL, -2 if absent."""
 
     key: Key
 
 
 class DbSize(Command, frozen=True):
-    """-> how many keys there are; with those that have expired and wait to be swept."""
+    """DBSIZE: return the number of keys, including expired keys that have not been swept yet."""
 
 
 class Scan(Command, frozen=True):
-    """-> (where to go on, keys ...): keys that match, of about `count` looked at, or fewer if the
-    pattern takes long; ends with 0."""
+    """SCAN: return `(next_cursor, *keys)` for the keys from `cursor` on that fit the glob `match`.
+
+    It examines about `count` keys, or fewer if the pattern is expensive. A scan starts with cursor
+    0 and is complete when the next cursor is 0.
+    """
 
     cursor: Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
     match: Pattern = b"*"
@@ -103,26 +109,38 @@ class Scan(Command, frozen=True):
 
 
 class KeysLike(Command, frozen=True):
-    """-> all keys that match, in order."""
+    """KEYS: return all keys that fit the glob `match`, sorted."""
 
     match: Pattern
 
 
-# --- commands that write ------------------------------------------------------------------------
+# --- write commands -------------------------------------------------------------------------------
 
 
 class Set(Command, frozen=True):
-    """Bind the key to the value, for ever -> None."""
+    """SET without options: set `key` to `value` and clear any TTL. Returns None."""
 
     key: Key
     value: Bytes
 
 
 class SetWith(Command, frozen=True):
-    """Bind unless `only` forbids it: "nx" if there is a value, "xx" if there is none.
+    """SET with options. Returns whether the key was set, or its previous value with `get`.
 
-    It expires at `at_ms`, or after `ttl_ms`, or with `keep_ttl` when it would have, or never.
-    -> with `get` the value before, else whether it was bound.
+    Parameters
+    ----------
+    key, value : bytes
+        The key and its new value.
+    only : {"", "nx", "xx"}, default ""
+        Set the key only if it is absent ("nx"), or only if it exists ("xx").
+    at_ms : int, optional
+        Expire the key at this Unix time in milliseconds. By default it never expires.
+    ttl_ms : int, optional
+        Expire the key this many milliseconds after the last `Tick`. Overrides `at_ms`.
+    keep_ttl : bool, default False
+        Keep the expiry time of an existing key.
+    get : bool, default False
+        Return the previous value, or None if the key was absent.
     """
 
     key: Key
@@ -135,9 +153,9 @@ class SetWith(Command, frozen=True):
 
 
 class MSet(Command, frozen=True):
-    """Bind keys to values, which alternate; with `absent` only if none of the keys is there.
+    """MSET: set the keys in `pairs`, where keys and values alternate. Returns whether it did.
 
-    -> whether they were bound.
+    With `absent` (MSETNX), nothing is set if any of the keys exists.
     """
 
     pairs: Pairs
@@ -145,34 +163,36 @@ class MSet(Command, frozen=True):
 
 
 class Delete(Command, frozen=True):
-    """-> how many of them were there."""
+    """DEL: delete `keys`, and return how many of them existed."""
 
     keys: Written
 
 
 class GetDelete(Command, frozen=True):
-    """-> the value, which is there no more."""
+    """GETDEL: delete `key`, and return its value or None."""
 
     key: Key
 
 
 class IncrBy(Command, frozen=True):
-    """Add to a number in decimal; an absent one is 0 -> the sum."""
+    """INCRBY: add `by` to the decimal integer at `key` (0 if absent), and return the sum."""
 
     key: Key
     by: Number
 
 
 class Append(Command, frozen=True):
-    """-> bytes of the value, which is longer now."""
+    """APPEND: append `value` to the value of `key`, and return the new length in bytes."""
 
     key: Key
     value: Bytes
 
 
 class Cas(Command, frozen=True):
-    """Bind to `new` if the value is `old` -> whether it was. None is absence: an `old` of None
-    creates, a `new` of None deletes. The time to expire stays."""
+    """Set `key` to `new` if its value is `old`, keeping its TTL. Returns whether it did.
+
+    None means absent: `old=None` creates the key, and `new=None` deletes it.
+    """
 
     key: Key
     old: Bytes | None
@@ -180,11 +200,20 @@ class Cas(Command, frozen=True):
 
 
 class Expire(Command, frozen=True):
-    """Let it expire at `at_ms`, or after `ttl_ms`, or never if both are None.
+    """PEXPIRE, PEXPIREAT or PERSIST: set or clear a TTL. Returns whether it did.
 
-    `only`: "nx" if it does not expire yet, "xx" if it does, "gt" if later than it would have, "lt"
-    if earlier, "xx-lt" if it does and earlier.
-    -> whether that changed something.
+    Parameters
+    ----------
+    key : bytes
+        The key.
+    at_ms : int, optional
+        Expire the key at this Unix time in milliseconds.
+    ttl_ms : int, optional
+        Expire the key this many milliseconds after the last `Tick`. Overrides `at_ms`. If both are
+        None, the TTL is cleared.
+    only : {"", "nx", "xx", "gt", "lt", "xx-lt"}, default ""
+        Act only if the key has no TTL ("nx"), has one ("xx"), would now expire later ("gt") or
+        earlier ("lt"), or has a TTL and would now expire earlier ("xx-lt").
     """
 
     key: Key
@@ -194,17 +223,17 @@ class Expire(Command, frozen=True):
 
 
 class FlushAll(Command, frozen=True):
-    """Delete everything -> None."""
+    """FLUSHALL: delete all keys. Returns None."""
 
 
 class Tick(Command, frozen=True):
-    """It is so late now -> None."""
+    """Advance the machine's time to `now_ms` (Unix ms) and sweep expired keys. Returns None."""
 
     now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
 
 
 class Exec(Command, frozen=True):
-    """Execute encoded commands in a row, with nothing between -> the encoded result of each."""
+    """EXEC: run the encoded commands `bodies` atomically, and return their encoded results."""
 
     bodies: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=COUNT_MAX)]
 

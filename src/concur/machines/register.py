@@ -1,4 +1,4 @@
-"""One register: read, write, compare-and-set. The object of most of the theory."""
+"""A single-register state machine: read, write and compare-and-set."""
 
 from typing import Any
 
@@ -13,21 +13,21 @@ from concur.machines.base import (
 )
 
 VALUE_LENGTH_MAX = 1 << 20
-"""Characters of a str, bytes of a bytes: one message's worth, not a file's."""
+"""Maximum characters or bytes in a value. A value must fit in one message."""
 
 
 class Read(MachineCommand, frozen=True):
-    """-> the value, None at first."""
+    """Return the value, which is initially None."""
 
 
 class Write(MachineCommand, frozen=True):
-    """-> None."""
+    """Set the register to `value`. Returns None."""
 
     value: Scalar
 
 
 class Cas(MachineCommand, frozen=True):
-    """Set to `new` if the value is `old`, in type too -> whether it was."""
+    """Write `new` if the value equals `old` and has the same type. Returns whether it did."""
 
     old: Scalar
     new: Scalar
@@ -37,7 +37,10 @@ RegisterCommand = Read | Write | Cas
 
 
 class Register(Machine[Scalar, RegisterCommand]):
-    """One value that is read, written, and compared and set."""
+    """A single value with read, write and compare-and-set.
+
+    Its commands are `Read`, `Write` and `Cas` in `concur.machines.register`.
+    """
 
     name = "register"
     commands = (Read, Write, Cas)

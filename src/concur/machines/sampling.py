@@ -1,7 +1,7 @@
-"""Commands of any machine, drawn from the declared types of their fields.
+"""Generate random commands for any machine from the declared types of their fields.
 
-Drawn so that they meet: few names, small numbers, and now and then something odd (an empty or a
-non-ASCII string, a large integer).
+Values come from small pools of names and numbers, so that commands often access the same data. The
+pools include edge cases: an empty string, a non-ASCII string and large integers.
 """
 
 from collections.abc import Callable, Iterator
@@ -21,25 +21,25 @@ WORDS = (
 INTS = (0, 1, 2, 3, 4, 5, 1, 2, 3, 1, 7, 10, -1, 100, 1 << 20, 1 << 40)
 
 TRIES_MAX = 100
-"""Draws for one command before a machine that refuses them all is reported."""
+"""Attempts to generate one valid command before giving up."""
 
 Draw = Callable[[Stream], Any]
 
 
 class Sampler:
-    """Draws commands of `machine`. Raises BadInput for a field type it cannot draw."""
+    """Generates random commands for `machine`. Raises BadInput for an unsupported field type."""
 
     def __init__(self, machine: Machine[Any, Any]) -> None:
         self.machine = machine
         self._makers = [_struct(inspect.type_info(kind)) for kind in machine.commands]
 
     def draw(self, stream: Stream) -> Any:
-        """One command that the machine accepts."""
+        """Return a command that passes the machine's validation."""
         wrong = BadInput("")
         for _ in range(TRIES_MAX):
             try:
                 made = self._makers[stream.below(len(self._makers))](stream)
-                # Through bytes, so that it is what a replica would see.
+                # Encode and decode, to get the command as a replica would see it.
                 return self.machine.decode(msgspec.msgpack.encode(made))
             except BadInput as error:
                 wrong = error
@@ -60,7 +60,7 @@ def _struct(info: Any) -> Draw:
 
 
 def _maker(info: inspect.Type, where: str) -> Draw:
-    if isinstance(info, inspect.AnyType):  # what a Scalar is to msgspec
+    if isinstance(info, inspect.AnyType):  # `Scalar` is `Any` at run time
         scalars = inspect.StrType(), inspect.IntType(), inspect.NoneType(), inspect.BoolType()
         return _one_of([_maker(kind, where) for kind in (*scalars, inspect.BytesType())])
     if isinstance(info, inspect.NoneType):

@@ -1,6 +1,6 @@
-"""Read tables as people save them. Networks and workloads share this reader.
+"""Read tables in the formats that spreadsheets and scripts produce, for networks and workloads.
 
-`text` decodes a file into lines, `table` finds the header and the separator and splits rows, and
-`cells` interprets names, numbers and times. They raise `Malformed`, which `open_text` turns into a
-`BadInput` that names the file and the line.
+`text` decodes a file into lines, `table` finds the header and the separator and splits rows,
+`cells` interprets names and numbers, and `times` interprets times. They raise `Malformed`, which
+`open_text` turns into a `BadInput` that names the file and the line.
 """

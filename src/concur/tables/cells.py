@@ -66,8 +66,8 @@ def is_number(cell: str) -> bool:
 class Numbers:
     """Reads the numbers of one table, in plain, exponent or regional notation.
 
-    "1,234" and "1.234" have two readings. `sample`, the numeric cells of the first rows, settles
-    which mark is the decimal one. `note` is told whenever a reading may surprise.
+    "1,234" and "1.234" each have two readings. `sample`, the numeric cells of the first rows,
+    determines the decimal mark. `note` is called whenever a reading may surprise the user.
     """
 
     def __init__(self, sample: Iterable[str], separator: str, note: Callable[[str], None]) -> None:

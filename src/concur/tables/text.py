@@ -27,7 +27,7 @@ _NOT_TEXT = (
 
 
 class Malformed(Exception):
-    """What is wrong with the current line, and what was expected. `open_text` adds where."""
+    """The current line is invalid. `open_text` adds the file and the line number to the message."""
 
 
 class Text:

@@ -1,10 +1,7 @@
-"""What clients send: presets by name, files of parameters, traces, and a default for a machine.
+"""Workloads: the commands that clients send, from a preset, a parameter file or a request trace.
 
-workload("ycsb-a", keys=100)               # a preset and overrides
-workload("hot-key:conflict=0.5,rate=200")  # the same on a command line
-workload("my_load.toml")                   # preset = "ycsb-b", then overrides
-workload("my_load.properties")             # a YCSB property file
-workload("my_trace.csv:speed=2")           # a trace of requests
+`workload` builds one from a name or a path, and `default_workload` picks one for a state machine.
+docs/workloads.md describes the presets and the file formats.
 """
 
 import os
@@ -56,8 +53,8 @@ _PRESETS: dict[str, tuple[type[Workload], dict[str, Any]]] = {
     "ycsb-d": (Mix, {"reads": 0.95, "updates": 0.0, "inserts": 0.05, "keys_drawn": "latest"}),
     "ycsb-e": (Mix, {"reads": 0.0, "updates": 0.0, "inserts": 0.05, "scans": 0.95}),
     "ycsb-f": (Mix, {"reads": 0.5, "updates": 0.0, "modifies": 0.5}),
-    # Clusters 2, 14, 12, 23 and 18 of Twitter's traces; what is missing from 1 are rounding errors
-    # of the published shares and counts as gets.
+    # Clusters 2, 14, 12, 23 and 18 of Twitter's traces. Where the published shares add up to less
+    # than 1 because of rounding, the remainder counts as gets.
     "twitter-read-heavy": (Mix, _twitter(1.49, 21, 68, reads=1.0)),
     "twitter-mixed": (Mix, _twitter(1.30, 96, 414, reads=0.65, updates=0.13, deletes=0.22)),
     "twitter-write-heavy": (Mix, _twitter(0.30, 44, 1030, reads=0.2, updates=0.8)),
@@ -78,8 +75,9 @@ _PRESETS: dict[str, tuple[type[Workload], dict[str, Any]]] = {
 }
 
 PACE_S = 0.01
-"""Think time of default workloads: ten clients ask for less than 1,000 commands a second, so that a
-run of ten seconds through faults costs a second at most and still completes thousands."""
+"""Think time of the default workloads. Ten clients then send under 1,000 commands per second, so a
+ten-second run with faults is cheap to simulate and still completes thousands of commands.
+"""
 
 _DEFAULTS = {
     "kv": "mixed",
@@ -92,7 +90,7 @@ _DEFAULTS = {
 
 
 def presets() -> tuple[str, ...]:
-    """The names that `workload` knows."""
+    """Return the names of the presets that `workload` accepts."""
     return tuple(_PRESETS)
 
 
@@ -104,12 +102,33 @@ def workload(
 ) -> Workload:
     """Return a preset by name, or the workload in a file.
 
-    A file is a trace, a YCSB property file, or TOML that names a preset; its contents decide which.
-    Parameters follow a colon, as in `ycsb-a:keys=100,rate=5`, or are given as `overrides`. `on`
-    is the machine that a trace is for; by default its operations decide.
+    Parameters
+    ----------
+    name_or_path : str or path
+        A preset (see `presets`) or a file: a trace, a YCSB property file, or TOML that names a
+        preset. The contents determine the format. Parameters may follow a colon, as in
+        `ycsb-a:keys=100,rate=5` or `my_trace.csv:speed=2`.
+    on : Machine, optional
+        The machine that a trace is for. Default: inferred from the trace's operations.
+    **overrides
+        Parameters of the workload. They take precedence over the file and the text after the colon.
 
-    Whatever a file has that is ignored or defaulted is reported as an `InputWarning`. Raises
-    BadInput for an unknown name, for wrong parameters, and for a malformed or ambiguous file.
+    Raises
+    ------
+    BadInput
+        If the name is unknown, a parameter is invalid, or the file is malformed or ambiguous.
+
+    Warns
+    -----
+    InputWarning
+        For each part of a file that is ignored or filled in with a default.
+
+    Examples
+    --------
+    >>> workload("ycsb-a", keys=100).keys
+    100
+    >>> workload("hot-key:conflict=0.5,rate=200").open_loop
+    True
     """
     name, rest = _split(os.fspath(name_or_path))
     if name in _PRESETS:
@@ -136,7 +155,7 @@ def _split(spec: str) -> tuple[str, str | None]:
 
 
 def _parameters(name: str, text: str | None) -> dict[str, Any]:
-    """Parameters as they are typed; None for none."""
+    """Parse `name=value,...` into a dict of strings, which is empty if `text` is None."""
     given: dict[str, Any] = {}
     for part in text.split(",") if text is not None else ():
         parameter, equals, value = part.partition("=")
@@ -149,9 +168,18 @@ def _parameters(name: str, text: str | None) -> dict[str, Any]:
 
 
 def default_workload(machine: str | Machine[Any, Any]) -> Workload:
-    """What to exercise a machine with, in a closed loop of moderate pace (`PACE_S`).
+    """Return a closed-loop workload for a state machine, with a think time of 10 ms.
 
-    `machine` is the name of one of ours, an import path, or any machine.
+    Parameters
+    ----------
+    machine : str or Machine
+        A built-in machine's name, `package.module:Class`, or an instance. Built-in machines get a
+        preset; others get a `Drawn` workload.
+
+    Raises
+    ------
+    BadInput
+        If the machine is unknown, or commands cannot be generated for it.
     """
     if isinstance(machine, str):
         preset = _DEFAULTS.get(machine)
@@ -175,7 +203,7 @@ def _make(name: str, given: dict[str, Any]) -> Workload:
 def _clean(
     name: str, kind: type[Workload], given: dict[str, Any], fixed: tuple[str, ...] = ()
 ) -> dict[str, Any]:
-    """The parameters, converted to their types. Raises BadInput for unknown and wrong ones."""
+    """Convert parameters to their declared types. Raises BadInput for unknown or invalid ones."""
     known = [field for field in kind.__struct_fields__ if field not in ("name", *fixed)]
     for parameter in given:
         if parameter not in known:
@@ -183,7 +211,8 @@ def _clean(
                 f"workload {name}: unknown parameter {parameter!r}, expected one of "
                 f"{', '.join(known)}"
             )
-    # One at a time, so that the message can name the parameter; text is from a command line.
+    # Convert one at a time, so that an error can name the parameter. Strings may come from a
+    # command line, so they are coerced.
     types = {field.name: field.type for field in msgspec.structs.fields(kind)}
     clean = {}
     for parameter, value in given.items():
@@ -207,7 +236,7 @@ _EXPECTED: dict[Any, str] = {
     float | None: "a number",
     str: "text",
 }
-"""What types of parameters are to people."""
+"""How error messages describe each parameter type."""
 
 
 def _from_file(

@@ -26,7 +26,7 @@ from concur.workloads.tables import exponential_gaps
 
 SECOND_NS = 1_000_000_000
 KEYS_MAX = 100_000
-"""Keys of one workload: a Zipf table of so many takes a few seconds to compute, once."""
+"""Maximum number of keys in a workload. It bounds the time to compute the Zipf table."""
 
 RATE_MAX = 1e6
 RATE_TOTAL_MAX = 1e9
@@ -35,7 +35,19 @@ DURATION_S_MAX = 1e6
 
 
 class ClientScript:
-    """What one client does. Not a value: it goes forward only."""
+    """A mutable generator of one client's commands. Subclasses implement `choose`.
+
+    Parameters
+    ----------
+    workload : Workload
+        The workload, which supplies the think time or the arrival rate.
+    index : int
+        This client's index, from 0.
+    clients : int
+        The total number of clients.
+    seed : int
+        The seed of the run.
+    """
 
     __slots__ = ("_gap", "_think_ns")
 
@@ -48,34 +60,52 @@ class ClientScript:
             self._gap = exponential_gaps(stream, round(SECOND_NS / max(rate, _RATE_MIN)))
 
     def next_command(self, now_ns: int, result: bytes | None) -> tuple[int, Any] | None:
-        """The delay from `now_ns` (int nanoseconds) and the command that is due then.
+        """Return `(delay_ns, command)`, with the delay counted from `now_ns`; None when finished.
 
-        `result` is the encoded result of the client's last command if it ended with Ok, and None
-        at first, after any other outcome, and in an open loop. None in return: nothing is left.
+        `result` is the encoded result of the client's previous command if that ended with Ok. It is
+        None on the first call, after any other outcome, and in an open loop.
         """
         gap = self._gap
         return self._think_ns if gap is None else gap(), self.choose(result)
 
     def choose(self, result: bytes | None) -> Any:
-        """The next command; `result` as for `next_command`."""
+        """Return the next command. `result` is as for `next_command`."""
         raise NotImplementedError
 
 
 class Workload(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of workloads: an immutable description that pickles. Raises BadInput if it is wrong."""
+    """Base class of workloads: an immutable, picklable description of what clients send.
+
+    A subclass sets `script` to its `ClientScript` class and `machine_name` to the machine that its
+    commands are for.
+
+    Parameters
+    ----------
+    name : str
+        The name used in reports and errors.
+    think_s : float, default 0.0
+        Seconds between a reply and the client's next command, in a closed loop.
+    rate : float, optional
+        Commands per second from each client. Selects an open loop.
+    rate_total : float, optional
+        Commands per second from all clients together. Selects an open loop; excludes `rate`.
+
+    Raises
+    ------
+    BadInput
+        If a parameter is invalid.
+    """
 
     script: ClassVar[type[ClientScript]] = ClientScript
     machine_name: ClassVar[str] = "kv"
     summary: ClassVar[str] = ""
     needs_results: ClassVar[bool] = False
-    """Commands depend on results of earlier ones, which an open loop does not wait for."""
+    """Whether commands depend on earlier results, which rules out an open loop."""
 
     name: str
     think_s: float = 0.0
     rate: float | None = None
-    """Commands per second of each client, in an open loop."""
     rate_total: float | None = None
-    """Commands per second of all clients together, in an open loop. Excludes `rate`."""
 
     def __post_init__(self) -> None:
         self.require("think_s", 0 <= self.think_s <= DURATION_S_MAX, "0 or more seconds")
@@ -95,10 +125,10 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         self.check()
 
     def check(self) -> None:
-        """Raise BadInput if a parameter of a subclass is wrong."""
+        """Raise BadInput if a parameter is invalid. Subclasses override this."""
 
     def require(self, parameter: str, condition: bool, expected: str) -> None:
-        """Raise the one kind of error that workloads have, unless `condition`."""
+        """Unless `condition` holds, raise BadInput with `parameter`'s value and `expected`."""
         if not condition:
             raise BadInput(
                 f"workload {self.name}: {parameter}={getattr(self, parameter)!r}, "
@@ -111,22 +141,22 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
             self.require(parameter, getattr(self, parameter) is None, f"none: {why}")
 
     def client(self, index: int, clients: int, seed: int) -> ClientScript:
-        """The script of client `index`, from 0, of `clients`. Raises BadInput."""
+        """Return the script of client `index`. Raises BadInput unless 0 <= index < clients."""
         if not 0 <= index < clients:
             raise BadInput(f"workload {self.name}: client {index}, expected 0 to {clients - 1}")
         return self.script(self, index, clients, seed)
 
     @property
     def open_loop(self) -> bool:
-        """Commands come when they are due, whether or not earlier ones have completed."""
+        """Whether commands are sent when due, without waiting for earlier ones to complete."""
         return self.rate is not None or self.rate_total is not None
 
     def machine(self) -> Machine[Any, Any]:
-        """The machine that the commands are for."""
+        """Return the machine that the commands are for."""
         return machine(self.machine_name)
 
     def on(self, machine: Machine[Any, Any]) -> "Workload":
-        """This workload for another machine, if it can be for several; else itself, unchanged."""
+        """Return this workload adapted to `machine`, or unchanged if it supports only one."""
         return self
 
     def preload(self) -> Iterator[Any]:
@@ -153,7 +183,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         return None
 
     def describe(self) -> str:
-        """One line for people: what is done, and with which parameters."""
+        """Return a one-line description of the commands and the arrival process."""
         if self.rate_total is not None:
             loop = f"open loop, {self.rate_total:g} commands/s in total"
         elif self.rate is None:
@@ -163,7 +193,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.name}: {self.what()}; {loop}"
 
     def what(self) -> str:
-        """What is done, for `describe`."""
+        """Return the part of `describe` that covers the commands and their parameters."""
         given = [
             f"{field}={getattr(self, field)}"
             for field in self.__struct_fields__
@@ -173,10 +203,10 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Values:
-    """Makes values that are never written twice: `client.counter`, padded to `size` characters.
+    """Generates unique values of the form `client.counter`, padded to `size` characters.
 
-    Unique values let a checker tell from which write a read got its value. They are longer than
-    `size` where the number needs it: uniqueness counts more.
+    Unique values let a checker identify the write that a read observed. A value exceeds `size` if
+    uniqueness requires it.
     """
 
     __slots__ = ("_count", "_prefix", "_size")
@@ -192,7 +222,7 @@ class Values:
 
 
 class Written(Workload, frozen=True, kw_only=True):
-    """Base of workloads that write values of `value_bytes`."""
+    """Base class of workloads that write values of `value_bytes` bytes."""
 
     value_bytes: int = 16
 
@@ -210,13 +240,15 @@ class Written(Workload, frozen=True, kw_only=True):
 
 
 def decimal_exponent(value: float) -> str:
-    """An exponent as the decimal that the user typed, for exact tables."""
+    """Return an exponent as the decimal string that the user typed, so that tables are exact."""
     return repr(value)
 
 
 def threshold(share: float) -> int:
-    """`draw < threshold(share)` holds for that share of 32-bit draws; for all of them at 1, which
-    a sum of shares may miss by a rounding error."""
+    """Return the bound below which the fraction `share` of 32-bit draws falls.
+
+    A share within rounding error of 1, such as a sum of shares, covers all draws.
+    """
     return round(share * WORD) if share < 1 - 1e-9 else WORD
 
 

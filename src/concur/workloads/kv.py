@@ -1,15 +1,15 @@
-"""Workloads for the key-value store: YCSB A to F, Zipf and uniform, hot key, and the mixed one.
+"""Workloads for the key-value store: YCSB A to F, Twitter's caches, hot key, and a test mix.
 
-The YCSB mixes are those of Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (SoCC
-2010), table 2, with a record being one value. Divergences: an update writes the whole value; an
-insert takes a number that no other client takes, so that clients need not know of each other.
+The YCSB mixes follow Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (SoCC 2010),
+table 2. Divergences: a record is a single value, which an update overwrites completely; each client
+inserts from its own sequence of key numbers, so that clients need no coordination.
 
-The mixes of Twitter's caches are those of J. Yang, Y. Yue and K. V. Rashmi, "A large scale analysis
-of hundreds of in-memory cache clusters at Twitter" (OSDI 2020), with the figures that were
-published with their traces of March 2020: operations, Zipf exponent, mean sizes of keys and values.
-Divergences: every key and value has the mean size; `keys` is ours (they have millions); nothing
-expires. kv has no increment, so one is a read-modify-write, two commands; so is a pair of the
-caches' `gets` and `cas`.
+The Twitter mixes follow J. Yang, Y. Yue and K. V. Rashmi, "A large scale analysis of hundreds of
+in-memory cache clusters at Twitter" (OSDI 2020), using the statistics published with their traces
+of March 2020: operation shares, Zipf exponent, and mean key and value sizes. Divergences: every key
+and value has the mean size; there are `keys` keys instead of millions; nothing expires. An
+increment, which kv lacks, becomes a read-modify-write of two commands, and so does a pair of `gets`
+and `cas`.
 """
 
 from collections.abc import Callable, Iterator
@@ -42,17 +42,17 @@ _decode_result = KeyValue().decode_result
 
 
 KEY_BYTES_MIN = 9
-"""A letter and eight digits."""
+"""Length of an unpadded key: "k" and eight digits."""
 
 
 def key_name(number: int, key_bytes: int = KEY_BYTES_MIN) -> str:
-    """Names sort as their numbers do, so that scans mean something."""
+    """Return the key for a record number. Keys sort in numeric order, as scans require."""
     return f"k{number:08d}".ljust(key_bytes, "-")
 
 
 @lru_cache(maxsize=16)
 def _names(keys: int, scrambled: bool, key_bytes: int = KEY_BYTES_MIN) -> tuple[str, ...]:
-    """Key names by rank of popularity: shuffled, or in order. The same in every run."""
+    """Return the keys by popularity rank. The order is the same in every run, even if scrambled."""
     numbers = list(range(keys))
     if scrambled:
         numbers = Stream(0, "scrambled keys", keys).shuffled(numbers)
@@ -91,7 +91,7 @@ class MixScript(ClientScript):
         self._key_bytes = workload.key_bytes
         scrambled = workload.keys_drawn == "zipf" and workload.scrambled
         self._names = _names(workload.keys, scrambled, workload.key_bytes)
-        # The rank of the next record that this client is to write before anything else.
+        # Rank of the next record that this client must write before it starts the mix.
         self._written = index if workload.written_first else workload.keys
         reads, updates = workload.reads, workload.updates
         insert = reads + updates + workload.inserts
@@ -130,7 +130,7 @@ class MixScript(ClientScript):
 
     def _key(self) -> str:
         if self._latest:
-            # Others insert as often as this client does: that is all it knows of them.
+            # Estimate the newest key by assuming that all clients insert as often as this one.
             newest = self._keys + self._inserted * self._clients - 1
             return key_name(newest - self._rank(), self._key_bytes)
         return self._names[self._rank()]
@@ -146,14 +146,34 @@ _TWITTER = tuple(
 
 
 class Mix(Written, frozen=True, kw_only=True):
-    """Shares of reads, updates, inserts, scans, deletes, read-modify-writes; they add up to 1.
+    """A YCSB-style mix of operations on the key-value store.
 
-    `keys` records, drawn by `keys_drawn`: `zipf` with exponent `zipf` (over all keys if
-    `scrambled`, else the first are the most popular), `uniform`, or `latest`, which prefers what
-    was inserted last. A read-modify-write is a get and then a cas of what was got.
-
-    With `written_first` the clients begin with writing all records, each its share, the popular
-    ones first; a mix that only reads has nothing to read otherwise.
+    Parameters
+    ----------
+    reads, updates : float, default 0.5
+        The shares of gets and of puts to existing records.
+    inserts, scans, deletes, modifies : float, default 0.0
+        The shares of the other operations. All six shares must add up to 1. A modify is a get
+        followed by a compare-and-set of the value read, and needs a closed loop.
+    keys : int, default 1000
+        The number of records; at most 100,000.
+    key_bytes : int, default 9
+        The size of each key.
+    value_bytes : int, default 16
+        The size of each written value.
+    written_first : bool, default False
+        Clients start by writing all records between them, the most popular first, instead of
+        finding them preloaded.
+    keys_drawn : {"zipf", "uniform", "latest"}, default "zipf"
+        The key distribution. "latest" favours recently inserted records.
+    zipf : float, default 0.99
+        The exponent of the "zipf" and "latest" distributions.
+    scrambled : bool, default True
+        Scatter the popular keys of "zipf" over the key space. Otherwise they are the first keys.
+    scan_limit_max : int, default 100
+        A scan reads from 1 to this many records.
+    name, think_s, rate, rate_total
+        See `Workload`.
     """
 
     script = MixScript
@@ -260,10 +280,20 @@ class HotKeyScript(ClientScript):
 
 
 class HotKey(Written, frozen=True, kw_only=True):
-    """A share `conflict` of the commands goes to one key, the others to a key of the client's own.
+    """A workload in which commands access either one shared key or the client's private key.
 
-    What leaderless protocols are measured with (EPaxos, SOSP 2013, section 7); the papers write
-    only: `reads=0`. The default reads half the time, so that there is something to check.
+    This is the usual benchmark for leaderless protocols (EPaxos, SOSP 2013, section 7).
+
+    Parameters
+    ----------
+    conflict : float, default 0.1
+        The share of commands that access the shared key.
+    reads : float, default 0.5
+        The share of gets. The papers use `reads=0`; the default gives the checker reads to verify.
+    value_bytes : int, default 16
+        The size of each written value.
+    name, think_s, rate, rate_total
+        See `Workload`.
     """
 
     script = HotKeyScript
@@ -285,7 +315,7 @@ class MixedScript(ClientScript):
         self._stream = Stream(seed, "workload", "commands", index)
         self._values = Values(index, workload.value_bytes)
         self._names = _names(workload.keys, False)
-        self._seen: dict[str, Any] = {}  # the value by which the next cas hopes to succeed
+        self._seen: dict[str, Any] = {}  # last known value of each key, for the next cas
         self._asked: str | None = None
 
     def choose(self, result: bytes | None) -> Any:
@@ -313,10 +343,19 @@ class MixedScript(ClientScript):
 
 
 class Mixed(Written, frozen=True, kw_only=True):
-    """For testing: get, put, append, cas and delete on few keys, every written value unique.
+    """A key-value workload for testing, with few keys and unique written values.
 
-    35 per cent gets, 25 puts, 15 appends, 15 compare-and-sets of the value last seen by the client
-    (so that some succeed), 10 deletes.
+    It has 35% gets, 25% puts, 15% appends, 15% compare-and-sets and 10% deletes. A compare-and-set
+    expects the value that the client last saw, so that some succeed.
+
+    Parameters
+    ----------
+    keys : int, default 5
+        The number of keys.
+    value_bytes : int, default 16
+        The size of each written value.
+    name, think_s, rate, rate_total
+        See `Workload`.
     """
 
     script = MixedScript

@@ -1,4 +1,6 @@
-"""Workloads for the machines other than the key-value store, and for any machine at all."""
+"""Workloads for the register, counter, lock and queue machines, and a generic one for any
+machine.
+"""
 
 from typing import Any
 
@@ -36,7 +38,15 @@ class RegisterScript(ClientScript):
 
 
 class RegisterMix(Written, frozen=True, kw_only=True):
-    """50 per cent reads, 30 writes of unique values, 20 compare-and-sets of the value last seen."""
+    """A register workload: 50% reads, 30% writes and 20% compare-and-sets of the last value seen.
+
+    Parameters
+    ----------
+    value_bytes : int, default 16
+        The size of each written value. Values are unique.
+    name, think_s, rate, rate_total
+        See `Workload`.
+    """
 
     script = RegisterScript
     machine_name = "register"
@@ -60,7 +70,15 @@ class CounterScript(ClientScript):
 
 
 class CounterMix(Workload, frozen=True, kw_only=True):
-    """20 per cent reads, 40 additions, 40 fetch-and-adds, each of 1 to `amount_max`."""
+    """A counter workload: 20% reads, 40% adds and 40% fetch-and-adds.
+
+    Parameters
+    ----------
+    amount_max : int, default 3
+        Each addition has a random amount from 1 to this value.
+    name, think_s, rate, rate_total
+        See `Workload`.
+    """
 
     script = CounterScript
     machine_name = "counter"
@@ -73,7 +91,7 @@ class CounterMix(Workload, frozen=True, kw_only=True):
 
 
 class LockScript(ClientScript):
-    """Acquire until granted, release what was granted; whoever got no answer asks who holds it."""
+    """Tries to acquire the lock, then releases it. After a lost reply, queries the holder."""
 
     __slots__ = ("_asked", "_decode", "_owner", "_stream")
 
@@ -107,7 +125,15 @@ class LockScript(ClientScript):
 
 
 class LockCycle(Workload, frozen=True, kw_only=True):
-    """Every client acquires and releases one lock, and now and then asks who holds it."""
+    """A lock workload: each client acquires and releases the lock, and sometimes queries its
+    holder.
+
+    Parameters
+    ----------
+    name, think_s
+        See `Workload`. Commands depend on earlier results, so `rate` and `rate_total` are not
+        allowed.
+    """
 
     script = LockScript
     machine_name = "lock"
@@ -135,9 +161,18 @@ class QueueScript(ClientScript):
 
 
 class QueueMix(Written, frozen=True, kw_only=True):
-    """40 per cent enqueues of unique values, 48 dequeues, 8 peeks, 4 lengths, of `queues` queues.
+    """A queue workload: 40% enqueues, 48% dequeues, 8% peeks and 4% length queries.
 
-    Consumers are a little faster than producers, so queues stay short and now and then run empty.
+    Dequeues slightly outnumber enqueues, so queues stay short and are sometimes empty.
+
+    Parameters
+    ----------
+    queues : int, default 3
+        The number of queues.
+    value_bytes : int, default 16
+        The size of each enqueued value. Values are unique.
+    name, think_s, rate, rate_total
+        See `Workload`.
     """
 
     script = QueueScript
@@ -164,9 +199,16 @@ class DrawnScript(ClientScript):
 
 
 class Drawn(Workload, frozen=True, kw_only=True):
-    """For a machine that has no workload of its own: commands drawn from the types of its fields.
+    """A workload for any machine, with random commands generated from the types of their fields.
 
-    `of` is the machine, or `package.module:Class`. Slower than the others, and values repeat.
+    It is slower than the other workloads, and its values are not unique.
+
+    Parameters
+    ----------
+    of : Machine or str
+        The machine, or its path as `package.module:Class`.
+    name, think_s, rate, rate_total
+        See `Workload`.
     """
 
     script = DrawnScript

@@ -22,7 +22,7 @@ from concur.workloads.traces.reader import read_trace
 from concur.workloads.traces.recording import Recording
 
 OPERATIONS_MAX = 1_000_000
-"""Of one trace: some 200 MB of memory. A longer file is read in part, with `first`."""
+"""Maximum number of requests held in memory. Use `first` to read part of a longer trace."""
 
 SPEED_MAX = 1e9
 
@@ -57,11 +57,34 @@ class RecordedScript(ClientScript):
 
 
 class Recorded(Workload, frozen=True, kw_only=True):
-    """The requests of a trace. Raises BadInput if the file cannot be read.
+    """A workload that replays the requests of a trace file.
 
-    With times the loop is open: each request is due at its time, counted from the first. Without,
-    it is closed, in the order of the file. Recorded clients are dealt in turn to the simulated
-    clients of their region; without a client column, the requests are.
+    If the trace has times, the loop is open and each request is due at its time, counted from the
+    first. Otherwise the loop is closed and follows the order of the file. Recorded clients are
+    assigned round-robin to the simulated clients of their region. Without a client column,
+    individual requests are assigned that way.
+
+    Parameters
+    ----------
+    file : str
+        The path of the trace.
+    speed : float, default 1.0
+        The replay speed relative to the recording.
+    closed : bool, default False
+        Ignore the times and run a closed loop.
+    first : int, optional
+        Read only this many requests; at most 1,000,000.
+    of : str or Machine, optional
+        The target machine. Default: the first built-in machine that has all the operations.
+    digest : str, optional
+        The digest that the file must have. Default: computed from the file.
+    name, think_s
+        See `Workload`. `rate` and `rate_total` are not allowed.
+
+    Raises
+    ------
+    BadInput
+        If the file is unreadable or malformed, or does not match `digest`.
     """
 
     script = RecordedScript
@@ -69,15 +92,10 @@ class Recorded(Workload, frozen=True, kw_only=True):
 
     file: str
     speed: float = 1.0
-    """How many times as fast as it was recorded the trace is replayed."""
     closed: bool = False
-    """Ignore the times, and run a closed loop."""
     first: int | None = None
-    """Read only so many requests."""
     of: Any = ""
-    """A machine, or the name of one; empty for the first that knows the operations."""
     digest: str = ""
-    """Of what was read. If it is given, the file must be that one."""
 
     def check(self) -> None:
         self.require_no_rate("a file has its own times, see `speed`")

@@ -1,4 +1,4 @@
-"""What clients of the Redis machine do."""
+"""The default workload of the Redis machine."""
 
 from typing import Any
 
@@ -16,7 +16,7 @@ class RedisScript(ClientScript):
         self._values = Values(index, workload.value_bytes)
         self._decode = workload.machine().decode_result
         self._keys = workload.keys
-        self._seen: dict[bytes, Any] = {}  # the value by which the next cas hopes to succeed
+        self._seen: dict[bytes, Any] = {}  # last known value of each key, for the next cas
         self._asked: bytes | None = None
 
     def choose(self, result: bytes | None) -> Any:
@@ -44,8 +44,20 @@ class RedisScript(ClientScript):
 
 
 class RedisMix(Written, frozen=True, kw_only=True):
-    """30 per cent gets, 20 increments of counters, 15 sets, 10 appends, 15 compare-and-sets of the
-    value last seen by the client, 10 deletes."""
+    """A workload for the Redis machine, with few keys and unique written values.
+
+    It has 30% gets, 20% increments, 15% sets, 10% appends, 10% deletes, and 15% compare-and-sets of
+    the value that the client last saw.
+
+    Parameters
+    ----------
+    keys : int, default 5
+        The number of string keys. There are as many counters.
+    value_bytes : int, default 16
+        The size of each written value.
+    name, think_s, rate, rate_total
+        See `Workload`.
+    """
 
     script = RedisScript
     machine_name = "redis"

@@ -1,9 +1,8 @@
-"""Random quantities out of integer tables, the same on every platform.
+"""Zipf and exponential distributions that give identical samples on every platform.
 
-`math.log` and `**` come from the C library, whose last digit differs between systems. Here
-logarithms and powers are computed once, by the decimal module at a stated precision (`ln` and `exp`
-of a `decimal.Context` are correctly rounded by definition), and rounded down to integers. After
-that there is only integer arithmetic.
+`math.log` and `**` use the C library, whose last digit differs between systems. This module instead
+builds integer lookup tables once with `decimal`, whose `ln` and `exp` are correctly rounded by
+definition. Sampling then needs only integer arithmetic.
 """
 
 from bisect import bisect_right
@@ -15,15 +14,15 @@ from concur._internal.rng import WORD, Stream
 
 _CONTEXT = Context(prec=30, rounding=ROUND_HALF_EVEN)
 
-_BITS = 10  # of a draw choose one of the quantiles, the other 22 the number of halvings
+_BITS = 10  # low bits of a draw that select a quantile; the other 22 are coin flips
 _UNIT = 1 << 32
 
 
 @lru_cache(maxsize=32)
 def zipf_table(keys: int, exponent: str) -> tuple[int, ...]:
-    """Cumulative weights of ranks 1..keys, the weight of rank i being i ** -exponent.
+    """Return the cumulative weights of ranks 1..keys, where rank i has weight i ** -exponent.
 
-    Scaled so that the last is 2 ** 32: rank `bisect_right(table, next(stream))` (from 0) is a draw.
+    The last entry is 2 ** 32, so `bisect_right(table, next(stream))` samples a zero-based rank.
     """
     power = Decimal(exponent)
     weights = []
@@ -40,14 +39,14 @@ def zipf_table(keys: int, exponent: str) -> tuple[int, ...]:
 
 
 def zipf(stream: Stream, keys: int, exponent: str = "0.99") -> Callable[[], int]:
-    """Draws ranks from 0 (the most popular) to keys - 1."""
+    """Return a function that samples ranks from 0 (the most popular) to keys - 1."""
     table = zipf_table(keys, exponent)
     return lambda: bisect_right(table, next(stream))
 
 
 @lru_cache(maxsize=1)
 def _quantiles() -> tuple[tuple[int, ...], int]:
-    """An exponential variable of mean 1, below ln 2, at equally likely points; and ln 2 itself."""
+    """Return the quantiles of Exp(1) conditioned on being below ln 2, and ln 2, times `_UNIT`."""
     size = 1 << _BITS
     table = []
     for number in range(size):
@@ -59,10 +58,10 @@ def _quantiles() -> tuple[tuple[int, ...], int]:
 
 
 def exponential_gaps(stream: Stream, mean_ns: int) -> Callable[[], int]:
-    """Draws of an exponential distribution in nanoseconds: gaps of a Poisson process.
+    """Return a function that samples the gaps of a Poisson process, in nanoseconds.
 
-    An exponential variable is a multiple of ln 2, with as many ln 2 as a fair coin shows heads in
-    a row, plus what it is below ln 2, since it has no memory. Mean within 0.01 per cent.
+    The exponential distribution is memoryless, so a sample is k * ln 2 plus a remainder below ln 2,
+    where k is the number of consecutive heads of a fair coin. The mean is accurate to 0.01%.
     """
     table, ln2 = _quantiles()
     mask = (1 << _BITS) - 1

@@ -24,7 +24,7 @@ _KV_SYNONYMS = {
     "insert": "put",
     "del": "delete",
 }
-"""What Redis, YCSB and others call the operations of the key-value store."""
+"""The names that Redis, YCSB and others use for the operations of the key-value store."""
 
 _WRITES = ("put", "append", "write", "enqueue")
 """Operations that need a value."""
@@ -64,7 +64,7 @@ def resolve(
 
 
 def _check(found: Recording, position: int, target: Machine[Any, Any]) -> str:
-    """Return why a row is no command, or "". A text value is parsed as JSON where that helps."""
+    """Return why a row is not a valid command, or "". Text values may be parsed as JSON."""
     row = found.rows[position]
     if row.size == ABSENT and row.f in _WRITES:
         return f"{row.f} without a value, expected value or value_bytes"
@@ -84,7 +84,7 @@ def _check(found: Recording, position: int, target: Machine[Any, Any]) -> str:
 
 
 def _readings(value: Any) -> Iterator[Any]:
-    """Yield what else a value may mean: text as JSON, and 2.0, as pandas writes it, as 2."""
+    """Yield other readings of a value: text parsed as JSON, and 2.0 (from pandas) as 2."""
     if isinstance(value, str):
         try:
             value = tuples(parse_json(value, "value"))

@@ -14,10 +14,10 @@ from concur.workloads.traces.formats import Record, Source, tuples, whole
 from concur.workloads.traces.recording import ABSENT, GIVEN, Recording, Row
 
 BYTES_MAX = 256 << 20
-"""Of the values in one trace; `value_bytes` takes no memory."""
+"""Maximum total size of the values in a trace. Values generated from `value_bytes` do not count."""
 
 TIME_NS_MAX = 10**18
-"""From the first request to the last: thirty years."""
+"""Maximum time from the first request to the last: thirty years."""
 
 
 def read_trace(

@@ -1,4 +1,4 @@
-"""`Recording`: the requests of a trace in memory, and how they are dealt to simulated clients."""
+"""`Recording`: the requests of a trace in memory, and their assignment to simulated clients."""
 
 import heapq
 from array import array
@@ -29,17 +29,17 @@ class Recording:
     def __init__(self) -> None:
         self.rows: list[Row] = []
         self.times: array[int] = array("q")
-        """Of each row: nanoseconds since the first. Empty unless `timed`."""
+        """For each row, nanoseconds since the first row. Empty unless `timed`."""
         self.places: array[int] = array("L")
-        """Of each row: its index in `regions`; 0 in a trace without regions."""
+        """For each row, its index in `regions`; 0 in a trace without regions."""
         self.clients: array[int] = array("L")
-        """Of each row: the number of its client within its region, or else of the row itself."""
+        """For each row, the number of its client (or else of the row itself) within its region."""
         self.regions: list[str] = []
         self.senders: list[int] = []
-        """Of each region: how many recorded clients it has, or else how many rows."""
+        """For each region, the number of recorded clients, or else of rows."""
         self.timed = False
         self.named = False
-        """The rows name their clients."""
+        """Whether the rows name their clients."""
         self.digest = ""
         self.machine = ""
         self.notes: list[str] = []
@@ -48,8 +48,9 @@ class Recording:
     def placement(self, clients: int) -> list[int]:
         """Return the index in `regions` of each of `clients` simulated clients.
 
-        Every region gets one, and each further one goes to the region with the most recorded
-        clients (or rows) per simulated client. So as many as were recorded match one to one.
+        Every region gets one client. Each further client goes to the region with the most recorded
+        clients (or rows) per simulated client. If `clients` equals the number of recorded clients,
+        they therefore match one to one.
         """
         if clients < len(self.regions):
             raise BadInput(
