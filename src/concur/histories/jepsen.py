@@ -1,34 +1,37 @@
-"""Jepsen's smaller checkers: sets, queues, counters and unique ids, each in one pass.
+"""Jepsen's lightweight checkers for sets, queues, counters and unique ids.
 
-They ask less than linearizability, cost O(n log n) however concurrent the history is, and tell how
-much went wrong, not only whether. Each takes a History and returns a `Tally`: a Verdict with
-figures.
+They check weaker properties than linearizability, take O(n log n) however concurrent the history
+is, and count the anomalies that they find. Each takes a History and returns a `Tally`, which is a
+Verdict with counts.
 
-| checker | operations | asks |
+| checker | operations | property |
 | --- | --- | --- |
-| `set_` | add, read | does the last read hold everything that was added, and nothing else? |
-| `set_full` | add, read | ... and for each element: from when on was it always read? |
-| `queue_` | enqueue, dequeue | does every dequeued value come from an earlier enqueue? |
-| `total_queue` | enqueue, dequeue, drain | ... and does every enqueued value come out? |
-| `counter` | add, read | is every read between what was certainly and what was possibly added? |
-| `unique_ids` | generate | are all ids different? |
+| `set_` | add, read | The last read contains every added element, and no others. |
+| `set_full` | add, read | Every element, once it is known, eventually stays in all reads. |
+| `queue_` | enqueue, dequeue | Every dequeued value comes from an earlier enqueue. |
+| `total_queue` | enqueue, dequeue, drain | Exactly the enqueued values are dequeued. |
+| `counter` | add, read | Every read lies between the certain and the possible total. |
+| `unique_ids` | generate | All ids are distinct. |
 
-Keys name independent sets, queues and counters. The questions are those of `jepsen.checker`; the
-code is not. These answers differ on purpose: here the order is that of time, not of the file, equal
-times are concurrent (but of one process), and what failed certainly did not happen.
+Each key is an independent set, queue or counter. The properties are those of `jepsen.checker`; the
+code is independent. Here events are ordered by time rather than by their place in the file, events
+at equal times are concurrent (except within a process), and a failed operation did not take effect.
+The results deliberately differ from Jepsen's in these cases:
 
-* An add or enqueue that failed is no attempt: its value is unexpected if it is read or dequeued.
-* `set_`: the last read is the last to return; an add is lost only if it returned before that was
-  called. Jepsen: the last one in the file; any acknowledged add.
-* `set_full`: an element is not lost by a read that misses it, called before one that has it had
-  returned; it is stable (and stale, if it was known). Jepsen compares their calls: if the one that
-  misses it was called last, it is lost if it was known before, else never read.
-* `set_full`: elements that nobody added are unexpected and make it invalid. Jepsen ignores them.
-  Of a read that has an element twice it says the same, but some of its versions find none.
-* `total_queue`: a value that never came out is lost only if the queue was seen empty after it was
-  enqueued and no dequeue without an outcome can have taken it; else it is *left*. Jepsen: lost.
-* `total_queue`: a drain without an outcome may have taken anything. Jepsen throws.
-* `counter`: amounts may be negative. Jepsen refuses them.
+* A failed add or enqueue is not an attempt: its value is unexpected if it is read or dequeued.
+* `set_`: the last read is the last to return, and an add is lost only if it returned before that
+  read was called. Jepsen takes the last read in the file, and any acknowledged add.
+* `set_full`: a read that misses an element does not make it lost if it was called before a read
+  that contains the element returned. The element is stable (and stale, if it was known). Jepsen
+  compares the two calls: if the read that misses it was called last, the element is lost if it was
+  known before, and otherwise never read.
+* `set_full`: elements that were never added are unexpected and make the history invalid. Jepsen
+  ignores them. Both reject a read that contains an element twice, but some versions of Jepsen fail
+  to detect it.
+* `total_queue`: a value that was never dequeued is lost only if the queue was seen empty after its
+  enqueue and no pending dequeue can have taken it. Otherwise it is *left*. Jepsen calls it lost.
+* `total_queue`: a pending drain may have taken any values. Jepsen throws an exception.
+* `counter`: amounts may be negative. Jepsen rejects them.
 """
 
 from collections import Counter
@@ -47,11 +50,11 @@ from concur.histories.linearizability.timeline import loose
 from concur.histories.verdict import Valid, Verdict
 
 SHOWN_MAX = 8
-"""How many elements or reads an anomaly lists; the figures count all."""
+"""The most elements or reads that an anomaly lists. The counts include all of them."""
 
 
 class Tally(Verdict, frozen=True, kw_only=True):
-    """A verdict with `figures`: counts, and for `set_full` latencies in nanoseconds."""
+    """A Verdict with `figures`: counts by name and, for `set_full`, latencies in nanoseconds."""
 
     figures: dict[str, int]
 
@@ -61,7 +64,7 @@ class Tally(Verdict, frozen=True, kw_only=True):
 
 
 class _Judge:
-    """Collects what is wrong, and makes the verdict."""
+    """Validates the operation names, collects anomalies, and builds the Tally."""
 
     def __init__(self, history: History, name: str, known: Iterable[str]) -> None:
         self.started = perf_counter()
@@ -77,7 +80,9 @@ class _Judge:
         self.anomaly: list[str] = []
 
     def complain(self, what: str, operations: Sequence[Operation], but: str = "") -> None:
-        """`operations` show what is wrong, one each."""
+        """Record an anomaly, with one operation for each occurrence. Do nothing if there is
+        none.
+        """
         if not operations:
             return
         self.anomaly.append(f"{what} ({len(operations)}{but}):")
@@ -86,7 +91,9 @@ class _Judge:
             self.anomaly.append(f"  and {len(operations) - SHOWN_MAX} more")
 
     def tally(self, reason: str, unknown: str, figures: dict[str, int]) -> Tally:
-        """Broken if there was a complaint; else unknown, if that says why; else `reason` holds."""
+        """Return the verdict: invalid after an anomaly, else unknown if `unknown` gives a
+        reason.
+        """
         valid: Valid = True
         if self.anomaly:
             valid, reason = False, self.anomaly[0].rstrip(":")
@@ -121,11 +128,24 @@ def _elements(read: Operation) -> tuple[Any, ...]:
 
 
 def set_(history: History) -> Tally:
-    """Adds, and a last read. Valid if it holds all that was added before, and nothing else.
+    """Check that the last read contains every element added before it, and no others.
 
-    "unknown" if a set was never read. Figures: `attempts`, `acknowledged`, `ok` (read, and somebody
-    tried to add it), `lost`, `unexpected`, `recovered` (read, although its add had no outcome).
-    Raises BadInput for other operations, or a read that is no list.
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations.
+
+    Returns
+    -------
+    Tally
+        "unknown" if a set was never read. The figures are `attempts`, `acknowledged`, `ok` (read,
+        and its add did not fail), `lost`, `unexpected` and `recovered` (read, although its add is
+        pending).
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or a read whose result is not a list.
     """
     judge = _Judge(history, "set", ("add", "read"))
     figures = Counter[str]()
@@ -163,15 +183,33 @@ def set_(history: History) -> Tally:
 
 
 def set_full(history: History, linearizable: bool = False) -> Tally:
-    """Adds and reads at any time; every element has its own story.
+    """Check every element of a set against all reads.
 
-    An element is *known* once its add or a read that has it returned, whichever was first. It is
-    *lost* if a read that was called after it was known, and after all reads that have it had
-    returned, does not have it; *stable* if it is not lost and was read; else *never read*. A stable
-    element is *stale* if a read misses it that was called after it was known. Valid unless an
-    element is lost, unexpected, or twice in one read, or, with `linearizable`, stale; "unknown" if
-    no element is stable. Figures also have `stale_ns_p50` and `stale_ns_max`: how long after it was
-    known the last read was called that missed it, over the stable elements.
+    An element is *known* once its add, or a read that contains it, has returned. It is *lost* if it
+    is missing from a read that was called after it was known and after all reads that contain it
+    had returned. Otherwise it is *stable* if it was read, and *never read* if not. A stable element
+    is *stale* if it is missing from a read that was called after it was known.
+
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations.
+    linearizable : bool, default False
+        Whether a stale element makes the history invalid.
+
+    Returns
+    -------
+    Tally
+        Invalid if an element is lost, was never added, or appears twice in one read. "unknown" if
+        no element is stable. The figures are `attempts`, `stable`, `lost`, `never_read`, `stale`,
+        `unexpected`, `duplicated`, `stale_ns_p50` and `stale_ns_max`. The last two are taken over
+        the stable elements, and measure the time from when an element was known to the call of the
+        last read that missed it.
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or a read whose result is not a list.
     """
     judge = _Judge(history, "set-full", ("add", "read"))
     figures = Counter[str]()
@@ -212,13 +250,13 @@ Moment = tuple[int, int]  # rank, and time in nanoseconds
 
 
 class _Stories:
-    """For each element of one set: when it was known, and which reads have it or miss it."""
+    """For each element of one set: when it became known, and which reads contain or miss it."""
 
     def __init__(self, operations: Iterable[Operation]) -> None:
         self.added: dict[Any, Operation] = {}
         self.known: dict[Any, Moment] = {}
-        self.last_seen: dict[Any, Moment] = {}  # the latest return of a read that has it
-        self.reads: list[tuple[Moment, set[Any]]] = []  # calls and elements, the latest first
+        self.last_seen: dict[Any, Moment] = {}  # the latest return of a read that contains it
+        self.reads: list[tuple[Moment, set[Any]]] = []  # (call, elements), latest first
         self.unexpected: list[Operation] = []
         self.duplicated: list[Operation] = []
         reads: list[tuple[Operation, Moment, set[Any]]] = []
@@ -244,8 +282,7 @@ class _Stories:
         self.reads.sort(key=lambda read: read[0], reverse=True)
 
     def outcome(self, name: Any) -> tuple[str, int | None]:
-        """And, if it is stable but stale, how long after it was known the last read was called
-        that misses it."""
+        """Classify an element. If it is stale, also return its staleness in nanoseconds."""
         missed = next((called for called, held in self.reads if name not in held), None)
         known, seen = self.known.get(name), self.last_seen.get(name)
         if known is not None and missed is not None and missed > known:
@@ -256,10 +293,25 @@ class _Stories:
 
 
 def queue_(history: History) -> Tally:
-    """Every dequeued value was enqueued, by a call that came before, and not dequeued too often.
+    """Check that every dequeue can be matched with its own enqueue, called before it returned.
 
-    Order does not matter. An enqueue counts from its call on unless it failed. Figures: `enqueues`,
-    `dequeues`, `unexpected`, `left` (possible values that were not dequeued in the end).
+    FIFO order is not checked. An enqueue counts from its call onwards, unless it failed.
+
+    Parameters
+    ----------
+    history : History
+        `enqueue` and `dequeue` operations.
+
+    Returns
+    -------
+    Tally
+        The figures are `enqueues`, `dequeues`, `unexpected` and `left` (values that may have been
+        enqueued and were not dequeued).
+
+    Raises
+    ------
+    BadInput
+        For any other operation.
     """
     judge = _Judge(history, "queue", ("enqueue", "dequeue"))
     figures = Counter[str]()
@@ -288,12 +340,27 @@ def queue_(history: History) -> Tally:
 
 
 def total_queue(history: History, exactly_once: bool = False) -> Tally:
-    """What goes in comes out. A `drain` gives the list of all that it took.
+    """Check that every enqueued value is dequeued, and that no other value is.
 
-    Valid if no value is lost, and none comes out that nobody put in; with `exactly_once` also none
-    more often than it was put in. "unknown" if values are left of which nobody can say whether they
-    are still inside, or were taken by a dequeue without an outcome. Figures: `attempts`,
-    `acknowledged`, `ok`, `lost`, `left`, `unexpected`, `duplicated`, `recovered`.
+    Parameters
+    ----------
+    history : History
+        `enqueue`, `dequeue` and `drain` operations. A `drain` returns the list of values that it
+        took.
+    exactly_once : bool, default False
+        Whether a value that is dequeued more often than it was enqueued makes the history invalid.
+
+    Returns
+    -------
+    Tally
+        "unknown" if values are left that may still be in the queue, or may have been taken by a
+        pending dequeue. The figures are `attempts`, `acknowledged`, `ok`, `lost`, `left`,
+        `unexpected`, `duplicated` and `recovered`.
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or a drain whose result is not a list.
     """
     judge = _Judge(history, "total-queue", ("enqueue", "dequeue", "drain"))
     figures = Counter[str]()
@@ -330,7 +397,7 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
             for returned, op in sorted(puts[name], key=lambda put: put[0])[:count]
             if returned < seen_empty
         ]
-        # A dequeue without an outcome takes one value at most: the others are lost for certain.
+        # A pending dequeue takes at most one value, so any further values are certainly lost.
         lost = gone if len(gone) > takers else []
         but = f", of which open dequeues may have taken {takers}" if takers else ""
         judge.complain("values were enqueued and never came out", lost, but)
@@ -356,12 +423,29 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
 
 
 def counter(history: History, initial: int = 0) -> Tally:
-    """Every read lies between the least and the most that the counter can have been then.
+    """Check that every read lies between the counter's lowest and highest possible total.
 
-    An add counts for certain if it returned before the read was called, and possibly if it was
-    called before the read returned; negative amounts pull the other way. Necessary for
-    linearizability, not sufficient. Figures: `adds`, `reads`, `errors`, `error_max` (how far the
-    worst read is off).
+    An add certainly counts if it returned before the read was called, and may count if it was
+    called before the read returned. An uncertain negative amount lowers the lower bound. This
+    condition is necessary for linearizability, but not sufficient.
+
+    Parameters
+    ----------
+    history : History
+        `add` and `read` operations.
+    initial : int, default 0
+        The total before any operation.
+
+    Returns
+    -------
+    Tally
+        The figures are `adds`, `reads`, `errors` and `error_max` (the largest distance of a read
+        from its bounds).
+
+    Raises
+    ------
+    BadInput
+        For any other operation, or an amount or result that is not an integer.
     """
     judge = _Judge(history, "counter", ("add", "read"))
     figures = Counter[str]()
@@ -379,8 +463,8 @@ def counter(history: History, initial: int = 0) -> Tally:
             events.append((timeline.calls[i], i, False))
             if op.return_ns is not None:
                 events.append((timeline.returns[i], i, True))
-        certain = initial  # what the adds that returned come to
-        open_adds = {False: 0, True: 0}  # what those come to that did not return, by sign
+        certain = initial  # the total after the adds that have returned
+        open_adds = {False: 0, True: 0}  # sums of the open adds, keyed by whether they are positive
         at_call: dict[int, tuple[int, int]] = {}
         wrong = []
         for _, i, returns in sorted(events):
@@ -399,7 +483,7 @@ def counter(history: History, initial: int = 0) -> Tally:
             else:
                 open_adds[op.value > 0] -= op.value
                 certain += op.value
-                for read, (low, high) in at_call.items():  # possible for those, not certain
+                for read, (low, high) in at_call.items():  # for open reads this add stays uncertain
                     at_call[read] = low + min(op.value, 0), high + max(op.value, 0)
         figures["adds"] += sum(op.f == "add" for op in operations)
         figures["errors"] += len(wrong)
@@ -414,9 +498,23 @@ def counter(history: History, initial: int = 0) -> Tally:
 
 
 def unique_ids(history: History) -> Tally:
-    """All ids that `generate` gave are different.
+    """Check that all generated ids are distinct.
 
-    Figures: `attempts`, `acknowledged`, `duplicated` (ids that were given more than once).
+    Parameters
+    ----------
+    history : History
+        `generate` operations.
+
+    Returns
+    -------
+    Tally
+        The figures are `attempts`, `acknowledged` and `duplicated` (ids that were returned more
+        than once).
+
+    Raises
+    ------
+    BadInput
+        For any other operation.
     """
     judge = _Judge(history, "unique-ids", ("generate",))
     given: dict[Any, list[Operation]] = {}
@@ -445,15 +543,17 @@ CHECKERS: dict[str, Callable[[History], Tally]] = {
     "counter": counter,
     "unique-ids": unique_ids,
 }
-"""By the names that `concur check --checker` has for them."""
+"""The checkers by the names that `concur check --checker` accepts."""
 
 
-# --- small things ------------------------------------------------------------------------------
+# --- helpers --------------------------------------------------------------------------------------
 
 
 def _moments(operations: Iterable[Operation]) -> Iterator[tuple[Operation, Moment, Moment]]:
-    """Each operation that may have happened or saw a queue empty, its call and its return: of two
-    moments the smaller was first, if their order is known."""
+    """Yield (operation, call, return) for each one that may have happened or saw an empty queue.
+
+    If the order of two moments is known, the earlier one compares smaller.
+    """
     kept = [op for op in operations if op.type != "fail" or _saw_empty(op)]
     timeline = loose(kept)
     for op, call, end in zip(kept, timeline.calls, timeline.returns, strict=True):
@@ -471,7 +571,7 @@ def _ended_before(op: Operation, other: Operation) -> bool:
 
 
 def _once(operations: Iterable[Operation]) -> list[Operation]:
-    """One operation for each value."""
+    """Return one operation for each distinct value."""
     return list({identity(op.value): op for op in operations}.values())
 
 

@@ -1,9 +1,9 @@
-"""Models: what operations should be those of, whoever's database they were recorded from.
+"""Sequential specifications (models) for checking histories recorded from any database.
 
-`model("queue")` gives one by name, `model("kv", initial="")` one that starts from another value. A
-model is a `concur.histories.Specification` and goes into `check`. Where Concur has a machine for
-it, the model is that machine; the others are made here. `Nondeterministic` is the base of your own
-models in which an operation may lead to several states.
+`model("queue")` returns a model by name, and `model("kv", initial="")` one with a different initial
+value. A model is a `concur.histories.Specification` and can be passed to `check`. Where Concur has
+a matching state machine, the model extends that machine. Subclass `Nondeterministic` to write a
+model in which an operation may lead to several states.
 """
 
 import importlib
@@ -71,12 +71,33 @@ MODELS: dict[str, type[Model]] = {
 
 
 def model(name: str, *, initial: Any = UNSET, failed_cas: str = DROPPED) -> Specification:
-    """The model of that name, or the one of your own at `package.module:Class` (or `:instance`).
+    """Return a built-in model by name, or load a user-defined one.
 
-    `initial` is the value before any operation. `failed_cas`: what a failed compare-and-set says,
-    nothing ("dropped"; one whose error is `mismatch` says it all the same) or that the value was
-    another ("evidence"). Raises BadInput for an unknown name, an initial value of the wrong type,
-    and a `failed_cas` that the model does not have.
+    Parameters
+    ----------
+    name : str
+        A key of `MODELS`, "lin-kv" (an alias of "kv"), `package.module:Class` or
+        `package.module:instance`.
+    initial : optional
+        The value before any operation. Default: the model's own. For built-in models only.
+    failed_cas : {"dropped", "evidence"}, default "dropped"
+        How to treat a failed compare-and-set. "evidence" takes it to show that the value differed
+        from `old`. "dropped" ignores it, unless its error is `mismatch`. For built-in models only.
+
+    Returns
+    -------
+    Specification
+
+    Raises
+    ------
+    BadInput
+        If the name is unknown, the initial value has the wrong type, or the model does not support
+        the given `failed_cas`.
+
+    Examples
+    --------
+    >>> model("register", initial=0)
+    <model register, initially 0>
     """
     kind = KvModel if name == "lin-kv" else MODELS.get(name)
     if kind is not None:
@@ -91,7 +112,7 @@ def model(name: str, *, initial: Any = UNSET, failed_cas: str = DROPPED) -> Spec
 
 
 def _own(path: str) -> Specification | None:
-    """A Nondeterministic or Model at that path; None lets `load` look and complain."""
+    """Import the Nondeterministic or Model at `path`. Return None to leave the path to `load`."""
     module, _, attribute = path.partition(":")
     try:
         found: Any = importlib.import_module(module)

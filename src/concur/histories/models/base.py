@@ -1,7 +1,8 @@
-"""What the models of `concur.histories.models` share: an initial value, and how to read tools.
+"""The base class of the built-in models, and helpers for the values that histories hold.
 
-A model is a machine, taken as the specification of somebody else's object. So it may start from
-another value than our machines do, and `admit` puts what tools record into its words.
+A model is a state machine used as the specification of another system's object. Unlike Concur's own
+machines, it has a configurable initial value, and its `admit` normalises the different ways in
+which tools record an operation.
 """
 
 from typing import Any, ClassVar
@@ -25,27 +26,43 @@ class Unset:
 
 
 UNSET: Any = Unset()
-"""No initial value was named: the model's own is meant. (None is a value.)"""
+"""Selects the model's default initial value. None cannot serve, because it is a valid value."""
 
 DROPPED, EVIDENCE = "dropped", "evidence"
 FAILED_CAS = (DROPPED, EVIDENCE)
 
 LENGTH_MAX = 1 << 20
-"""Characters of a str, bytes of a bytes, values of an initial collection."""
+"""The maximum length of an initial str, bytes or collection."""
 
 
 class Model(Machine[Any, Any]):
-    """Base of the models. Put it before the machine that a model extends."""
+    """The base class of the built-in models. List it before the machine that a model extends.
+
+    Parameters
+    ----------
+    initial : optional
+        The value before any operation. Default: `starts`.
+    failed_cas : {"dropped", "evidence"}, default "dropped"
+        Whether a failed compare-and-set is ignored, or shows that the value differed from `old`.
+        One with the error `mismatch` always shows this.
+
+    Raises
+    ------
+    BadInput
+        If `initial` has the wrong type, or `failed_cas` is unknown or is "evidence" for a model
+        without compare-and-set.
+    """
 
     keyed: ClassVar[bool] = False
-    """Whether keys are its own affair even in a history in which no operation has just one."""
+    """Whether one state covers all keys, even if no operation in a history has a single key."""
     words: ClassVar[tuple[str, ...]] = ()
-    """Operations whose events `admit` puts into other words."""
+    """The names of the operations whose events `admit` normalises."""
     starts: ClassVar[Any] = None
-    """The initial value if none is named."""
+    """The default initial value."""
     blind: ClassVar[tuple[str, ...]] = ()
-    """Operations that return nothing. What tools record as the `ok` of such a one, be it null or
-    what was asked for, says no more than that it happened."""
+    """The names of the operations that return nothing. Tools record null or the argument as their
+    result, which shows only that they took effect.
+    """
 
     def __init__(self, initial: Any = UNSET, failed_cas: str = DROPPED) -> None:
         if failed_cas not in FAILED_CAS:
@@ -62,21 +79,24 @@ class Model(Machine[Any, Any]):
         self.start = self.starting(self.starts if initial is UNSET else initial)
 
     def starting(self, initial: Any) -> Any:
-        """The state or value to start from. Raises BadInput if `initial` has the wrong type."""
+        """Validate `initial` and return the value or state to start from. Raises BadInput."""
         wrong = refuse_scalar(initial, LENGTH_MAX)
         if wrong:
             raise self.wrong_initial(initial, "null, a boolean, an integer, a string or bytes")
         return initial
 
     def wrong_initial(self, initial: Any, expected: str) -> BadInput:
+        """Return the error for an `initial` value that is not what `expected` describes."""
         return BadInput(f"model {self.name}: initial {phrase(initial)}, expected {expected}")
 
     def initial(self) -> Any:
         return self.start
 
     def admit(self, event: Event, asked: Event) -> Event:
-        """`event`, whose f is among `words`, as the model has it; `asked` is its invocation, as
-        admitted. Here: of a compare-and-set, whether it was done may be recorded as a boolean."""
+        """Normalise `event`, whose `f` is in `words`. `asked` is its normalised invocation.
+
+        This implementation handles compare-and-set, whose success may be recorded as a boolean.
+        """
         if event.type == "ok" and event.value is False:
             return msgspec.structs.replace(event, type="fail", value=asked.value, error=MISMATCH)
         if event.type == "ok" and (event.value is None or event.value is True):
@@ -86,11 +106,13 @@ class Model(Machine[Any, Any]):
         return event
 
     def snapshot(self, state: Any) -> bytes:
-        """An encoding that tells all states apart, whatever a history held."""
+        """Return an encoding that distinguishes all states, whatever values the history holds."""
         return repr(state).encode("utf-8", "surrogatepass")
 
     def unrecorded(self, f: str, value: Any, result: Any) -> bool:
-        """Whether an `ok` with this result says no more than that it happened."""
+        """Return whether an `ok` of `f(value)` with this `result` shows only that it took
+        effect.
+        """
         return f in self.blind
 
     def __eq__(self, other: object) -> bool:
@@ -109,14 +131,14 @@ class Model(Machine[Any, Any]):
 
 
 def any_value(model: Model, initial: Any) -> Any:
-    """Return the initial value of a register, which is any that a history holds."""
+    """Validate and return a register's initial value: any value that a history can hold."""
     if not fit(initial):
         raise model.wrong_initial(initial, "null, a boolean, an integer, a string, bytes or a list")
     return frozen(initial)
 
 
 def values_of(model: Model, initial: Any) -> tuple[Any, ...]:
-    """An initial collection, as a tuple. Raises BadInput."""
+    """Validate an initial collection and return it as a tuple. Raises BadInput."""
     if not isinstance(initial, tuple | list) or len(initial) > LENGTH_MAX:
         raise model.wrong_initial(initial, "a list of values")
     for value in initial:
@@ -126,24 +148,24 @@ def values_of(model: Model, initial: Any) -> tuple[Any, ...]:
 
 
 def fit(value: Any) -> bool:
-    """Whether a history may hold it."""
+    """Return whether a history can hold `value`."""
     if isinstance(value, tuple | list):
         return all(map(fit, value))
     return value is None or isinstance(value, bool | int | str | bytes | Opaque)
 
 
 def frozen(value: Any) -> Any:
-    """With tuples in the place of lists."""
+    """Return `value` with all lists replaced by tuples."""
     return tuple(map(frozen, value)) if isinstance(value, tuple | list) else value
 
 
 def rank(value: Any) -> Any:
-    """To sort values of any types by: numbers, strings ... among themselves in their order."""
+    """Return a sort key for values of mixed types. Each type keeps its natural order."""
     if isinstance(value, tuple):
         return "tuple", tuple(map(rank, value))
     return type(value).__name__, 0 if value is None else value
 
 
 def name_of(key: Any) -> str:
-    """What a state is keyed by: a string that tells 1, "1" and True apart."""
+    """Return a string for use as a state's key. It distinguishes 1, "1" and True."""
     return key if type(key) is str and not key.startswith("\0") else "\0" + repr(key)

@@ -1,4 +1,4 @@
-"""A counter: read, add, fetch-and-add. `counter` and `fetch-add` are two names of it."""
+"""The counter model: read, add and fetch-and-add. `counter` and `fetch-add` both name it."""
 
 from typing import Any
 
@@ -7,7 +7,10 @@ from concur.machines.counter import Counter
 
 
 class CounterModel(Model, Counter):
-    """`read`; `add` with the amount; `fetch-add` with the amount, giving the total before."""
+    """A counter: `read`, `add` with an amount, and `fetch-add`, which returns the previous total.
+
+    `initial` is an integer, by default 0. See `Model` for the parameters.
+    """
 
     name = "counter"
     starts = 0
@@ -20,6 +23,6 @@ class CounterModel(Model, Counter):
 
 
 class FetchAddModel(CounterModel):
-    """The same."""
+    """`CounterModel` under the name "fetch-add"."""
 
     name = "fetch-add"

@@ -1,8 +1,8 @@
-"""A key-value store: get, put, append, compare-and-set, delete, each on one key; and scan.
+"""The key-value model: get, put, append, compare-and-set and delete on single keys, and scan.
 
-Keys are of any type that a history may hold. An absent key reads as the initial value, which is
-null unless named: "" in the histories of Porcupine, 0 in many of Jepsen. To delete a key, or to
-put that value, makes it absent. With null, this is `concur.machines.KeyValue`.
+A key is any value that a history can hold. An absent key reads as the initial value. The default is
+null; Porcupine's histories use "", and many of Jepsen's use 0. Deleting a key, or putting the
+initial value, makes it absent. With null, the model behaves like `concur.machines.KeyValue`.
 """
 
 from collections.abc import Iterable
@@ -29,12 +29,15 @@ from concur.machines.kv import (
 from concur.values import Map
 
 LIN_KV = {"read": "get", "write": "put"}
-"""The names in Maelstrom's lin-kv workload."""
+"""The operation names of Maelstrom's lin-kv workload."""
 
 
 class KvModel(Model, KeyValue):
-    """`get` or `read`; `put` or `write`, and `append`, with the value; `cas` with [old, new];
-    `delete`. All with a key."""
+    """A key-value store: `get` (or `read`), `put` (or `write`), `append`, `cas` and `delete`.
+
+    Each takes a key. `put` and `append` also take a value, and `cas` takes [old, new]. `initial` is
+    the value of an absent key, by default null. See `Model` for the parameters.
+    """
 
     name = "kv"
     words = ("cas",)

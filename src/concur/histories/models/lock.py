@@ -1,14 +1,15 @@
-"""A lock with an owner: only who holds it can release it.
+"""The model of a lock with an owner: only the holder can release it.
 
-Two kinds of locks are told apart by the value of their operations:
+The value of an operation selects one of two kinds of lock:
 
-* *Without a value* (or with an integer, which then stands for the process), the process itself
-  takes the lock: `acquire` and `release` with `ok` were granted, with `ok` and false they
-  were not: somebody held it (the caller too: it is not reentrant), or the caller did not.
-* *With a string*, `acquire` names an owner and gives a fencing token, or null if anybody holds the
-  lock; `release` has [owner, token]. That is `concur.machines.Lock`, which our own runs record.
+* *No value*, or an integer that stands for the process: the process is the owner. An `ok` means
+  success, and an `ok` with false means failure. An acquire fails if the lock is held, even by the
+  caller (it is not reentrant). A release fails if the caller is not the holder.
+* *A string*: `acquire` names an owner and returns a fencing token, or null if the lock is held.
+  `release` takes [owner, token]. This is `concur.machines.Lock`, which Concur's own runs record.
 
-A `fail` says nothing, as everywhere. `holder` tells who holds it, null if nobody does.
+As in every model, an operation of type `fail` is ignored. `holder` returns the current holder, or
+null if the lock is free.
 """
 
 from typing import Any, ClassVar
@@ -23,19 +24,23 @@ from concur.machines.lock import Acquire, Holder, Lock, LockState, Release
 
 
 class Take(MachineCommand, frozen=True):
-    """-> whether `process` has it now, and had not."""
+    """Acquire the lock for `process`. Returns whether it was free."""
 
     process: int
 
 
 class Give(MachineCommand, frozen=True):
-    """-> whether `process` had it; if so, it is free now."""
+    """Release the lock if `process` holds it. Returns whether it did."""
 
     process: int
 
 
 class LockModel(Model, Lock):
-    """`acquire`, `release`, `holder`. Initially null, free; or the process or owner that has it."""
+    """A lock with an owner: `acquire`, `release` and `holder`.
+
+    `initial` is the process or owner that holds the lock, by default null (free). See `Model` for
+    the parameters.
+    """
 
     name = "lock"
     words = ("acquire", "release")

@@ -1,8 +1,8 @@
-"""Several registers: a `txn` reads and writes any of them, one after the other, in one instant.
+"""The multi-register model: a `txn` atomically applies a sequence of reads and writes.
 
     {"f": "txn", "value": [["r", "x", null], ["w", "y", 2]]} -> [["r", "x", 1], ["w", "y", 2]]
 
-A `read` or `write` of one key is a transaction of one. All keys have the same initial value.
+A `read` or `write` of one key is a one-step transaction. All keys have the same initial value.
 """
 
 from typing import Any
@@ -17,31 +17,34 @@ from concur.values import Map
 
 READ, WRITE = "r", "w"
 KINDS = {READ: READ, "read": READ, WRITE: WRITE, "write": WRITE}
-"""Elle writes the short names, Knossos the long ones."""
+"""Elle uses the short names, and Knossos the long ones."""
 
 
 class Txn(MachineCommand, frozen=True):
-    """-> what the steps read and wrote."""
+    """Apply the steps atomically. Returns them with the values read filled in."""
 
     steps: tuple[tuple[str, Any, Any], ...]
 
 
 class Read(MachineCommand, frozen=True):
-    """-> the value."""
+    """Return the value of the key `of`."""
 
     of: Any
 
 
 class Write(MachineCommand, frozen=True):
-    """-> None."""
+    """Set the key `of` to `value`."""
 
     of: Any
     value: Any
 
 
 class MultiRegisterModel(Model):
-    """`txn` with a list of [r, key, null] and [w, key, value]; `read`, `write` with a key.
-    Initially null, or any scalar, everywhere."""
+    """Registers with transactions: `txn` with a list of [r, key, null] and [w, key, value].
+
+    `read` and `write` access one key. `initial` is the scalar that every key starts with, by
+    default null. See `Model` for the parameters.
+    """
 
     name = "multi-register"
     keyed = True
@@ -58,7 +61,7 @@ class MultiRegisterModel(Model):
         return isinstance(command, Read)
 
     def key(self, command: Any) -> Any:
-        """One key can be checked alone; a transaction over several joins them all."""
+        """Return the command's only key, or None if it spans keys and so joins their checks."""
         if not isinstance(command, Txn):
             return command.of
         if len({name_of(key) for _, key, _ in command.steps}) == 1:
@@ -69,7 +72,7 @@ class MultiRegisterModel(Model):
         return (f == "txn" and result is None) or super().unrecorded(f, value, result)
 
     def admit(self, event: Event, asked: Event) -> Event:
-        """Steps are tuples of three, and an invocation does not know yet what it reads."""
+        """Normalise the steps to triples, and clear the values of reads in an invocation."""
         if event.type not in ("invoke", "ok") or (event.type == "ok" and event.value is None):
             return event
         try:

@@ -1,4 +1,4 @@
-"""Knossos' mutex: a lock without an owner, which any process may release."""
+"""The mutex model of Knossos: a lock without an owner, which any process may release."""
 
 from typing import Any
 
@@ -10,16 +10,18 @@ from concur.machines.base import MachineCommand
 
 
 class Acquire(MachineCommand, frozen=True):
-    """-> whether it was free; it is locked now."""
+    """Lock the mutex. Returns whether it was free."""
 
 
 class Release(MachineCommand, frozen=True):
-    """-> whether it was locked; it is free now."""
+    """Unlock the mutex. Returns whether it was locked."""
 
 
 class MutexModel(Model):
-    """`acquire` and `release`, granted if `ok` unless the value is false. The state is whether
-    the mutex is locked: initially false."""
+    """A mutex: `acquire` and `release`. An `ok` means success, unless its value is false.
+
+    `initial` is whether the mutex is locked, by default false. See `Model` for the parameters.
+    """
 
     name = "mutex"
     words = ("acquire", "release")

@@ -1,23 +1,11 @@
-"""A model of one's own in which an operation may lead to several states.
+"""The base class for user-defined models in which an operation may lead to several states.
 
-    class Lossy(Nondeterministic):
-        '''A queue of one place, which may lose what is in it.'''
-
-        name = "lossy"
-
-        def starts(self):
-            return (None,)
-
-        def step(self, state, command, result):
-            if command.f == "put":
-                return (command.value, None)
-            return (None,) if result in (state, None, UNKNOWN) else ()
-
-**Power set.** The model is held against a history as the deterministic one whose states are the
-sets of states that it can be in: an operation with the result that it had leads from a set to the
-union of what `step` gives for its members, and cannot have happened there if that is empty. An
-order of operations has a run of the model if and only if no set along it is empty. So `check` and
-its search apply as they are, at the price of sets; they stay small for models that forget.
+The checkers need a deterministic specification, so `Nondeterministic` applies the power-set
+construction. A state of the deterministic machine is the set of states that the model may be in. An
+operation with its recorded result maps a set to the union of what `step` returns for its members,
+and is illegal if that union is empty. A sequence of operations has a run of the model iff no set
+along it is empty. `check` and its search therefore work unchanged, at the cost of handling sets.
+The sets stay small for models whose state depends only on recent operations.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
@@ -31,8 +19,9 @@ from concur.histories.identity import identity
 from concur.machines.base import Refused
 
 STATES_MAX = 100_000
-"""States that a model may be in at once. With more the checker gives up: such a set alone has tens
-of megabytes, and time is looked at only between steps."""
+"""The most states that a model may be in at once; beyond this the verdict is "unknown". The limit
+is needed because such a set is large, and the time budget is checked only between steps.
+"""
 
 
 class _Unknown:
@@ -41,11 +30,21 @@ class _Unknown:
 
 
 UNKNOWN: Any = _Unknown()
-"""The result of an operation that did not return: whatever it may have been."""
+"""The result passed to `step` for an operation that never returned. It stands for any result."""
 
 
 class Asked(NamedTuple):
-    """What an operation was asked to do."""
+    """An invocation, as passed to `Nondeterministic.step`.
+
+    Attributes
+    ----------
+    f : str
+        The name of the operation.
+    key : object
+        Its key, or None.
+    value : object
+        Its argument, or None.
+    """
 
     f: str
     key: Any
@@ -53,31 +52,66 @@ class Asked(NamedTuple):
 
 
 class StepFailed(BaseException):
-    """A model's `step` raised, which says nothing about the history. `check` makes a BadInput of
-    it. No Exception, since an Exception is what a machine refuses a command by."""
+    """A model's `step` or `starts` raised an exception, which says nothing about the history.
+
+    `check` converts this to BadInput. It is not an Exception, because the checkers take an
+    Exception from a machine as the rejection of a command.
+    """
 
 
 class TooManyStates(StepFailed):
-    """A step leads to more than STATES_MAX states. That is a budget: `check` says "unknown"."""
+    """A step led to more than STATES_MAX states. `check` then returns the verdict "unknown"."""
 
 
 class Nondeterministic:
-    """Subclass it: `starts` and `step`, and perhaps `per_key`. Checkable by `check`."""
+    """A model in which an operation may lead to several states.
+
+    Override `starts` and `step`, set `per_key` if needed, and pass an instance to `check`.
+
+    Examples
+    --------
+    >>> class Lossy(Nondeterministic):
+    ...     '''A one-slot queue that may lose its content.'''
+    ...
+    ...     name = "lossy"
+    ...
+    ...     def starts(self):
+    ...         return (None,)
+    ...
+    ...     def step(self, state, command, result):
+    ...         if command.f == "put":
+    ...             return (command.value, None)
+    ...         return (None,) if result in (state, None, UNKNOWN) else ()
+    """
 
     name: str = "nondeterministic"
     per_key: ClassVar[bool] = False
-    """Whether each key is an object of its own, in a state of its own."""
+    """Whether each key is an independent object with its own state."""
 
     def starts(self) -> Iterable[Hashable]:
-        """The states that it may be in at first."""
+        """Return the possible initial states. There must be at least one."""
         raise NotImplementedError
 
     def step(self, state: Any, command: Asked, result: Any) -> Iterable[Hashable]:
-        """The states that `command` may leave if it gave `result` in `state`; none if it cannot
-        have. `result` is UNKNOWN if the operation never returned. Pure, like a machine's apply."""
+        """Return the possible states after an operation. Must be a pure function.
+
+        Parameters
+        ----------
+        state : hashable
+            One of the possible states before the operation.
+        command : Asked
+            The invocation.
+        result : object
+            The recorded result, or UNKNOWN if the operation never returned.
+
+        Returns
+        -------
+        iterable of hashable
+            Empty if `command` cannot return `result` in `state`.
+        """
         raise NotImplementedError
 
-    # --- as the checkers see it ------------------------------------------------------------------
+    # --- the Specification interface, used by the checkers ----------------------------------------
 
     def initial(self) -> "States":
         try:
@@ -115,22 +149,22 @@ class Nondeterministic:
         return "ok", result, None
 
     def key(self, command: "_Told") -> Any:
-        """A state is of all keys. If it is not, `event` has no key: then keys name machines."""
+        """Return None: a state covers all keys. With `per_key`, each key gets its own machine."""
         return None
 
     def read_only(self, command: "_Told") -> bool:
-        """Never claimed: what a read gave can tell which of its states the model is in."""
+        """Return False: even a read's result can narrow the set of possible states."""
         return False
 
     def snapshot(self, state: "States") -> Any:
-        """What tells sets of states apart, as bytes would."""
+        """Return a hashable value that identifies the set of states."""
         return state.names
 
     def admit_history(self, history: History) -> Iterator[Event]:
-        """Every invocation knows its result, so that the two together are a command."""
+        """Attach each operation's result to its invocation, so that the pair forms a command."""
         results = {op.index: op for op in history.operations()}
         for event in history.events():
-            if event.type == "fail":  # says nothing, whatever its error: `step` is of what happened
+            if event.type == "fail":  # drop the error too: `step` models only what took effect
                 yield msgspec.structs.replace(event, error=None)
                 continue
             if event.type != "invoke":
@@ -143,7 +177,7 @@ class Nondeterministic:
 
 
 class States:
-    """The states that a model may be in. `names` tell them apart."""
+    """A set of possible states. `names` holds their identities and defines equality."""
 
     __slots__ = ("members", "names")
 
@@ -162,7 +196,7 @@ class States:
 
 
 def _states(states: Iterable[Hashable]) -> States:
-    """Raises TooManyStates."""
+    """Deduplicate `states`. Raises TooManyStates."""
     found: dict[Any, Hashable] = {}
     for state in states:
         found.setdefault(identity(state), state)
@@ -172,7 +206,7 @@ def _states(states: Iterable[Hashable]) -> States:
 
 
 class _Told:
-    """What was asked and what came of it: the command of the power set's machine."""
+    """An invocation with its result: a command of the power-set machine."""
 
     __slots__ = ("asked", "name", "result")
 

@@ -1,8 +1,8 @@
-"""A priority queue: insert, delete-min, find-min; smallest value first.
+"""The priority queue model: insert, delete-min and find-min, smallest value first.
 
-Values compare as they do in Python within one type; a pair [priority, value] is ordered by its
-priority first. `enqueue`, `dequeue` and `peek` are other names of the three operations. The second
-gives null if there is nothing.
+Values of one type compare as in Python, so a pair [priority, value] is ordered by priority first.
+`enqueue`, `dequeue` and `peek` are aliases of the three operations. delete-min and find-min return
+null if the queue is empty.
 """
 
 from bisect import bisect_left
@@ -14,17 +14,17 @@ from concur.machines.base import MachineCommand
 
 
 class Insert(MachineCommand, frozen=True):
-    """-> None."""
+    """Insert `value`."""
 
     value: Any
 
 
 class DeleteMin(MachineCommand, frozen=True):
-    """-> the smallest value, None if there is none."""
+    """Remove and return the smallest value, or None if the queue is empty."""
 
 
 class FindMin(MachineCommand, frozen=True):
-    """-> the smallest value, which stays; None if there is none."""
+    """Return the smallest value, or None if the queue is empty."""
 
 
 def _ordered(value: Any) -> bool:
@@ -34,7 +34,10 @@ def _ordered(value: Any) -> bool:
 
 
 class PriorityQueueModel(Model):
-    """`insert` with the value; `delete-min`, `find-min`. Initially empty, or a list of values."""
+    """A priority queue: `insert` with a value, `delete-min` and `find-min`.
+
+    `initial` is a list of values, by default empty. See `Model` for the parameters.
+    """
 
     name = "priority-queue"
     commands = (Insert, DeleteMin, FindMin)

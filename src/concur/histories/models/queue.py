@@ -1,6 +1,7 @@
-"""First-in first-out queues: enqueue, dequeue (null if it is empty), peek, length.
+"""The FIFO queue model: enqueue, dequeue (null if the queue is empty), peek and length.
 
-A key names one queue of many, and is of any type. Only a queue without a key can be full initially.
+A key, of any type, selects one of several queues. Only a queue without a key can have initial
+contents.
 """
 
 from typing import Any
@@ -16,8 +17,10 @@ from concur.values import Map
 
 
 class QueueModel(Model, Queue):
-    """`enqueue` with the value; `dequeue`, `peek`, `length`. Initially empty, or a list of values,
-    oldest first."""
+    """A FIFO queue: `enqueue` with a value, `dequeue`, `peek` and `length`.
+
+    `initial` is a list of scalars, oldest first, by default empty. See `Model` for the parameters.
+    """
 
     name = "queue"
     starts = ()

@@ -1,5 +1,8 @@
-"""A register: read, write, and compare-and-set. `register` and `cas-register` are two names of it:
-a history without a compare-and-set is one of plain reads and writes."""
+"""The register model: read, write and compare-and-set.
+
+`register` and `cas-register` name the same model. A history without compare-and-sets is simply one
+of reads and writes.
+"""
 
 from typing import Any
 
@@ -9,7 +12,10 @@ from concur.machines.register import Cas, Register, RegisterCommand
 
 
 class RegisterModel(Model, Register):
-    """`read`; `write` with the value; `cas` with [old, new]. Any value; initially null."""
+    """A register: `read`, `write` with a value, and `cas` with [old, new].
+
+    `initial` is any value, by default null. See `Model` for the parameters.
+    """
 
     name = "register"
     words = ("cas",)
@@ -19,15 +25,15 @@ class RegisterModel(Model, Register):
         return any_value(self, initial)
 
     def validate(self, command: RegisterCommand) -> None:
-        """Accept any value: the limits of our own machine do not bind another database."""
+        """Accept any value: the limits of Concur's own machine do not apply to other databases."""
 
     def apply(self, state: Any, command: RegisterCommand) -> tuple[Any, Any]:
         if type(command) is Cas and identity(state) != identity(command.old):
-            return state, False  # Python calls (1,) and (True,) equal
+            return state, False  # in Python, (1,) == (True,)
         return Register.apply(self, state, command)
 
 
 class CasRegisterModel(RegisterModel):
-    """The same."""
+    """`RegisterModel` under the name "cas-register"."""
 
     name = "cas-register"

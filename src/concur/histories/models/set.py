@@ -1,7 +1,7 @@
-"""A set: add, remove, contains, and a read of all of it, in any order.
+"""The set model: add, remove, contains, and a read of all elements in any order.
 
-What `add` and `remove` give is not recorded by most tools; where it is a boolean, it says whether
-the set was changed.
+Most tools do not record the results of `add` and `remove`. A boolean result means whether the
+operation changed the set.
 """
 
 from bisect import bisect_left
@@ -16,32 +16,35 @@ from concur.machines.base import MachineCommand
 
 
 class Add(MachineCommand, frozen=True):
-    """-> whether it was not there."""
+    """Add `value`. Returns whether it was absent."""
 
     value: Any
 
 
 class Remove(MachineCommand, frozen=True):
-    """-> whether it was there."""
+    """Remove `value`. Returns whether it was present."""
 
     value: Any
 
 
 class Contains(MachineCommand, frozen=True):
-    """-> whether it is there."""
+    """Return whether `value` is present."""
 
     value: Any
 
 
 class Read(MachineCommand, frozen=True):
-    """-> all values, sorted."""
+    """Return all elements, sorted."""
 
 
 KINDS = {"add": Add, "remove": Remove, "contains": Contains}
 
 
 class SetModel(Model):
-    """`add`, `remove`, `contains` with the value; `read`. Initially empty, or a list of values."""
+    """A set: `add`, `remove` and `contains` with a value, and `read`.
+
+    `initial` is a list of distinct values, by default empty. See `Model` for the parameters.
+    """
 
     name = "set"
     words = ("read",)

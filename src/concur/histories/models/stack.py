@@ -1,4 +1,4 @@
-"""A last-in first-out stack: push, pop (null if it is empty), peek."""
+"""The LIFO stack model: push, pop (null if the stack is empty) and peek."""
 
 from typing import Any
 
@@ -7,21 +7,24 @@ from concur.machines.base import MachineCommand
 
 
 class Push(MachineCommand, frozen=True):
-    """-> None."""
+    """Push `value`."""
 
     value: Any
 
 
 class Pop(MachineCommand, frozen=True):
-    """-> the newest value, None if the stack is empty."""
+    """Remove and return the top value, or None if the stack is empty."""
 
 
 class Peek(MachineCommand, frozen=True):
-    """-> the newest value, which stays; None if the stack is empty."""
+    """Return the top value, or None if the stack is empty."""
 
 
 class StackModel(Model):
-    """`push` with the value; `pop`, `peek`. Initially empty, or a list of values, oldest first."""
+    """A stack: `push` with a value, `pop` and `peek`.
+
+    `initial` is a list of values, bottom first, by default empty. See `Model` for the parameters.
+    """
 
     name = "stack"
     commands = (Push, Pop, Peek)

@@ -1,8 +1,14 @@
-"""Linearizability in polynomial time, one data type a file.
+"""Polynomial-time linearizability checkers ("deciders"), one for each data type.
 
-In general the problem is NP-complete, so each of these algorithms asks something of the history,
-usually that no value is written, added or pushed twice; where that does not hold it says so, and
-`concur.histories.linearizability.search` decides.
+Deciding linearizability is NP-complete in general, so each decider has a precondition, usually that
+no value is written, added or pushed twice. A decider returns None if the history does not meet its
+precondition, and `concur.histories.linearizability.search` then decides.
+
+Terms used throughout this package:
+
+* A *position* is an index into the list of operations.
+* A *rank* is the place of a call or return in real-time order. All ranks are distinct.
+* A *pending* operation has no known outcome. It takes effect at any time after its call, or never.
 """
 
 from concur.histories.models.counter import CounterModel, FetchAddModel
@@ -50,4 +56,7 @@ DECIDERS: dict[type, dict[str, Decider]] = {
     StackModel: {"peeling": stack},
     PriorityQueueModel: {"smallest": priority_queue},
 }
-"""For each specification, by the names that verdicts have for them: what to try, in this order."""
+"""The deciders for each specification type, in the order in which they are tried.
+
+The inner keys are the names reported in `Verdict.algorithm`.
+"""

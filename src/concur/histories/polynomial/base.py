@@ -1,4 +1,4 @@
-"""What every polynomial algorithm answers, and how it says why."""
+"""The interface of the polynomial deciders, and helpers for formatting their explanations."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeVar
@@ -12,25 +12,31 @@ READS = frozenset({"read", "get"})
 WRITES = frozenset({"write", "put"})
 
 INITIAL = -1
-"""Stands among positions of operations for whoever put there what is there initially: the write of
-a register's value, the insertion into a collection, the take of a lock."""
+"""A pseudo-position for the operation that produced the initial state: the write of a register's
+initial value, the insertion of an initial element, or the acquire of a lock that starts out held.
+"""
 
 SHOWN_MAX = 8
-"""How many operations or values an explanation lists in a row. (A core holds them all.)"""
+"""The most operations or values that an explanation lists in a row. A core is never abridged."""
 
 
 class Decision(NamedTuple):
-    """An object is linearizable, and `order` gives an order of its operations that shows it; or it
-    is not, and `anomaly` says why, line by line.
+    """A decider's result for one object: a linearization, or the reason why none exists.
 
-    `order` holds positions: all operations with an outcome, and those without one that took
-    effect in it.
-
-    `core` holds positions that cannot be explained together, whatever became of the others: each of
-    these may be kept, or taken away, or have its outcome forgotten, so that it takes effect at any
-    moment after its call or never. Only a compare-and-set that was refused is to be kept or taken
-    away: forgotten, it might have written. And the ranks stay as they are: those of what a process
-    did in one instant depend on each other (`timeline`), and may differ in a history made anew.
+    Attributes
+    ----------
+    anomaly : sequence of str
+        The lines that explain the violation. Empty if the object is linearizable.
+    core : sequence of int
+        The positions of operations that cannot be linearized together, whatever happens to the
+            others: each other operation may be kept, removed or made pending. There are two
+            caveats. A failed compare-and-set may only be kept or removed, because it might have
+            written if it were pending. The ranks must also stay unchanged: the ranks of a process's
+            events within one instant depend on each other (see `timeline`), and may differ in a
+            rebuilt history.
+    order : callable
+        Returns the linearization as a list of positions. It contains every completed operation, and
+        the pending operations that take effect.
     """
 
     anomaly: Sequence[str] = ()
@@ -42,16 +48,19 @@ Decider = Callable[
     [Sequence[Operation], Sequence[int], Timeline, Specification],
     Decision | None,
 ]
-"""Judges one object: the operations at these positions, with these ranks of call and return, of
-which those that did not happen and reads without an outcome have been left out. None if the
-algorithm does not apply to them; that is found out, never assumed."""
+"""A function `(operations, positions, timeline, specification)` that checks one object.
+
+`positions` selects the object's operations, and `timeline` gives the ranks of their calls and
+returns. The caller has already removed the operations that did not take effect, and pending reads.
+A decider always tests its own precondition, and returns None if it does not hold.
+"""
 
 
 T = TypeVar("T")
 
 
 def listed(items: Sequence[T], line: Callable[[T], str]) -> list[str]:
-    """A line for each; if there are more than SHOWN_MAX, for the first ones and the last."""
+    """Format one line per item. Beyond SHOWN_MAX items, show only the first few and the last."""
     left_out = len(items) - SHOWN_MAX
     if left_out <= 0:
         return [line(item) for item in items]
@@ -62,7 +71,11 @@ def listed(items: Sequence[T], line: Callable[[T], str]) -> list[str]:
 def came_before(
     operations: Sequence[Operation], one: Any, ended: int, other: Any, started: int
 ) -> list[str]:
-    """Value `one` was there first: an operation on it `ended` before one on the other `started`."""
+    """Explain that value `one` precedes value `other`.
+
+    The operation at position `ended` (on `one`) returned before the one at `started` (on `other`)
+    was called.
+    """
     names = f"{phrase(one)} came before {phrase(other)}"
     if ended == INITIAL:
         return [f"{names}: it was there from the beginning"]

@@ -1,46 +1,52 @@
-"""Linearizability of a register with compare-and-set, in O(n log n).
+"""Decide linearizability of a compare-and-set register with unique writes, in O(n log n).
 
-Problem: reads, writes and compare-and-sets of one register, where every value that anybody saw was
-written once. Are they linearizable? For a compare-and-set that was refused, there must have been
-another value.
+The history consists of reads, writes and compare-and-sets, and every observed value was written
+once. A *mismatch* is a compare-and-set that failed because the register did not hold `old`.
 
-Idea: all operations of one value, its *cluster*, stand side by side in the order (Gibbons and
-Korach, "Testing shared memories", SIAM J. Computing 26(4), 1997). A compare-and-set from
-`old` to `new` has seen `old` and overwritten it at once: the cluster of `new` follows that of `old`
-directly. So clusters form chains, *blocks*, that stand side by side in the order. Inside a block
-everything is settled, and blocks are ordered by *zones* as clusters are in a register without
-compare-and-set: let a block's zone lie between the first return and the last call of its
-operations.
+Algorithm: the operations on one value, its *cluster*, are contiguous in any linearization (Gibbons
+and Korach, "Testing shared memories", SIAM J. Computing 26(4), 1997). A successful compare-and-set
+from `old` to `new` reads and overwrites `old` atomically, so the cluster of `new` directly follows
+the cluster of `old`. Clusters thus form chains, called *blocks*, which are contiguous too. The
+order within a block is fixed. Blocks are ordered by *zones*, as clusters are in `register`: a
+block's zone is the interval between the first return and the last call of its operations.
 
-Why it is right: block A must be before B iff an operation of A returned before one of B was called,
-that is iff A.finish < B.call, of the first return and the last call. If a history is linearizable,
-no two blocks must be before each other, and in each block nobody in a later cluster returned
-before somebody in an earlier one was called, or a read before its write was. Conversely, sort the
-blocks by where their zones begin, min(finish, call). If A is sorted before B and yet B must be
-before A, then B.finish < A.call. Where A begins with A.finish, this is at most where B begins, so
-A.finish <= B.call and A must be before B as well (all ranks differ), which was excluded. Where it
-begins with A.call, this is at most B.finish: contradiction.
+Correctness: block A must precede block B iff A.first_return < B.last_call. In a linearizable
+history no two blocks must each precede the other. Also, within a block, no operation of a later
+cluster returns before one of an earlier cluster is called, and no read returns before its write is
+called. Conversely, assume these conditions and sort the blocks by the start of their zones,
+min(first_return, last_call). Suppose that A is sorted before B although B must precede A, that is,
+B.first_return < A.last_call.
 
-*Refused compare-and-sets* (`mismatch`) whose `old` nobody wrote say nothing. The others need a
-moment at which the value is another. Forward zones are in a fixed order, but where between them a
-backward one goes is open, and matters here. We build one order (`mismatch`): next is the block of
-the first return, unless another must be before it, and everything happens as early as it can. If
-somebody who was refused would see `old` through all of his interval, then `old` is written only
-after his call, if that can be; or another block that may be next is preferred, to overwrite
-it; or a pending write does that which nobody saw. If none of this helps, it is certain that there
-is no order if `old` was there before the call and could not be overwritten before the return:
-because somebody saw it later, its successor was called later, or everything else that was called
-by then must be before it. If none of that is so, the last block goes before the one before it,
-which then overwrites `old`. Where that is not possible either, another order of blocks might do:
-then this does not apply. (It is rare: the tests decide long valid histories of which a fifth of all
-operations were refused.)
+* If A's zone starts at A.first_return, then A.first_return <= start of B's zone <= B.last_call. All
+  ranks are distinct, so A must also precede B, which was excluded.
+* If A's zone starts at A.last_call, then A.last_call <= B.first_return, a contradiction.
 
-Here: the initial value counts as a write that returned before everything. A write or
-compare-and-set without an outcome took effect if its value was seen, by a read, or by a
-compare-and-set that took effect; otherwise it is left out. That of a value by itself is a read.
-Values that nobody saw may be written twice; to be refused because of a value counts as seeing it
-here, so one that is named by who was refused may not. To delete a key is to write the initial
-value.
+Mismatches: one whose `old` was never written imposes no constraint. Every other mismatch needs a
+moment at which the register holds a different value. The order of the forward zones is fixed, but a
+backward zone may fit in several places, and here the choice matters. The module `mismatch` builds
+one order greedily. It takes the block with the first return, unless another block must precede it,
+and places every operation as early as possible. If the register would hold `old` throughout a
+mismatch's interval, it tries these steps in turn:
+
+1. Delay the write of `old` until after the mismatch's call.
+2. Prefer another block that may come next, so that it overwrites `old`.
+3. Let an unobserved pending write overwrite `old`.
+4. Prove that no linearization exists. This holds if `old` was in place before the call and cannot
+   have been overwritten before the return: it was observed later, its successor was called later,
+   or every other operation called by then must precede it.
+5. Swap the last two blocks, so that the formerly earlier one overwrites `old`.
+
+If all steps fail, a different order of blocks might still work, and the decider declines. This is
+rare: the tests decide long valid histories in which a fifth of the operations are mismatches.
+
+Special cases:
+
+* The initial value counts as a write that returned before every other event. Deleting a key writes
+  the initial value.
+* A pending write or compare-and-set took effect if its value was observed, by a read or by a
+  compare-and-set that took effect. Otherwise it is omitted.
+* A compare-and-set from a value to itself is a read.
+* An unobserved value may be written twice, unless it is the `old` of a mismatch.
 """
 
 from collections.abc import Iterable, Sequence
@@ -71,10 +77,10 @@ def blocks(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one register in O(n log n) for n positions, with refusals O(n k) if k blocks overlap.
+    """Decide one register in O(n log n); with mismatches, in O(n k) if k blocks overlap.
 
-    Does not apply to other operations, if a value that was seen, or named by a refused
-    compare-and-set, was written twice, or if one asks for an order that is not tried.
+    Return None for other operations, if a value that is observed or is the `old` of a mismatch was
+    written twice, or if a mismatch may need an order of blocks that is not tried.
     """
     found = _Blocks(operations, timeline, getattr(specification, "start", None))
     says_nothing = unrecorded(specification)
@@ -100,9 +106,9 @@ class _Blocks:
         self.calls, self.returns = timeline.calls, timeline.returns
         self.start = start
         self.reads: list[tuple[Any, int]] = []
-        self.writers: dict[Any, int | None] = {identity(start): INITIAL}  # None: several
+        self.writers: dict[Any, int | None] = {identity(start): INITIAL}  # None: written twice
         self.written: dict[int, Any] = {INITIAL: identity(start)}
-        self.olds: dict[int, Any] = {}  # what a compare-and-set that was or may have been done saw
+        self.olds: dict[int, Any] = {}  # successful or pending compare-and-set -> its `old`
         self.refused: list[tuple[Any, int]] = []
         self.clusters: dict[int, Cluster] = {}
 
@@ -111,6 +117,7 @@ class _Blocks:
         self.written[position] = value
 
     def compared(self, position: int) -> bool:
+        """Record a compare-and-set. Return False if its result differs from its arguments."""
         op = self.operations[position]
         old, new = map(identity, op.value)
         if op.type == "fail":
@@ -126,14 +133,15 @@ class _Blocks:
 
     def decide(self) -> Decision | None:
         operations = self.operations
-        self.seen = seen = dict(self.reads)  # value -> who saw it
+        self.seen = seen = dict(self.reads)  # value -> an operation that observed it
         for position, old in self.olds.items():
             if operations[position].type == "ok":
                 seen.setdefault(old, position)
         todo = list(seen)
         for value in todo:
             writer = self.writers.get(value, INITIAL)
-            if writer in self.olds and self.olds[writer] not in seen:  # it was done, then
+            # a pending one that took effect
+            if writer in self.olds and self.olds[writer] not in seen:
                 seen[self.olds[writer]] = seen[value]
                 todo.append(self.olds[writer])
         for value, position in seen.items():
@@ -164,7 +172,7 @@ class _Blocks:
         return self._evidence(made)
 
     def _chain(self) -> Decision | None:
-        """Make clusters, and tell each which one follows it directly, if that is known."""
+        """Build the clusters and link each one to its successor. Return a violation, or None."""
         operations, clusters = self.operations, self.clusters
         for position, value in self.written.items():
             if position == INITIAL:
@@ -200,7 +208,7 @@ class _Blocks:
         return None
 
     def _follow(self) -> list[list[Cluster]] | Decision:
-        """The blocks; or, if compare-and-sets go round in a circle, what is wrong."""
+        """Return the chains of clusters, or a violation if compare-and-sets form a cycle."""
         made = []
         left = dict(self.clusters)
         for position in self.clusters:
@@ -220,13 +228,13 @@ class _Blocks:
         return Decision([*lines, text], self._certainly(left))
 
     def _certainly(self, positions: Iterable[int]) -> list[int]:
-        """With those that prove that what has no outcome took effect."""
+        """Return `positions`, plus the operations that prove that the pending ones took effect."""
         core = set(positions) - {INITIAL}
         core |= {self.seen[self.written[p]] for p in core if self.operations[p].type == "info"}
         return sorted(core)
 
     def _inside(self, block: list[Cluster]) -> Decision | None:
-        """Whether somebody of a block returned before who must be before it was called."""
+        """Return a violation if the order within a block contradicts real time, or None."""
         calls = self.calls
         latest = INITIAL
         for cluster in block:
@@ -250,7 +258,7 @@ class _Blocks:
         return Decision(lines, sorted((early, late)))
 
     def _contradiction(self, one: Block, other: Block) -> Decision:
-        """Each has an operation that ended before one of the other began."""
+        """Explain that each block has an operation that precedes one of the other block."""
         lines = []
         core = set()
         for first, second in ((one, other), (other, one)):

@@ -1,11 +1,13 @@
-"""What the order of a register with compare-and-set is made of: see
-`concur.histories.polynomial.cas_register`."""
+"""Clusters and blocks: the units in which `cas_register` orders a register's operations."""
 
 from typing import Any
 
 
 class Cluster:
-    """The operations of one value, and between when and when it certainly was there."""
+    """The write and the reads of one value, with their first return and last call.
+
+    `following` is the cluster of the compare-and-set that replaced this value, if there is one.
+    """
 
     __slots__ = (
         "block",
@@ -21,22 +23,22 @@ class Cluster:
 
     def __init__(self, write: int, value: Any) -> None:
         self.write = write
-        self.value = value  # as shown
+        self.value = value  # for explanations
         self.reads: list[int] = []
         self.following: Cluster | None = None
         self.block: Block | None = None
-        self.call = self.finish = -1  # last call and first return ...
-        self.started = self.ended = write  # ... and whose they are
+        self.call = self.finish = -1  # ranks
+        self.started = self.ended = write  # positions
 
 
 class Block:
-    """Clusters one after the other, and the same of all their operations."""
+    """A chain of clusters linked by compare-and-sets, with its first return and last call."""
 
     __slots__ = ("call", "clusters", "ended", "finish", "number", "started")
 
     def __init__(self, clusters: list[Cluster]) -> None:
         self.clusters = clusters
-        self.number = 0  # in the order by zones
+        self.number = 0  # index among the blocks, sorted by zone
         for cluster in clusters:
             cluster.block = self
         last = max(clusters, key=lambda cluster: cluster.call)

@@ -1,19 +1,18 @@
-"""Linearizability of a counter of which the totals tell the order, in O(n log n).
+"""Decide linearizability of a counter whose returned totals determine the order, in O(n log n).
 
-Problem: additions commute, so which of them a read has seen is a matter of subset sums, and in
-general NP-complete. A fetch-and-add tells the total before it, so if all amounts are positive
-its place is known: after everything that made up this total, before everything else.
+Additions commute, so finding the additions that a read saw is a subset-sum problem, which is
+NP-complete in general. A fetch-and-add, however, returns the previous total. If all amounts are
+positive, this fixes its place: after the additions that make up that total, and before all others.
 
-Idea: let all amounts be positive. The completed fetch-and-adds, sorted by what they returned,
-are known changes (two with the same total contradict each other). What is missing between two
-of them was added by *anonymous* operations: plain adds, and fetch-and-adds without an outcome. If
-these are all of one amount, a gap of so much is so many of them, whichever. So we know the order of
-all changes, each by one operation or by any of the anonymous ones, and `sweep` decides. A read, and
-a fetch-and-add of nothing, fits into the one phase with its total.
+Algorithm: sort the completed fetch-and-adds by result (two with the same result contradict each
+other). The gap between two consecutive ones must be filled by *anonymous* additions: plain adds and
+pending fetch-and-adds. If these all have the same amount, the gap determines how many are needed,
+and they are interchangeable. The sequence of updates is then known, and `sweep` decides. A read, or
+a fetch-and-add of 0, is legal in the one phase that has its total.
 
-Here: an add of 0 changes nothing and fits anywhere. Not decided here are negative amounts, and
-anonymous additions of different amounts. What the totals say about fetch-and-adds alone holds
-whatever the anonymous amounts are, and is looked at first.
+An add of 0 changes nothing and fits anywhere. The decider declines negative amounts, and anonymous
+additions of different amounts. The constraints among the returned totals hold for any anonymous
+amounts, so they are checked first.
 """
 
 from collections.abc import Hashable, Sequence
@@ -29,7 +28,7 @@ from concur.histories.polynomial.sweep import Stuck, sweep
 from concur.machines.base import INT_MAX, INT_MIN
 
 ANONYMOUS = -1
-"""The pool of those that do not tell where they belong; others have a pool of their own."""
+"""The pool of the anonymous additions. Each completed fetch-and-add has a pool of its own."""
 
 
 def totals(
@@ -38,14 +37,14 @@ def totals(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one counter in O(n log n).
+    """Decide one counter in O(n log n).
 
-    Does not apply if an amount is negative, if anonymous additions have different amounts, if a
-    result is no integer, or if the total could leave 64 bits, where it is refused.
+    Return None if an amount is negative, if anonymous additions have different amounts, if a result
+    is not an integer, or if the total could overflow 64 bits, which the counter rejects.
     """
     start = getattr(specification, "start", 0)
-    known: list[int] = []  # fetch-and-adds with a total
-    watched: list[int] = []  # reads
+    known: list[int] = []  # completed fetch-and-adds
+    watched: list[int] = []  # reads, and fetch-and-adds of 0
     anonymous: list[int] = []
     idle: list[int] = []
     amounts = set()
@@ -90,7 +89,7 @@ def totals(
 def _contradiction(
     operations: Sequence[Operation], known: list[int], start: int
 ) -> Decision | None:
-    """What completed fetch-and-adds, in order of totals, say about each other."""
+    """Return a violation among the completed fetch-and-adds, given sorted by result, or None."""
     if known and operations[known[0]].result < start:
         op = operations[known[0]]
         return Decision([describe(op), f"  but the total was never below {start}"], [known[0]])
@@ -110,13 +109,15 @@ def _contradiction(
 def _out_of_time(
     operations: Sequence[Operation], timeline: Timeline, telling: list[int]
 ) -> Decision | None:
-    """Two that were told totals in the wrong order, whatever else was added."""
+    """Return a violation if two returned totals decrease in real time, or None."""
 
     def place(position: int) -> tuple[int, bool]:
         op = operations[position]
         return op.result, op.f != "read" and op.value > 0
 
-    latest = before = -1  # who of all with less was called last, and of all up to now
+    # `latest` was called last among the operations with a smaller total; `before`, among all so
+    # far.
+    latest = before = -1
     last = None
     for position in sorted(telling, key=place):
         if place(position) != last:
@@ -135,8 +136,11 @@ def _out_of_time(
 
 
 class _Counter:
-    """Totals by phase. Between two known changes lie so many anonymous ones, after the last any
-    number."""
+    """The counter's total in each phase.
+
+    The number of anonymous additions between two completed fetch-and-adds is fixed. Any number may
+    follow the last one.
+    """
 
     def __init__(
         self,
@@ -154,7 +158,7 @@ class _Counter:
         self.anonymous = anonymous
         self.amount = max(amounts, default=0)
         self.pools: dict[int, Hashable] = dict.fromkeys(anonymous, ANONYMOUS)
-        self.owners: dict[int, int] = {}  # phase -> who made the change out of it
+        self.owners: dict[int, int] = {}  # phase -> the fetch-and-add that ends it
         self.phases: dict[int, int] = {}  # total -> phase
         self.unreachable = -1
         self.phase, self.total = 0, start
@@ -175,7 +179,7 @@ class _Counter:
             self.phases[self.total] = self.phase
 
     def _anonymously(self) -> bool:
-        """Go to the next total by an anonymous change, if there can still be one."""
+        """Advance by one anonymous addition. Return False if none is left."""
         made = self.phase - len(self.owners)
         if made == len(self.anonymous):
             return False
@@ -220,7 +224,7 @@ class _Counter:
         return Decision(lines, sorted(self.positions))
 
     def _stuck(self, stuck: Stuck, targets: dict[int, int]) -> Decision:
-        """Whoever was called later has no part in it, unless its total says where it belongs."""
+        """Explain a failed sweep. The core has later calls only if their totals fix their place."""
         operations = self.operations
         total = next(t for t, phase in self.phases.items() if phase == stuck.phase)
         missing = self.owners.get(stuck.phase)

@@ -1,8 +1,8 @@
-"""Who inserted, saw and removed which value, as `concur.histories.polynomial.lifetimes` wants it.
+"""Group a collection's operations by value, into the `Lifetimes` that the deciders work on.
 
-Found out on the way: whether all that is certain, and what is wrong with one value alone. A value
-that nothing inserted, that was removed twice, or seen before its insertion or after its removal,
-needs no further algorithm.
+This pass also checks the deciders' precondition, and finds the violations that involve a single
+value: one that was never inserted, was removed twice, or was observed before its insertion or after
+its removal.
 """
 
 from collections.abc import Sequence
@@ -27,8 +27,10 @@ def lifetimes(
     removals: tuple[str, ...],
     peeks: tuple[str, ...],
 ) -> Lifetimes | Decision | None:
-    """None if a value that was seen was inserted twice, or something else was done. A Decision if
-    something is wrong with the operations of one value alone."""
+    """Return the lifetimes of all values, or a Decision if one value alone shows a violation.
+
+    Return None if an observed value was inserted twice, or if an operation is not supported.
+    """
     start: Sequence[Any] = getattr(specification, "start", None) or ()
     history = Lifetimes(operations)
     first, last = history.first, history.last
@@ -91,7 +93,7 @@ def lifetimes(
     history.pending.sort(key=first.__getitem__)
     for lifetime in every:
         if not lifetime.accesses and lifetime.born == end:
-            continue  # inserted by an operation without an outcome, and never seen
+            continue  # a pending insertion that was never observed
         lifetime.number = len(history.all)
         history.all.append(lifetime)
         wrong = _settle(history, lifetime)
@@ -101,7 +103,7 @@ def lifetimes(
 
 
 def _moments(history: Lifetimes, positions: Sequence[int], timeline: Timeline, moment: int) -> None:
-    """Number the moments, from `moment` on."""
+    """Assign each operation its first and last moment, numbering from `moment`."""
     calls, returns = timeline.calls, timeline.returns
     events = [(calls[p], p, True) for p in positions]
     events += [(returns[p], p, False) for p in positions if returns[p] < NEVER]
@@ -123,7 +125,7 @@ def _moments(history: Lifetimes, positions: Sequence[int], timeline: Timeline, m
 
 
 def _settle(history: Lifetimes, lifetime: Lifetime) -> Decision | None:
-    """Find out when the value was there, or that it was seen too early or too late."""
+    """Compute the critical interval. Return a violation if an access is too early or too late."""
     operations, first, last = history.operations, history.first, history.last
     for access in lifetime.accesses:
         if last[access] < lifetime.seen:

@@ -1,9 +1,10 @@
-"""What operations that tell how many values there are add to a queue that is decided without them.
+"""Fit a queue's `length` operations into a linearization of its other operations, in O(n log n).
 
-Leaving out who only observes never makes a history wrong. So if it is wrong without them, it is
-wrong; and if the order found has a place for each, within its real time, where there were as many
-as it was told, that is an order of all. If it has none, another order might have: then nobody
-knows here. O(n log n).
+Removing read-only operations never makes a history non-linearizable, so a violation without them is
+also a violation with them. Otherwise each `length` needs a place in the linearization, within its
+real-time interval, at which the queue has the returned size. If each has one, the result is a
+linearization of the whole history. If not, a different linearization might work, and the decider
+declines.
 """
 
 from bisect import bisect_left
@@ -24,8 +25,11 @@ def with_lengths(
     grows: Sequence[str],
     shrinks: Sequence[str],
 ) -> Decision | None:
-    """`decision` is that of all other operations; `start` is how many values there were at first.
-    Operations whose f is in `grows` put one in; in `shrinks`, take one out if they did."""
+    """Extend `decision`, which covers all other operations, by the positions in `lengths`.
+
+    `start` is the initial size. An operation whose `f` is in `grows` adds a value. One whose `f` is
+    in `shrinks` removes a value, unless it found the queue empty.
+    """
     if decision.anomaly or not lengths:
         return decision
     order = decision.order()
@@ -45,7 +49,7 @@ def with_lengths(
     least_after = _least_after(order, calls)
     called = [rank for rank, _ in least_after]
     ended = sorted((returns[p], place + 1) for place, p in enumerate(order) if returns[p] < NEVER)
-    placed: list[tuple[int, int]] = []  # what has a place already: (return, place)
+    placed: list[tuple[int, int]] = []  # (return, place) of the lengths placed so far
     found: list[tuple[int, int, int]] = []  # (place, call, position)
     earliest = at = 0
     for position in sorted(lengths, key=calls.__getitem__):
@@ -75,7 +79,7 @@ def with_lengths(
 
 
 def _least_after(order: Sequence[int], calls: Sequence[int]) -> list[tuple[int, int]]:
-    """(call, the first place in the order of all that were called then or later), by call."""
+    """Return (call, earliest place of any operation called then or later), sorted by call."""
     by_call = sorted((calls[position], place) for place, position in enumerate(order))
     least = len(order)
     for i in range(len(by_call) - 1, -1, -1):

@@ -1,28 +1,29 @@
-"""From when to when a value must have been in a collection: what queues, stacks and priority queues
-have in common.
+"""The intervals during which values must be present in a queue, stack or priority queue.
 
-If no value is inserted twice, whoever removed or peeked at it names its insertion. Between the
-first return and the last call among the operations of a value it was certainly there: that is its
-*critical interval* (Lee and Mathur, "Efficient decrease-and-conquer linearizability monitoring",
-OOPSLA 2025, arXiv 2410.04581; for registers these are the forward zones of Gibbons and Korach). A
-value that nobody removed is there to the end, as if all such were removed after everything else.
+If no value is inserted twice, each removal or peek identifies its insertion. A value must be
+present between the first return and the last call of its operations. This is its *critical
+interval* (Lee and Mathur, "Efficient decrease-and-conquer linearizability monitoring", OOPSLA 2025,
+arXiv 2410.04581), the analogue of Gibbons and Korach's forward zone for registers. A value that is
+never removed is present until the end, as if it were removed after all other operations.
 
-**Moments.** Real time matters only up to this: sort calls and returns by time and cut wherever a
-call follows a return. Each piece, some calls and then some returns, has one *moment* in its middle
-at which all operations are open that are open anywhere in it, and no other values critical than
-are critical in all of it. So an operation is an interval of moments, one after the other; `a`
-precedes `b` iff the last moment of `a` is before the first of `b`; and operations only ever need
-to happen at moments. The last moment, `end`, comes after everything.
+**Moments.** Real time is discretised as follows. Sort the calls and returns by time, and split the
+sequence wherever a call follows a return. Each piece consists of calls followed by returns, and has
+one *moment* between the two. At that moment every operation is open that is open anywhere in the
+piece, and a value is critical only if it is critical throughout the piece. So an operation is an
+interval of consecutive moments, `a` precedes `b` iff the last moment of `a` is before the first
+moment of `b`, and moments suffice as linearization points. The final moment, `end`, follows all
+events.
 
-**What found it empty.** A removal or peek that found nothing needs a moment in it at which no
-value is critical. That is also enough, if all the rest is linearizable: at such a moment each value
-can be wholly before or wholly after, since it has no return before and call after it, and the
-legal orders of these collections stay legal if all operations of some values are left out.
+**Empty results.** A removal or peek that found the collection empty needs a moment in its interval
+at which no value is critical. This is also sufficient if the rest of the history is linearizable.
+At such a moment no value has both an earlier return and a later call, so each value can go entirely
+before or entirely after it. A legal sequence of these collections stays legal when all operations
+on some of the values are removed.
 
-**Without an outcome.** An insertion whose value nobody saw can be left out. A removal may have
-taken any one value that nobody else removed, which then is critical only up to its call. That
-helps as soon as a moment is needed at which it would be there otherwise. Which value it was is a
-matter of choice: `concur.histories.polynomial.lost` and the queue choose.
+**Pending operations.** A pending insertion whose value was never observed can be omitted. A pending
+removal may have taken any one value that no other operation removed. That value is then critical
+only until the removal's call, which helps when another operation needs a moment without it. `lost`
+and `queue` choose which value each pending removal took.
 """
 
 from collections.abc import Sequence
@@ -33,11 +34,11 @@ from concur.histories.history import Operation
 from concur.histories.polynomial.base import SHOWN_MAX, Decision
 
 NOBODY = -2
-"""Stands for the operation that removed a value, if none did."""
+"""Used in place of a position where there is no such operation, such as a missing removal."""
 
 
 class Lifetime:
-    """The operations of one value, and the moments between which it was there."""
+    """The operations on one value, and the moments between which it must be present."""
 
     __slots__ = (
         "accesses",
@@ -57,23 +58,23 @@ class Lifetime:
     )
 
     def __init__(self, number: int, value: Any, insert: int, called: int, end: int) -> None:
-        self.number = number  # among all lifetimes
+        self.number = number  # index in `Lifetimes.all`
         self.value = value
-        self.insert = insert  # position, like the next three
+        self.insert = insert  # a position, as are the entries of the next two fields
         self.removed_by = NOBODY
         self.accesses: list[int] = []  # peeks and removal
         self.called = called  # first moment of the insertion
-        self.born = end  # the last moment at which it can have been inserted ...
-        self.born_by = insert  # ... and by whose return
-        self.seen = end  # the last moment at which it can have been accessed first ...
+        self.born = end  # the latest moment at which it can have been inserted
+        self.born_by = insert  # the operation whose return sets that bound
+        self.seen = end  # the latest moment at which it can have been first accessed
         self.seen_by = NOBODY
-        self.used = called  # the last call of an operation on it ...
-        self.used_by = insert  # ... and whose
-        self.dying = end  # the first moment at which it can have been removed ...
+        self.used = called  # the last call of an operation on it
+        self.used_by = insert  # the operation with that call
+        self.dying = end  # the earliest moment at which it can have been removed
         self.dying_by = NOBODY
 
     def covers(self, moment: int) -> bool:
-        """Whether it must have been there."""
+        """Return whether the value is critical at `moment`."""
         return self.born < moment < self.dying
 
     def positions(self) -> list[int]:
@@ -81,13 +82,13 @@ class Lifetime:
 
 
 class Moments:
-    """Those at which nothing so far is critical: a forest whose roots they are."""
+    """The moments at which no value so far is critical, as the roots of a union-find forest."""
 
     def __init__(self, end: int) -> None:
         self._next = list(range(end + 2))
 
     def free(self, moment: int) -> int:
-        """The first of them from `moment` on."""
+        """Return the first free moment at or after `moment`."""
         after = self._next
         while after[moment] != moment:
             after[moment] = moment = after[after[moment]]
@@ -101,7 +102,10 @@ class Moments:
 
 
 class Blocked(NamedTuple):
-    """An operation without a moment: what it saw, if anything, and what is in the way."""
+    """An operation with no usable moment from `first` to `last`.
+
+    `saw` is the value that it returned, if any, and `others` are the values that may block it.
+    """
 
     position: int
     first: int
@@ -111,22 +115,24 @@ class Blocked(NamedTuple):
 
 
 class Lifetimes:
-    """All values of a history, with the operations that found nothing and those pending."""
+    """The lifetimes of all values of a history, with its empty results and pending removals."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self.operations = operations
         self.all: list[Lifetime] = []
-        self.first: dict[int, int] = {}  # moments of each position
+        self.first: dict[int, int] = {}  # position -> first moment
         self.last: dict[int, int] = {}
         self.end = 0
-        self.empty: list[int] = []  # found nothing
-        self.pending: list[int] = []  # removals without an outcome, by their first moment
-        self.removals: list[int] = []  # with one
-        self.work = 0  # done to find out which value which pending removal took
+        self.empty: list[int] = []  # removals and peeks that found the collection empty
+        self.pending: list[int] = []  # pending removals, sorted by first moment
+        self.removals: list[int] = []  # completed removals
+        self.work = 0  # values examined while assigning pending removals
 
     def moments_of_empty(self, free: Moments | None = None) -> dict[int, int] | Blocked:
-        """When what found nothing can have happened: at moments at which no value is critical.
-        `free`, if they are known already."""
+        """Return a moment with no critical value for each empty result, or the blocked one.
+
+        Pass `free` if the free moments are already known.
+        """
         moments: dict[int, int] = {}
         if not self.empty:
             return moments
@@ -142,8 +148,10 @@ class Lifetimes:
         return moments
 
     def cover(self, lifetimes: Sequence[Lifetime], moment: int, last: int) -> list[Lifetime]:
-        """Few of `lifetimes` that together must have been there from `moment` to `last`; empty if
-        there is a moment at which none must."""
+        """Return a few `lifetimes` whose critical intervals cover `moment` to `last`.
+
+        The list is empty if some moment in that range is not covered.
+        """
         chain = []
         while moment <= last:
             around = [lifetime for lifetime in lifetimes if lifetime.covers(moment)]
@@ -154,14 +162,16 @@ class Lifetimes:
         return chain
 
     def interval(self, lifetime: Lifetime, access: int) -> tuple[int, int]:
-        """When it can have happened, given the insertion and the removal of what it saw."""
+        """Return the first and last moment of `access`, within the value's insertion and
+        removal.
+        """
         last = self.last[access]
         if lifetime.removed_by != NOBODY:
             last = min(last, self.last[lifetime.removed_by])
         return max(self.first[access], lifetime.called), last
 
     def presence(self, lifetime: Lifetime) -> list[str]:
-        """Why it must have been there."""
+        """Explain why the value must have been present."""
         name, operations = phrase(lifetime.value), self.operations
         lines = [f"{name} was there from the beginning"]
         if lifetime.born_by >= 0:
@@ -174,8 +184,10 @@ class Lifetimes:
         return [*lines, "  before", "  " + describe(operations[lifetime.dying_by])]
 
     def evidence(self, lifetime: Lifetime, until: int) -> list[int]:
-        """Positions that show that it was there: if nothing removed it, what all those removed
-        that could have."""
+        """Return the positions that prove that the value was present.
+
+        If no completed operation removed it, include every removal called by the moment `until`.
+        """
         found = [lifetime.insert, lifetime.born_by, lifetime.used_by, lifetime.dying_by]
         if lifetime.removed_by == NOBODY or self.operations[lifetime.removed_by].type == "info":
             found += [p for p in self.removals + self.pending if self.first[p] <= until]
@@ -183,7 +195,7 @@ class Lifetimes:
 
 
 def explain_blocked(history: Lifetimes, blocked: Blocked, what: str) -> Decision:
-    """`what` was there all the time."""
+    """Explain that `what` ("a value", say) was present throughout the blocked operation."""
     operations = history.operations
     chain = history.cover(blocked.others, blocked.first, blocked.last)
     lines = [

@@ -1,22 +1,24 @@
-"""Linearizability of a lock with an owner, in O(n log n).
+"""Decide linearizability of a lock with an owner, in O(n log n).
 
-Problem: processes take a lock and give it back, and are told whether they did. Is that what one
-lock would have told them?
+Processes acquire and release a lock, and each operation returns whether it succeeded.
 
-Idea: what was taken and given successfully tells who held the lock from when to when, at least:
-from the return of the take to the call of the give. Two such holds cannot overlap, so they are in
-one known order, and the lock goes through known phases: free, held by this one, free, held by that
-one. A take that was refused needs a phase in which the lock is held, by whomever; a give that was
-refused one in which its owner does not hold it; `holder` tells of its phase. `sweep` finds out
-whether they all fit. (That holds of one owner must be disjoint is all there is to a lock without
-refusals.)
+Algorithm: a successful acquire and the matching release form a *hold*, which lasts at least from
+the acquire's return to the release's call. Holds cannot overlap, so their order is known, and the
+lock passes through known phases: free, held by the first owner, free, held by the second, and so
+on. A failed acquire needs a phase in which the lock is held by any owner. A failed release needs a
+phase in which its caller does not hold the lock. `holder` needs a phase that matches its result.
+`sweep` decides whether all of these fit. (Without failed operations, the only condition is that the
+holds are disjoint.)
 
-Here: an owner's operations must follow one another, as those of a process do; if not, which give
-belongs to which take would be open, and this does not apply. A give without an outcome may or may
-not have ended its owner's last hold. A take without one may have made a hold, which nobody ended
-and which therefore is the last. Only one of those can have been. It does not matter which, except
-to `holder`: so of all pending takes we try the one that was called first, and each whose owner
-`holder` saw later on. Locks with fencing tokens are for `concur.histories.polynomial.lock_tokens`.
+The operations of each owner must be sequential, as those of a process are. Otherwise the pairing of
+releases with acquires is ambiguous, and the decider declines.
+
+A pending release may or may not have ended its owner's last hold. A pending acquire may have begun
+a hold, which is never released and is therefore the last one, so at most one pending acquire
+succeeded. Only `holder` can distinguish them. The decider therefore tries the pending acquire that
+was called first, and each one whose owner a later `holder` returned.
+
+`lock_tokens` handles locks with fencing tokens.
 """
 
 from bisect import bisect_left
@@ -34,7 +36,7 @@ from concur.histories.polynomial.lock_tokens import tokens
 from concur.histories.polynomial.sweep import Stuck, sweep
 
 LAST_MAX = 8
-"""How many pending takes are tried as the last one to have had success."""
+"""The most pending acquires that are tried as the last successful one."""
 
 
 def holds(
@@ -43,10 +45,10 @@ def holds(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one lock in O(n log n).
+    """Decide one lock in O(n log n).
 
-    Does not apply if operations of one owner overlap, if results are not of the kind they should
-    be, or if `holder` saw more than LAST_MAX owners after they called a take that never returned.
+    Return None if an owner's operations overlap, if a result has the wrong type, or if more than
+    LAST_MAX pending acquires would have to be tried.
     """
     owners: dict[int, list[int]] = {}
     holders: list[int] = []
@@ -85,8 +87,8 @@ class _Holds:
         self.owners = owners
         self.refused: list[int] = []
         self.holders = holders
-        self.holds: list[tuple[Any, int, int | None]] = []  # owner, take, give
-        self.pending: dict[int, int] = {}  # owner -> take
+        self.holds: list[tuple[Any, int, int | None]] = []  # owner, acquire, release
+        self.pending: dict[int, int] = {}  # owner -> pending acquire
 
     def decide(self) -> Decision | None:
         wrong = self._pair()
@@ -120,7 +122,7 @@ class _Holds:
         return farthest[0]
 
     def _pair(self) -> Decision | None:
-        """Which give ended which hold."""
+        """Pair each acquire with its release. Return a violation, or None."""
         operations = self.operations
         free = type(self.start) is not int or self.start not in self.owners
         if self.start is not None and free:
@@ -130,7 +132,7 @@ class _Holds:
             for position in own:
                 op = operations[position]
                 taking = op.f == "acquire"
-                if op.type == "info":  # the last of this owner
+                if op.type == "info":  # necessarily this owner's last operation
                     if taking and take is None:
                         self.pending[owner] = position
                     elif not taking and take is not None:
@@ -167,7 +169,10 @@ class _Holds:
         return Decision([*lines, "  but the former did not give it back"], sorted(core))
 
     def _decide(self, last: int | None) -> tuple[Decision, int]:
-        """With the pending take of this owner as the last to have success, if it must."""
+        """Sweep, allowing the pending acquire of owner `last` to begin the final hold.
+
+        Return the decision and the rank that the sweep reached.
+        """
         operations = self.operations
         changes = [change for _, take, give in self.holds for change in (take, give)]
         held_by = [owner for owner, _, _ in self.holds]
@@ -192,7 +197,7 @@ class _Holds:
             if position in pools:
                 return pools[position] if pools[position] >= phase else None
             op = operations[position]
-            if op.f == "acquire":  # refused
+            if op.f == "acquire":  # it failed
                 free = not is_held(phase)
                 return phase if not free else phase + 1 if phase < len(order) else None
             if op.f == "release":
@@ -222,13 +227,14 @@ class _Holds:
         return lines
 
     def _core(self, stuck: Stuck) -> list[int]:
-        """All that was called before it returned, and what tells in which order these were."""
+        """Return the operations called before the stuck one returned, and those that order them."""
         calls, rank = self.timeline.calls, self.timeline.returns[stuck.operation]
         everything = [*(p for own in self.owners.values() for p in own), *self.holders]
         core = {p for p in everything if calls[p] <= rank}
         known = max((i for i, (_, take, _) in enumerate(self.holds) if take in core), default=-1)
         if any(self.operations[p].type == "info" for p in core):
-            known = len(self.holds)  # it is these that kept it from being one in between
+            # the later holds rule out that a pending acquire came in between
+            known = len(self.holds)
         for _, take, give in self.holds[: known + 1]:
             core |= {take, give if give is not None else take}
         return sorted(core - {INITIAL})

@@ -1,17 +1,19 @@
-"""Linearizability of a lock with fencing tokens, in O(n log n).
+"""Decide linearizability of a lock with fencing tokens, in O(n log n).
 
-Problem: whoever gets the lock gets a number with it, the next one. Is that what one lock gave?
+Each successful acquire returns the next token: 1, 2, 3, and so on.
 
-Idea: the tokens say who held the lock first, second, third, and a successful release names the
-token that it ended. So the changes are known, acquire 1, release 1, acquire 2 ..., and `sweep`
-decides. An acquire that was refused needs a phase in which the lock is held, a refused release one
-in which it is not held by that token, `holder` tells of its phase.
+Algorithm: the tokens give the order of the holds, and a successful release names the token whose
+hold it ends. So the sequence of updates is known (acquire 1, release 1, acquire 2, ...), and
+`sweep` decides. A failed acquire needs a phase in which the lock is held. A failed release needs a
+phase in which the lock is not held with its token. `holder` needs a phase that matches its result.
 
-Here: a token that nobody was told of was given to an operation without an outcome, of the owner
-that later released it or was seen with it: any of this owner's, `sweep` takes them in order. After
-the last token that anybody knows of there may have been one more such hold. Not decided here: which
-owner it was that held a token and was never told if several may have tried to release it; and
-pending or refused releases of tokens that nobody is known to have had.
+A token that no acquire returned went to a pending acquire of the owner that later released it or
+was observed with it. That owner's pending acquires are interchangeable, and `sweep` takes them in
+order. One more such hold may follow the highest known token.
+
+The decider declines if a token's owner is unknown and several owners may have tried to release it.
+It also declines if a pending or failed release names a token above the highest known one, which a
+pending acquire may have received.
 """
 
 from collections.abc import Hashable, Sequence
@@ -32,8 +34,11 @@ def tokens(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one lock. None if a result or value is not of the kind it should be, or if operations
-    without an outcome leave open who held the lock."""
+    """Decide one lock.
+
+    Return None if a value or result has the wrong type, or if pending operations leave the holder
+    of a token ambiguous.
+    """
     found = _Tokens(operations, positions, timeline, specification.initial().owner)
     for position in positions:
         if not found.note(position):
@@ -53,16 +58,16 @@ class _Tokens:
         self.positions = positions
         self.timeline = timeline
         self.start = start
-        self.acquires: dict[int, int] = {}  # token -> who got it
-        self.releases: dict[int, int] = {}  # token -> who ended it
+        self.acquires: dict[int, int] = {}  # token -> the acquire that returned it
+        self.releases: dict[int, int] = {}  # token -> the release that ended its hold
         self.owners: dict[int, Any] = {0: start}  # token -> owner
-        self.pending: dict[str, list[int]] = {}  # acquires, by owner
-        self.maybe: dict[int, list[int]] = {}  # pending releases, by token
+        self.pending: dict[str, list[int]] = {}  # owner -> pending acquires
+        self.maybe: dict[int, list[int]] = {}  # token -> pending releases
         self.observers: list[int] = []
         self.wrong: tuple[list[int], str] | None = None
 
     def note(self, position: int) -> bool:
-        """Note what this operation says. False if it is none that we know how to judge."""
+        """Record one operation. Return False if this decider cannot handle it."""
         op = self.operations[position]
         if op.f == "holder":
             if op.result is not None and not self._names_start(op.result):
@@ -99,7 +104,7 @@ class _Tokens:
         return True
 
     def _names_start(self, result: Any) -> bool:
-        """Whoever holds the lock initially is seen without a token."""
+        """Return whether `result` names the initial holder, which has no token."""
         return bool(identity(result) == identity(self.start))
 
     def _once(self, known: dict[int, int], token: int, position: int, text: str) -> None:
@@ -126,7 +131,7 @@ class _Tokens:
             return self._decision(
                 [f"token {last} was given, but there were {got} acquires at most"]
             )
-        lacking: dict[Any, int] = {}  # how many tokens went to an owner's pending acquires
+        lacking: dict[Any, int] = {}  # owner -> number of tokens that went to its pending acquires
         for token in range(1, last + 1):
             if token not in self.owners:
                 owners = {self.operations[p].value[0]: None for p in self.maybe.get(token, ())}
@@ -151,7 +156,7 @@ class _Tokens:
         return self._sweep(last, later)
 
     def _later(self, lacking: dict[Any, int]) -> str | None:
-        """Who may have got one more token: the owner of the first pending acquire not needed."""
+        """Return the owner of the earliest spare pending acquire, which may get one more token."""
         calls = self.timeline.calls
         left = []
         for owner, pending in self.pending.items():
@@ -212,7 +217,7 @@ class _Tokens:
         return Decision(lines, self._core(self.timeline.returns[done.operation]))
 
     def _core(self, rank: int) -> list[int]:
-        """All that was called by then, and what tells in which order these were."""
+        """Return the operations called by `rank`, and those that determine their order."""
         calls = self.timeline.calls
         tokens = {p: token for token, p in (*self.acquires.items(), *self.releases.items())}
         for position in self.observers:
@@ -222,11 +227,15 @@ class _Tokens:
         core = {p for p in self.positions if calls[p] <= rank}
         last = max((tokens[p] for p in core if p in tokens), default=0)
         if any(self.operations[p].type == "info" for p in core):
-            last = max(self.owners)  # it is these that kept it from being one in between
+            # the later holds rule out that a pending acquire came in between
+            last = max(self.owners)
         return sorted(core.union(p for p, token in tokens.items() if token <= last))
 
     def _decision(self, lines: list[str]) -> Decision:
-        """Any operation could be another hold, if its outcome were not known: all are at fault."""
+        """Report a violation with all operations as its core.
+
+        Any operation that is left out could, if it were pending, account for another hold.
+        """
         return Decision(lines, sorted(self.positions))
 
 

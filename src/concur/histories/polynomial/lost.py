@@ -1,20 +1,22 @@
-"""Removals whose outcome nobody heard, each of which may have taken a value that nobody else did.
+"""Assign values to pending removals, whose responses were lost.
 
-Which took which is a choice that stacks and priority queues make only where an operation has no
-moment otherwise.
+A pending removal may have taken any one value that no completed removal returned. The stack and
+priority queue deciders make such an assignment only if some operation has no usable moment
+otherwise. They use two heuristics:
 
-* A value has a *deadline* if an operation was called after it was there that needs it to be gone:
-  it must be before that operation returns. The values with the earliest deadlines are taken by the
-  removals that were called first.
-* `cut` then picks, of the moments that an operation without one could have, the first of those at
-  which the fewest such values are in the way and nothing else is, and lets each of them be taken by
-  the removal that was called last before.
+* A value has a *deadline* if an operation that was called after the value was present needs it to
+  be gone: it must be removed before that operation returns. `take_in_time` assigns the values with
+  the earliest deadlines to the removals that were called first.
+* `unblock` then considers the moments of the blocked operations that are blocked by unremoved
+  values only. It picks the first moment with the fewest such values, and assigns each of them to
+  the last free removal called by then.
 
-If all ends well, that is a proof. If not, others might have been better: then the history is
-invalid only if it would be even if *every* value that stayed could have been taken by the first of
-those removals (`suppose_all_taken`); in between we do not know, and the decider declines.
+If this yields a linearization, the history is linearizable. Otherwise a different assignment might
+work. The history is then reported as invalid only if it stays invalid when the first pending
+removal is allowed to take *every* unremoved value (`suppose_all_taken`). In the remaining cases the
+decider declines.
 
-Cost: O(n log n) for deadlines, O(n) for each cut, of which there are at most WORK_MAX / n.
+Cost: O(n log n) for the deadlines, and O(n) for each of at most WORK_MAX / n calls of `unblock`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,11 +25,11 @@ from itertools import accumulate
 from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
 
 WORK_MAX = 1_000_000
-"""How many values all cuts of a history together may look at."""
+"""The most values that all calls of `unblock` for one history may examine in total."""
 
 
 class Earliest:
-    """The earliest return among intervals that begin after some moment (a Fenwick tree)."""
+    """A Fenwick tree that finds the earliest end among the intervals starting after a moment."""
 
     def __init__(self, end: int) -> None:
         self._end = end
@@ -40,7 +42,7 @@ class Earliest:
             node += node & -node
 
     def after(self, moment: int) -> int:
-        """`end` if there is none."""
+        """Return the earliest end of an interval that starts after `moment`, or `end` if none."""
         earliest, node = self._end, self._end - moment
         while node > 0:
             earliest = min(earliest, self._least[node])
@@ -49,7 +51,7 @@ class Earliest:
 
 
 def take_in_time(history: Lifetimes, deadlines: Iterable[tuple[int, int]]) -> None:
-    """Let values, given by deadline and number, be taken by pending removals."""
+    """Assign values, given as (deadline, number), to pending removals, earliest first."""
     urgent = sorted(found for found in deadlines if found[0] < history.end)
     for removal, (deadline, number) in zip(history.pending, urgent, strict=False):
         if history.first[removal] <= deadline:
@@ -59,8 +61,11 @@ def take_in_time(history: Lifetimes, deadlines: Iterable[tuple[int, int]]) -> No
 def cut(
     history: Lifetimes, lifetimes: Sequence[Lifetime], blocked: Iterable[tuple[int, int]]
 ) -> bool:
-    """Let pending removals take as few of `lifetimes` as give one of the blocked intervals a
-    moment at which none of them is critical. False if that is not possible."""
+    """Give one of the `blocked` intervals a moment at which none of `lifetimes` is critical.
+
+    Assign as few values as possible to pending removals. Return False if no assignment achieves
+    this.
+    """
     taken = {lifetime.removed_by for lifetime in history.all}
     left = [p for p in history.pending if p not in taken]
     history.work += len(history.all)
@@ -101,14 +106,14 @@ def cut(
 
 
 def take(history: Lifetimes, lifetime: Lifetime, removal: int) -> None:
-    """Let the pending `removal` have taken this value."""
+    """Assign the value to the pending `removal`."""
     lifetime.removed_by = removal
     lifetime.accesses.append(removal)
     suppose_taken(history, lifetime, removal)
 
 
 def suppose_all_taken(history: Lifetimes) -> None:
-    """As if the first pending removal could have taken each of the values that stayed."""
+    """Relax the history: let the first pending removal take every unremoved value."""
     pending = set(history.pending)
     for lifetime in history.all:
         if lifetime.removed_by in pending:

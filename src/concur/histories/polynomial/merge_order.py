@@ -1,19 +1,19 @@
-"""An order of all operations, out of moments at which the operations of each value can happen.
+"""Build a linearization of a stack or priority queue from the moments chosen for each value.
 
-Problem: for a stack or a priority queue we find, value by value, moments for its operations at
-which no other value is critical (`concur.histories.polynomial.lifetimes`) among those *not treated
-yet*. These moments need not fit together: a value treated later may have its insertion before such
-a moment and its removal after it, although it need not.
+The deciders process the values one at a time. For each operation they choose a moment at which none
+of the values *not yet processed* is critical (see `lifetimes`). These moments need not be
+consistent with each other: a value processed later may have its insertion before such a moment and
+its removal after it, although nothing forces that.
 
-Idea (the proofs of Lee and Mathur's lemmas on linearizability-preserving values, with moments): an
-operation in the order so far *separates* the values that come later, because at its moment none of
-them is critical, so that each can be wholly before or wholly after. A value goes wholly before the
-first operation in the order whose moment is not before its last call, thus after all earlier ones.
-Its own moments are moved into that gap: they stay within its operations, and no value that comes
-later into the same gap is critical at the ends of the gap. Hence the operations of a value are
-placed with nothing of earlier values between them, and later values nest in the gaps.
+Algorithm (from Lee and Mathur's proofs of their lemmas on linearizability-preserving values,
+restated with moments): an operation that is already placed *separates* the later values. None of
+them is critical at its moment, so each can go entirely before or entirely after it. A value goes
+into the gap just before the first placed operation whose moment is not earlier than the value's
+last call. Its own moments are clamped to that gap. They stay within their operations' intervals,
+and no value that enters the same gap later is critical at the ends of the gap. So no operation of
+an earlier value lies between a value's operations, and later values nest in the gaps.
 
-Cost: O(n log n), where the insertions into the sorted list of moments are moves of memory.
+Cost: O(n log n), plus a memory move for each insertion into the sorted list of moments.
 """
 
 from bisect import bisect_left, insort
@@ -23,9 +23,12 @@ from typing import NamedTuple
 
 
 class Layer(NamedTuple):
-    """The last call among the operations of a value, and (moment, position) of each operation that
-    separates, in the order in which they have to be. `insert` comes before those, if it is to be
-    placed but does not separate: others may be critical at its moment."""
+    """The operations of one value.
+
+    `present_until` is the moment of their last call. `operations` holds (moment, position) for each
+    separating operation, in the required order. `insert`, if given, is placed before them but does
+    not separate, because other values may be critical at its moment.
+    """
 
     dying: int
     operations: Sequence[tuple[int, int]]
@@ -33,10 +36,10 @@ class Layer(NamedTuple):
 
 
 def woven(layers: Iterable[Layer], end: int) -> dict[int, deque[int]]:
-    """For each moment before `end`, what happens at it, in this order."""
+    """Return, for each moment before `end`, the positions placed at that moment, in order."""
     slots: dict[int, deque[int]] = {end: deque()}
     separating: set[int] = set()
-    moments: list[int] = []  # the same, sorted
+    moments: list[int] = []  # `separating`, sorted
     for dying, operations, insert in layers:
         at = bisect_left(moments, dying)
         after = moments[at - 1] if at else -1

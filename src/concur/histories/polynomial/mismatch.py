@@ -1,15 +1,17 @@
-"""Where refused compare-and-sets of a register go: `concur.histories.polynomial.cas_register` says
-how, and has found out all else.
+"""Place failed compare-and-sets (mismatches) in the linearization of a register.
 
-What is built here is an order: a block comes next only if it was called before the first return in
-all others that are left, so none of these must be before it. The moments in it are calls of its
-own or of blocks before, so they are earlier than all returns in the others. A write that is put off
-until after a refused call stays before those returns, too, and before the return of whoever
-needs its value to overwrite another.
+`cas_register` describes the strategy, and has already checked all other constraints.
 
-Of two blocks in a row the second could often have been first, and then the first overwrites it. So
-if somebody who was refused saw the second all the time, and that is not proven to be so whatever
-the order, we undo both and begin with the second, once for each block.
+The order built here respects real time. A block is placed next only if its last call precedes the
+first return of every remaining block, so no remaining block must precede it. Its operations are
+placed at calls of the block itself or of earlier blocks, which precede all returns of the remaining
+blocks. A write that is delayed until after a mismatch's call also stays before those returns, and
+before the return of any mismatch that needs this write to overwrite another value.
+
+Two consecutive blocks can often be swapped, so that the first overwrites the second. If the
+register holds a value of the second block throughout a mismatch, and this cannot be proved for
+every order, the algorithm undoes both blocks and starts with the second. Each block is moved this
+way at most once.
 """
 
 from bisect import bisect_left, insort
@@ -25,8 +27,10 @@ from concur.histories.polynomial.clusters import Block, Cluster
 
 
 class Spare(NamedTuple):
-    """A write or compare-and-set without an outcome that nobody saw. A write can overwrite any
-    value, the other only `old`."""
+    """A pending write or compare-and-set whose value was never observed.
+
+    A write (`blind`) can overwrite any value; a compare-and-set can overwrite only `old`.
+    """
 
     call: int
     position: int
@@ -36,7 +40,7 @@ class Spare(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """It returned `position`, and saw something else than the value of `cluster`."""
+    """A failed compare-and-set, open from `call` to `end`, that did not see `cluster`'s value."""
 
     call: int
     end: int
@@ -46,19 +50,21 @@ class Refusal(NamedTuple):
 
 
 class Step(NamedTuple):
-    """A block about to be placed, and how things were before."""
+    """An undo record: a block about to be placed, and the state before that."""
 
     block: Block
     now: int
     limit: int
     late: list[int]
-    placed: int  # how many of them, likewise
+    placed: int  # lengths of the lists of the same names
     used: int
 
 
 class Evidence:
-    """Blocks, and who must not see which value. `placed` becomes the order: when, and at equal
-    moments in which turn."""
+    """Orders the blocks so that each mismatch sees a value other than its `old`.
+
+    `placed` collects (moment, turn, position); sorting it gives the linearization.
+    """
 
     def __init__(
         self,
@@ -74,23 +80,23 @@ class Evidence:
         for number, block in enumerate(blocks):
             block.number = number
         self.spare = sorted(spare)
-        self.refusals: dict[int, list[Refusal]] = {}  # by the write of the cluster
-        self.named: set[Any] = set()  # values that somebody must not see
+        self.refusals: dict[int, list[Refusal]] = {}  # keyed by the cluster's write
+        self.named: set[Any] = set()  # the `old` of every mismatch
         self.placed: list[tuple[int, int, int]] = []
         self.turn = 0
-        self.late: list[int] = []  # refusals that wait for another value
+        self.late: list[int] = []  # mismatches that wait for the next value
         self.left = [(block.finish, i) for i, block in enumerate(blocks)]
         heapify(self.left)
         self.done = [False] * len(blocks)
         self.popped = [False] * len(blocks)  # from `left`
         self.steps: list[Step] = []
         self.used: list[Spare] = []
-        self.moved: set[int] = set()  # blocks that were put before the one before them
-        self.open: list[Block] = []  # those that may be next, some of them placed already
+        self.moved: set[int] = set()  # blocks that were swapped with their predecessor
+        self.open: list[Block] = []  # candidates for the next block; may include placed ones
         self.by_call = sorted(blocks, key=lambda block: -block.call)
 
     def add(self, position: int, old: Any, cluster: Cluster | None) -> None:
-        """`cluster` has the value that this one must not see, if anybody wrote it."""
+        """Register a mismatch. `cluster` is that of `old`, or None if `old` was never written."""
         call = self.calls[position]
         self.named.add(old)
         if cluster is None:
@@ -122,10 +128,11 @@ class Evidence:
     def _place(
         self, cluster: Cluster, now: int, limit: int
     ) -> tuple[int, int, Block | None] | Refusal:
-        """Write this value at `now` or later, but before `limit`.
+        """Place the cluster's write at or after `now`, and before `limit`.
 
-        Tells when everything of it has happened, before when the next one must come, and, if it
-        is not one of the same block, which. Or whom it contradicts.
+        Return the moment by which all its operations have taken effect, the deadline for the next
+        write, and the next block (None within a block). On failure, return the mismatch that cannot
+        be satisfied.
         """
         some = self.refusals.get(cluster.write, [])
         following = cluster.following
@@ -142,7 +149,7 @@ class Evidence:
             if first is None or time < first.end:
                 break
             if first.call < min(cluster.finish, limit, self._least()):
-                start = first.call  # it sees what was there before
+                start = first.call  # the mismatch sees the previous value
                 continue
             if following is not None or end > first.end:
                 return first
@@ -168,8 +175,7 @@ class Evidence:
         return end, NEVER if first is None else first.end, block
 
     def _undo_two(self) -> Step | None:
-        """Undo the last two steps, if the block of the second can as well go before the first;
-        tells how things were then."""
+        """Undo the last two steps if their blocks can be swapped. Return the earlier step."""
         if len(self.steps) < 2:
             return None
         before, last = self.steps[-2:]
@@ -195,7 +201,7 @@ class Evidence:
         return before
 
     def _put(self, cluster: Cluster, start: int) -> None:
-        """A cluster takes three turns: who is before its write, the write, and who is after."""
+        """Append a cluster. It takes three turns: before its write, the write, and after it."""
         self.turn += 3
         if cluster.write != INITIAL:
             self.placed.append((start, self.turn, cluster.write))
@@ -207,13 +213,13 @@ class Evidence:
         return -1 if cluster.write == INITIAL else self.calls[cluster.write]
 
     def _least(self) -> int:
-        """The first return in all blocks that are left: nothing may happen later before them."""
+        """Return the first return of any remaining block. Placed operations must precede it."""
         while self.left and self.done[self.left[0][1]]:
             self.popped[heappop(self.left)[1]] = True
         return self.left[0][0] if self.left else NEVER
 
     def _next(self) -> Block | None:
-        """The block of the first return, unless another one must be before it."""
+        """Return the block with the first return, or another block that must precede it."""
         self._least()
         if not self.left:
             return None
@@ -225,12 +231,12 @@ class Evidence:
         return block
 
     def _other(self, end: int) -> Block | None:
-        """A block that can be next and begin before `end`; of these, the first to return."""
+        """Return the earliest-returning block that can come next and start before `end`."""
         able = [block for block in self._open() if self._call(block.clusters[0]) < end]
         return min(able, key=lambda block: block.finish, default=None)
 
     def _open(self) -> list[Block]:
-        """All blocks that may be next: nothing that is left must be before them."""
+        """Return the blocks that no remaining block must precede."""
         least = self._least()
         while self.by_call and self.by_call[-1].call < least:
             self.open.append(self.by_call.pop())
@@ -238,7 +244,7 @@ class Evidence:
         return self.open
 
     def _pending(self, refusal: Refusal) -> Spare | None:
-        """A pending operation to overwrite this value before the refusal returns."""
+        """Take a pending operation that can overwrite `old` before the mismatch returns."""
         before = min(refusal.end, self._least())
         for at in range(bisect_left(self.unused, (before,)) - 1, -1, -1):
             if self.unused[at].blind or self.unused[at].old == refusal.old:
@@ -247,7 +253,7 @@ class Evidence:
         return None
 
     def _proof(self, refusal: Refusal) -> Decision | None:
-        """Why this refusal sees the value whatever the order of blocks, if that is so."""
+        """Return a violation if the mismatch sees `old` in every order of blocks, or None."""
         cluster, end = refusal.cluster, refusal.end
         block, following = cluster.block, cluster.following
         assert block is not None
@@ -283,7 +289,9 @@ class Evidence:
         return Decision(lines, sorted(core))
 
     def _sign(self, cluster: Cluster) -> int:
-        """Who proves that this was written: the write, if it returned, or who saw it."""
+        """Return an operation that proves the write: the write itself if it returned, or a
+        reader.
+        """
         while self.returns[cluster.write] == NEVER and not cluster.reads:
             assert cluster.following is not None
             cluster = cluster.following

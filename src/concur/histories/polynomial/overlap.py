@@ -1,12 +1,13 @@
-"""Whether zones contradict each other: what registers with and without compare-and-set share.
+"""Find two conflicting zones. Shared by the register deciders, with and without compare-and-set.
 
-The operations of a value, or of several chained by compare-and-sets, stand side by side in the
-order. Their *zone* lies between their first return and their last call (Gibbons and Korach,
-"Testing shared memories", SIAM J. Computing 26(4), 1997): a *forward* zone if the return comes
-first, a *backward* one if the call does. One must be before another iff its first return comes
-before the last call of that. So each of two must be before the other iff both zones are forward and
-overlap, or one is backward and lies inside the other, which is forward. Among forward zones sorted
-by their beginning it is enough to compare neighbours.
+The operations on one value, or on a chain of values linked by compare-and-sets, are contiguous in
+any linearization. Their *zone* is the interval between their first return and their last call
+(Gibbons and Korach, "Testing shared memories", SIAM J. Computing 26(4), 1997). A zone is *forward*
+if the return comes first, and *backward* otherwise.
+
+Group A must precede group B iff A's first return precedes B's last call. Two groups must therefore
+each precede the other iff both zones are forward and overlap, or a backward zone lies inside a
+forward one. Once the forward zones are sorted by their start, it suffices to compare neighbours.
 """
 
 from bisect import bisect_right
@@ -18,7 +19,7 @@ from concur.histories.linearizability.timeline import NEVER
 
 
 class Zone(Protocol):
-    """`finish` is the first return, `call` the last call."""
+    """A group of operations, given by the ranks of its first return and its last call."""
 
     finish: int
     call: int
@@ -28,7 +29,7 @@ Z = TypeVar("Z", bound=Zone)
 
 
 def overlap(zones: Sequence[Z]) -> tuple[Z, Z] | None:
-    """Two of which each must be before the other, the first one forward; in O(n log n)."""
+    """Return two zones that must each precede the other, or None. The first one is forward."""
     forward = sorted((zone for zone in zones if zone.finish < zone.call), key=_finish)
     for first, second in pairwise(forward):
         if second.finish < first.call:

@@ -1,14 +1,15 @@
-"""Find a read of a register whose every possible write was overwritten before the read began.
+"""Find a stale register read: one whose possible writes were all overwritten before it began.
 
-With repeated values linearizability is NP-complete, but the most common violation, a stale read,
-shows in one pass over the events in order of time. This test can only refute a history.
+With repeated values, deciding linearizability is NP-complete. The most common violation, a stale
+read, can still be found in one pass over the events in time order. This test can refute a history
+but never prove it linearizable.
 
 A read of v (or a successful compare-and-set from v) needs a write of v that was called before the
-read returned; let W be the last of those to return. Suppose that an operation B was called after W
-returned and returned before the read was called, and that B wrote or read another value. Then in
-every order B follows all these writes and precedes the read, so the read cannot see v.
+read returned. Let W be the last such write to return. Suppose that an operation B was called after
+W returned, returned before the read was called, and wrote or read a different value. Then in every
+linearization B follows all these writes and precedes the read, so the read cannot return v.
 
-The initial value is a write that returned before everything. A write without an outcome never
+The initial value counts as a write that returned before every other event. A pending write never
 returns, so it is never overwritten. Failed compare-and-sets are ignored.
 """
 
@@ -33,9 +34,9 @@ def overwritten(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Return the violation if one register has such a read; otherwise None, which proves nothing.
+    """Return the violation if the register has a stale read; otherwise None, which proves nothing.
 
-    Linear after sorting the events. Does not apply to appends or scans.
+    Takes linear time after sorting the events. Does not apply to appends or scans.
     """
     calls, returns = timeline.calls, timeline.returns
     initial = getattr(specification, "start", None)
@@ -57,9 +58,10 @@ def overwritten(
         events.append((calls[position], position))
         if op.type == "ok":
             events.append((returns[position], position))
-    # Per value, of the writes called so far: the last return, and its position.
+    # For each value: the latest return among its writes called so far, and that write's position.
     last_write = {identity(initial): (-1, INITIAL)}
-    # Of the operations that returned: the one called last, and the last with another value.
+    # Among the operations that have returned, `latest` was called last, and `other` was called last
+    # of those with a different value than `latest`.
     latest = other = NO_WITNESS
     before_read: dict[int, Witness] = {}
     for rank, position in sorted(events):

@@ -1,9 +1,9 @@
-"""Takes away the values of a stack that can be the lowest, one after the other, in O(n log n).
+"""Repeatedly remove a value that can be at the bottom of a stack, in O(n log n) overall.
 
-`concur.histories.polynomial.stack` says why. Moments at which several remaining values are critical
-are leaves of a segment tree, with the number of those values; the least leaf is at the root. Each
-node also adds up the numbers of values that were critical in all of it and have gone, so that of a
-moment at which one value is left, a path to the root tells which.
+`stack` explains why this decides linearizability. Each moment at which several remaining values are
+critical is a leaf of a segment tree and holds their count; the root holds the minimum. Each node
+also sums the indices of the peeled values that were critical throughout its range. When one value
+is left at a moment, the sums on the path to the root therefore identify it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -12,13 +12,13 @@ from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
 from concur.histories.polynomial.merge_order import Layer
 
 DONE = 1 << 60
-"""More values than are critical anywhere: marks moments that were dealt with."""
+"""A count above any real one, which marks a moment as processed."""
 
-Waiting = tuple[int, int]  # place of the value among those given, which of its operations
+Waiting = tuple[int, int]  # index of the value, index of the operation within that value
 
 
 def intervals(history: Lifetimes, lifetime: Lifetime) -> list[tuple[int, int, int]]:
-    """(position, first and last moment) of each operation: insertion, peeks, removal last."""
+    """Return (position, first moment, last moment) for the insertion, the peeks and the removal."""
     found = [(lifetime.insert, lifetime.called, lifetime.born)]
     for access in lifetime.accesses:
         if access != lifetime.removed_by:
@@ -29,7 +29,7 @@ def intervals(history: Lifetimes, lifetime: Lifetime) -> list[tuple[int, int, in
 
 
 class Peeling:
-    """What can be taken away is in `taken`, in this order, and what cannot in `remaining`."""
+    """Peels the given values. `taken` lists those peeled, in order, and `remaining` the rest."""
 
     def __init__(self, history: Lifetimes, lifetimes: Sequence[Lifetime]) -> None:
         self.lifetimes = lifetimes
@@ -37,7 +37,7 @@ class Peeling:
         self._intervals = [intervals(history, lifetime) for lifetime in lifetimes]
         self._moment = [[-1] * len(operations) for operations in self._intervals]
         self._waits = [len(operations) for operations in self._intervals]
-        self._alone: dict[int, list[int]] = {}  # moments at which only this value is critical
+        self._alone: dict[int, list[int]] = {}  # value -> moments at which only it is critical
         self._size = size = 1 << history.end.bit_length()
         self._here: list[list[Waiting]] = [[] for _ in range(2 * size)]
         self._own: dict[tuple[int, int], list[Waiting]] = {}  # peeks, by value and node
@@ -50,12 +50,13 @@ class Peeling:
         for value in self.taken:
             moments, operations = self._moment[value], self._intervals[value]
             middle = sorted(zip(moments[1:-1], (p for p, _, _ in operations[1:-1]), strict=True))
-            # The insertion can be where another is that can be earlier, the removal likewise.
+            # Move the insertion to the earliest of the value's moments, and the removal to the
+            # latest.
             begin, stop = (min(moments), operations[0][0]), (max(moments), operations[-1][0])
             yield Layer(self.lifetimes[value].dying, [begin, *middle, stop])
 
     def blocked(self) -> list[tuple[int, int]]:
-        """The intervals of operations that have no moment."""
+        """Return the intervals of the operations that have no free moment."""
         return [
             (first, last)
             for moments, operations in zip(self._moment, self._intervals, strict=True)
@@ -64,6 +65,7 @@ class Peeling:
         ]
 
     def _plant(self, end: int) -> None:
+        """Build the tree, and free the operations that have a moment with no critical value."""
         size = self._size
         count, names = [0] * (end + 2), [0] * (end + 2)
         for value, lifetime in enumerate(self.lifetimes):
@@ -75,7 +77,7 @@ class Peeling:
         for moment in range(end + 1):
             count[moment + 1] += count[moment]
             names[moment + 1] += names[moment]
-        quiet = [0] * (end + 2)  # the first moment from here on at which nothing is critical
+        quiet = [0] * (end + 2)  # the next moment at which no value is critical
         quiet[end] = quiet[end + 1] = end
         for moment in range(end - 1, -1, -1):
             quiet[moment] = moment if count[moment] == 0 else quiet[moment + 1]
@@ -87,7 +89,7 @@ class Peeling:
                 else:
                     self._wait(value, which, first, last)
         self._least = least = [DONE] * (2 * size)
-        self._more = [0] * size  # to add to what is below
+        self._more = [0] * size  # lazy increment that applies to the node's subtree
         self._gone = [0] * (2 * size)
         self._names = names
         for moment in range(end):
@@ -147,6 +149,7 @@ class Peeling:
                 self._open(moment)
 
     def _leave_alone(self, moment: int, value: int) -> None:
+        """Handle a moment at which only `value` is critical: free that value's peeks."""
         self._alone.setdefault(value, []).append(moment)
         if len(self._intervals[value]) == 2:
             return
@@ -157,6 +160,7 @@ class Peeling:
             node >>= 1
 
     def _open(self, moment: int) -> None:
+        """Handle a moment at which no value is critical: free all operations that wait for it."""
         node = moment + self._size
         while node:
             if self._here[node]:

@@ -1,21 +1,21 @@
-"""Linearizability of a priority queue into which no value is put twice, in O(n log n).
+"""Decide linearizability of a priority queue with unique values, in O(n log n).
 
-Problem: as for all collections, deciding it is NP-complete as long as equal values are inserted
-(Gibbons and Korach 1997, Gibbons, Bruno and Phillips 2002).
+As for the other collections, the problem is NP-complete if equal values may be inserted (Gibbons
+and Korach 1997; Gibbons, Bruno and Phillips 2002).
 
-Idea (Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on priority queues): a value may be
-seen by delete-min or find-min only while nothing smaller is there. So each such operation needs a
-moment in it at which no smaller value is critical. That is enough: take the values from the largest
-to the smallest. At the moments of a value each smaller one can be wholly before or wholly after, so
-the operations of the smaller ones fall into independent groups between these moments
-(`concur.histories.polynomial.merge_order`). An insertion must be in the group of its value and else
-does not matter: it happens when it is called, or when the group begins.
+Algorithm (Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on priority queues):
+delete-min and find-min can return a value only while no smaller value is present. So each such
+operation needs a moment in its interval at which no smaller value is critical (see `lifetimes`).
+This is also sufficient. Take the values from largest to smallest. At each of a value's moments,
+every smaller value can go entirely before or entirely after, so the smaller values split into
+independent groups between these moments (see `merge_order`). An insertion only has to lie in its
+value's group: it takes effect at its call, or at the start of the group if that is later.
 
-Here: go through the values from the smallest to the largest, and keep the moments at which one of
-them so far is critical in a forest that finds the next moment that is free (union by skipping).
-Operations that found nothing come last: they need a moment that is free of all.
+Implementation: process the values from smallest to largest, and mark the moments at which they are
+critical in a union-find forest that returns the next free moment. Empty results come last, because
+they need a moment at which no value at all is critical.
 
-Cost: sorting, and amortised O(log n) for each find; each moment is covered once.
+Cost: sorting, plus amortised O(log n) per find. Each moment is marked once.
 """
 
 from collections.abc import Iterator, Sequence
@@ -49,8 +49,11 @@ def priority_queue(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one priority queue. Does not apply if a value that was seen was inserted twice, nor if
-    it depends on which values were taken by removals without an outcome."""
+    """Decide one priority queue.
+
+    Return None if an observed value was inserted twice, or if the outcome depends on which values
+    pending removals took.
+    """
     history = lifetimes(operations, positions, timeline, specification, INSERTS, REMOVALS, PEEKS)
     if not isinstance(history, Lifetimes):
         return history
@@ -73,8 +76,11 @@ def priority_queue(
 
 
 def _deadlines(history: Lifetimes, values: Sequence[Lifetime]) -> Iterator[tuple[int, int]]:
-    """A value that nobody is known to have taken was gone before anything larger was seen by an
-    operation that was called after it was there."""
+    """Yield (deadline, number) for each value that no completed removal returned.
+
+    Such a value must be gone before any operation returns that was called after the value was
+    present and that saw a larger value or an empty queue.
+    """
     gone = Earliest(history.end)
     for position in history.empty:
         gone.add(history.first[position], history.last[position])
@@ -86,11 +92,10 @@ def _deadlines(history: Lifetimes, values: Sequence[Lifetime]) -> Iterator[tuple
 
 
 def _moments(history: Lifetimes, values: Sequence[Lifetime]) -> dict[int, int] | Blocked:
-    """For each operation that saw something or found nothing, when it can have happened; or of
-    those that cannot, the one that had to come first."""
+    """Return a moment for each removal and peek, or the most urgent one that has none."""
     free = Moments(history.end)
     moments: dict[int, int] = {}
-    blocked: tuple[int, int, int, int] | None = None  # last, first moment, position, value
+    blocked: tuple[int, int, int, int] | None = None  # last, first, position, value number
     for number, lifetime in enumerate(values):
         for access in lifetime.accesses:
             first, last = history.interval(lifetime, access)
@@ -110,7 +115,7 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], moments: dict[int, in
         yield Layer(0, [(moments[p], p) for p in history.empty])
         for lifetime in reversed(values):
             seen = sorted((moments[p], p) for p in lifetime.accesses if p != lifetime.removed_by)
-            if lifetime.removed_by != NOBODY:  # it can be where another is that is later
+            if lifetime.removed_by != NOBODY:  # the removal follows all peeks
                 latest = max(moments[p] for p in lifetime.accesses)
                 seen.append((latest, lifetime.removed_by))
             yield Layer(lifetime.dying, seen, (lifetime.called, lifetime.insert))

@@ -1,39 +1,38 @@
-"""Linearizability of a first-in first-out queue into which no value is put twice, in O(n log n).
+"""Decide linearizability of a FIFO queue with unique values, in O(n log n).
 
-Problem: enqueues that overlap may have happened in any order, and what comes out tells which one
-only in part.
+Overlapping enqueues may take effect in any order, and the dequeues reveal that order only in part.
 
-Idea (Henzinger, Sezgin and Vafeiadis, "Aspect-oriented linearizability proofs", CONCUR 2013; Lee
-and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on queues): values leave in the order in
-which they came, so there is one order of values, and `v` must be before `w` in it iff
+Algorithm (Henzinger, Sezgin and Vafeiadis, "Aspect-oriented linearizability proofs", CONCUR 2013;
+Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on queues): values leave in the order in
+which they entered, so there is a single order of values. In it `v` must precede `w` iff
 
-* *back*: `v` must have been enqueued before `w` was, or
-* *front*: some peek or dequeue that saw `v` returned before one that saw `w` was called.
+* *back*: `v` must have been enqueued before `w`, or
+* *front*: a peek or dequeue of `v` returned before a peek or dequeue of `w` was called.
 
-Any order of values that respects both is enough: let each operation happen at the earliest moment
-that its call and the earlier values allow, first in the order of enqueues, then in that of peeks
-and dequeues. So we take values from the front, again and again: one to which nothing that is left
-must be before. What must have been enqueued first, and what must have been at the front first, are
-the minima of what is left, so that these two (and a second one, for the value that is itself at the
-front first) decide whether a value may be next. If none may, each has one of these three before it,
-and at most three values go round in a circle. (Without peeks two would do: CONCUR 2013. With them
-three may be needed.)
+Any order of values that respects both relations yields a linearization: place each operation at the
+earliest moment that its call and the earlier values allow, first the enqueues, then the peeks and
+dequeues. So the decider repeatedly takes a value that no remaining value must precede. Three minima
+over the remaining values determine whether a value may come next: the earliest deadline for an
+enqueue, the earliest deadline for reaching the front, and the second earliest such deadline (needed
+for the value that has the earliest). If no value may come next, each is preceded by one of these
+three, which gives a cycle of at most three values. (Without peeks, two suffice, as the CONCUR 2013
+paper shows. With peeks, three may be needed.)
 
-Without an outcome: a value that nobody took stays, and is at the front after everything. Only when
-no other value may be next we let it be taken by a pending dequeue, the last one that may be. Of
-what is left, `x` that must have been enqueued first is then in the way of a value that came out:
-either `x` is taken before that comes out, or nothing explains it. The limit, that the dequeue was
-called before the next value at the front was seen there, only grows later on, so a dequeue that is
-called before it now will do for all that follow as well, and which we use does not matter. That is
-exact unless a value that nobody took was peeked at, or a moment is needed at which the queue is
-empty (`concur.histories.polynomial.lost`); if one of these matters, the decider declines.
+Pending dequeues: a value that no completed dequeue returned stays in the queue, and reaches the
+front after all operations. Only when no other value may come next does the decider assign such a
+value to a pending dequeue, the last eligible one. At that point the remaining value `x` with the
+earliest enqueue deadline blocks a value that was observed, so either `x` is dequeued first or no
+linearization exists. A dequeue is eligible if it was called before the next value was observed at
+the front. This limit only grows, so an eligible dequeue stays eligible and the choice does not
+matter. The procedure is exact unless a value that stayed was peeked at, or an operation needs the
+queue to be empty (see `lost`). If the outcome depends on either case, the decider declines.
 
-What found nothing needs a moment at which no value is critical (`...polynomial.lifetimes`). All
-values that are before such a moment go first; nothing forbids that, by definition of "critical".
+An empty result needs a moment at which no value is critical (see `lifetimes`). All values that lie
+before such a moment go first, which the definition of "critical" always permits.
 
-Lengths that were told are added at the end (`concur.histories.polynomial.lengths`).
+`length` operations are fitted in at the end (see `lengths`).
 
-Cost: O(n log n) for sorting and a heap.
+Cost: O(n log n), for sorting and a heap.
 """
 
 from bisect import bisect_left
@@ -69,10 +68,12 @@ def queue(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one queue. Does not apply if a value that was seen was enqueued twice, if the queue may
-    have been full, if it depends on which values were taken by dequeues without an outcome and
-    values were peeked at that stayed, or the queue was found empty, nor if lengths were told that
-    do not fit into the order found.
+    """Decide one queue.
+
+    Return None in these cases: an observed value was enqueued twice; the queue may have been full;
+    the outcome depends on which values pending dequeues took, and either a value that stayed was
+    peeked at or the queue was found empty; or the returned lengths do not fit the linearization
+    found.
     """
     lengths = [position for position in positions if operations[position].f == "length"]
     if not lengths:
@@ -91,7 +92,7 @@ def _judge(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """By all but lengths."""
+    """Decide a queue that has no `length` operations."""
     history = lifetimes(operations, positions, timeline, specification, ENQUEUES, DEQUEUES, PEEKS)
     if not isinstance(history, Lifetimes):
         return history
@@ -116,7 +117,7 @@ def _judge(
 
 
 def _length_max(history: Lifetimes) -> int:
-    """More values than there ever were at once."""
+    """Return an upper bound on the length of the queue."""
     if len(history.all) <= LENGTH_MAX:
         return len(history.all)
     changes = [0] * (history.end + 2)
@@ -132,17 +133,20 @@ def _length_max(history: Lifetimes) -> int:
 
 
 class _Front:
-    """Values in the order in which they were at the front; and whether it got stuck before all were
-    taken from the back."""
+    """Computes the `order` in which values reach the front, or sets `stuck` if there is none.
+
+    With `supply`, values may be assigned to pending dequeues.
+    """
 
     def __init__(self, history: Lifetimes, supply: bool = True) -> None:
         self.history = history
         self.order: list[Lifetime] = []
         self.stuck = False
-        self.lost: list[tuple[Lifetime, list[Lifetime]]] = []  # had to be taken, because of these
+        # Each value that was assigned to a pending dequeue, with the values that forced this.
+        self.lost: list[tuple[Lifetime, list[Lifetime]]] = []
         taken = {lifetime.removed_by for lifetime in history.all}
         self._pending = [p for p in reversed(history.pending) if supply and p not in taken]
-        self._usable: list[int] = []  # of these, those called before the limit, which only grows
+        self._usable: list[int] = []  # pending dequeues called before the limit, which only grows
         self._placed = [False] * len(history.all)
         self._calls = sorted(history.all, key=lambda v: v.called)
         self._called = 0
@@ -150,7 +154,7 @@ class _Front:
         self._first_births = 0
         self._sights = sorted(history.all, key=lambda v: v.seen)
         self._first_sights = self._second_sights = 0
-        self._ready: list[tuple[int, int]] = []  # nothing need have been enqueued before
+        self._ready: list[tuple[int, int]] = []  # values that no remaining enqueue must precede
         while len(self.order) < len(history.all) and not self.stuck:
             self._next()
 
@@ -177,13 +181,13 @@ class _Front:
         self.order.append(value)
 
     def _oldest(self) -> Lifetime:
-        """That must have been enqueued first of all that are left."""
+        """Return the remaining value with the earliest enqueue deadline."""
         while self._placed[self._births[self._first_births].number]:
             self._first_births += 1
         return self._births[self._first_births]
 
     def _nearest(self) -> tuple[Lifetime, int, int]:
-        """That must have been at the front first, by when, and the second such moment."""
+        """Return the value that must reach the front first, its deadline, and the next deadline."""
         while self._placed[self._sights[self._first_sights].number]:
             self._first_sights += 1
         second = self._after_first()
@@ -200,7 +204,7 @@ class _Front:
         return None
 
     def _lose(self, oldest: Lifetime, first: Lifetime, limit: int) -> bool:
-        """Let a pending dequeue have taken `oldest`, which is in the way."""
+        """Assign the blocking value `oldest` to a pending dequeue. Return False if none can be."""
         history = self.history
         while self._pending and history.first[self._pending[-1]] <= limit:
             self._usable.append(self._pending.pop())
@@ -212,7 +216,7 @@ class _Front:
         return True
 
     def explain(self) -> Decision:
-        """A circle of values, each of which must be before the next."""
+        """Explain the violation as a cycle of values, each of which must precede the next."""
         history = self.history
         oldest = self._oldest()
         first, _, _ = self._nearest()
@@ -264,8 +268,11 @@ class _Front:
 
 
 def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]) -> list[int]:
-    """Between moments at which the queue was found empty: what was enqueued there, and what came
-    to the front, each as early as may be."""
+    """Build the linearization.
+
+    Split the values at the moments at which the queue is found empty. Within each group, place
+    every enqueue and every access to the front as early as possible.
+    """
     pauses = sorted({*empty.values(), history.end})
     groups: list[list[Lifetime]] = [[] for _ in pauses]
     for value in values:
@@ -291,7 +298,7 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]
                 moment = max(moment, called)
                 front.append((moment, 1, number, position))
             if value.removed_by == NOBODY:
-                break  # all that follow stay behind it
+                break  # this value stays, so no later value reaches the front
         order += [p for moment, _, _, p in merge(back, front) if p >= 0 and moment < history.end]
         order += found_empty[pause]
         start = pause

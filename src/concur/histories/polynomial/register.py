@@ -1,20 +1,23 @@
-"""Linearizability of a register whose reads tell which write they saw, in O(n log n).
+"""Decide linearizability of a read/write register with unique writes, in O(n log n).
 
-Problem: deciding whether reads and writes of one register are linearizable is NP-complete, but
-only because of values written twice. If every value that is read was written once, a read names
-its write, and all operations of one value, its *cluster*, must stand side by side in the order.
+The general problem is NP-complete, but only because of values that are written twice. If every
+value that is read was written once, each read identifies its write. The operations on one value
+form a *cluster*, which must be contiguous in any linearization.
 
-Idea (Gibbons and Korach, "Testing shared memories", SIAM J. Computing 26(4), 1997):
-between the first return and the last call of a cluster the register certainly held its value.
-If that first return comes before that last call, the time between is the cluster's *forward zone*,
-otherwise the span from last call to first return is its *backward zone*, and one moment in it is
-enough. The history is linearizable iff no read returns before its write is called, forward zones
-are pairwise disjoint, and no backward zone lies inside a forward one.
+Algorithm (Gibbons and Korach, "Testing shared memories", SIAM J. Computing 26(4), 1997): if a
+cluster's first return precedes its last call, the register must hold the value throughout the
+interval between them, the cluster's *forward zone*. Otherwise the interval from the last call to
+the first return is its *backward zone*, and the register must hold the value at some point in it.
+The history is linearizable iff no read returns before its write is called, the forward zones are
+pairwise disjoint, and no backward zone lies inside a forward zone.
 
-Here: the initial value counts as a write that returned before everything. A write without a
-known outcome returns never; unread, its zone reaches to infinity and lies inside no other. Values
-that nobody read may well be written twice: each such write is a cluster of its own. A read of a
-value with two writes makes the algorithm inapplicable, which is found here and never assumed.
+Special cases:
+
+* The initial value counts as a write that returned before every other event.
+* A pending write never returns. If it is not read, its zone extends to infinity and lies inside no
+  other zone.
+* A value that is never read may be written twice. Each such write is a cluster of its own.
+* If a value that is read has two writes, the decider detects this and declines.
 """
 
 from collections.abc import Sequence
@@ -30,16 +33,16 @@ from concur.histories.polynomial.overlap import overlap
 
 
 class Cluster:
-    """The operations of one value: who returned first, and who was called last."""
+    """The write and the reads of one value, summarised by their first return and last call."""
 
     __slots__ = ("call", "ended", "finish", "started", "write")
 
     def __init__(self, write: int, call: int, finish: int) -> None:
         self.write = write  # position of the write
-        self.call = call  # last call in the cluster ...
-        self.started = write  # ... and whose it is
-        self.finish = finish  # first return in the cluster ...
-        self.ended = write  # ... and whose it is
+        self.call = call  # rank of the last call
+        self.started = write  # position of the operation that was called last
+        self.finish = finish  # rank of the first return
+        self.ended = write  # position of the operation that returned first
 
 
 def zones(
@@ -48,10 +51,10 @@ def zones(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one register in O(n log n) for n positions.
+    """Decide one register in O(n log n) for n positions.
 
-    Does not apply if anything but reads and writes was done, if a value that was read was written
-    more than once, or if a write was recorded with the value of another.
+    Return None if an operation is neither a read nor a write, if a value that is read was written
+    more than once, or if a write's recorded result is a different value.
     """
     calls, returns = timeline.calls, timeline.returns
     initial = getattr(specification, "start", None)
@@ -101,11 +104,11 @@ def zones(
         return Decision(lines, [early, write.write])
 
     def order() -> list[int]:
-        """One cluster after the other, by where their zones begin; the write, then the reads.
+        """Order the clusters by the start of their zones, each write before its reads.
 
-        If `a` must be before `b`, because something of `a` returned before something of `b` was
-        called, the zone of `a` begins earlier, whichever of the two are forward (and do not
-        overlap). A write without an outcome that nobody saw is left out.
+        If an operation of cluster `a` returned before one of cluster `b` was called, the zone of
+        `a` starts earlier, whichever of the two zones are forward (forward zones do not overlap). A
+        pending write that was never read is omitted.
         """
         saw: dict[Any, list[int]] = {}
         for position in sorted(reads, key=calls.__getitem__):
@@ -124,7 +127,7 @@ def zones(
 def _contradiction(
     operations: Sequence[Operation], first: Cluster, second: Cluster, initial: Any
 ) -> Decision:
-    """Each cluster has an operation that ended before one of the other began."""
+    """Explain that each cluster has an operation that precedes one of the other cluster."""
 
     def value(cluster: Cluster) -> Any:
         return initial if cluster.write == INITIAL else operations[cluster.write].value

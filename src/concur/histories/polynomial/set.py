@@ -1,23 +1,24 @@
-"""Linearizability of a set, value by value or by reads of the whole set.
+"""Decide linearizability of a set, element by element, in O(n log n).
 
-Problem: is a history of add, remove, contains, and reads of everything linearizable? If nobody
-reads the whole set, each value is an object of its own (Herlihy and Wing: linearizability is
-local), either there or not. That is a register of two values, and writes of the same value
-cannot be told apart. But if `add` and `remove` tell whether they changed anything, those that did
-must take turns.
+The operations are add, remove, contains and a read of the whole set. Without whole-set reads, each
+element is an independent object that is either present or absent, because linearizability is local
+(Herlihy and Wing). That object is a two-valued register, whose writes of equal values cannot be
+distinguished. But if `add` and `remove` return whether they changed the set, those that did must
+alternate.
 
-Idea: an `add` that tells true and a `remove` that tells true are the changes, which alternate; of
-the adds it does not matter which is which, nor of the removes. `contains`, and an `add` or `remove`
-that tells false, are observers of a value that is there, or is not. So the order of changes
-is known but for who made them, and `sweep` decides. An operation without an outcome stays in
-reserve, to make a change if nobody else can; having changed nothing it would not matter.
-(Abdulla et al., "Efficient linearizability monitoring", PLDI 2025, arXiv 2509.17795, and Lee and
-Mathur, OOPSLA 2025, arXiv 2410.04581, decide sets in O(n), the latter if no value is added twice.)
+Algorithm: the updates are the adds and removes that returned true. They alternate, and adds are
+interchangeable, as are removes. `contains`, and an add or remove that returned false, observe the
+element as present or absent. So the sequence of updates is known up to which operation makes each,
+and `sweep` decides. A pending operation is held in reserve, to make an update that no other
+operation can; if it changed nothing, it is irrelevant. (Abdulla et al., "Efficient linearizability
+monitoring", PLDI 2025, arXiv 2509.17795, and Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, decide
+sets in O(n), the latter if no value is added twice.)
 
-Here: most tools do not record what `add` and `remove` told. It was true or false, so all
-combinations are tried, as long as a value has few of these: it usually has one add and at most
-one remove. It takes O(n log n) for n operations. Reads of the whole set are for
-`concur.histories.polynomial.set_reads`.
+Most tools do not record the results of `add` and `remove`. The decider tries all combinations of
+true and false, provided that an element has few such operations. Usually it has one add and at most
+one remove.
+
+`set_reads` handles histories with whole-set reads.
 """
 
 from collections.abc import Sequence
@@ -34,7 +35,7 @@ from concur.histories.polynomial.set_reads import growing
 from concur.histories.polynomial.sweep import Stuck, Swept, sweep
 
 UNRECORDED_MAX = 4
-"""Adds and removes of one value of which it is not known what they told: 16 combinations."""
+"""The most adds and removes with unrecorded results per element: 16 combinations."""
 
 CHANGES = {"add": True, "remove": False}
 
@@ -45,10 +46,10 @@ def values(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one set in O(n log n) for n positions and values read.
+    """Decide one set in O(n log n), where n counts the positions and the elements read.
 
-    Does not apply if a value has more than UNRECORDED_MAX adds and removes of which it is not
-    known what they told, or if the whole set is read and not all it does is grow.
+    Return None if an element has more than UNRECORDED_MAX adds and removes with unrecorded results,
+    or if the whole set is read and does not only grow.
     """
     start = {identity(value): True for value in getattr(specification, "start", ())}
     says_nothing = unrecorded(specification)
@@ -84,18 +85,18 @@ def values(
 
 
 class _Value:
-    """The operations of one value. It is there in every other phase."""
+    """The operations on one element, which is present in every second phase."""
 
     def __init__(self, operations: Sequence[Operation], timeline: Timeline, there: bool) -> None:
         self.operations = operations
         self.timeline = timeline
-        self.there = there  # at the beginning
+        self.there = there  # initially
         self.positions: list[int] = []
         self.pending: list[int] = []
         self.unrecorded: list[int] = []
 
     def explain(self) -> Swept | Stuck:
-        """An order that explains them all; or where the attempt that came farthest is stuck."""
+        """Return a linearization, or the failure of the attempt that got farthest."""
         farthest = None
         for told in product((True, False), repeat=len(self.unrecorded)):
             done = self._explain(dict(zip(self.unrecorded, told, strict=True)))
@@ -107,10 +108,10 @@ class _Value:
         return farthest
 
     def _explain(self, told: dict[int, bool]) -> Swept | Stuck:
-        """With these answers of operations that told nothing."""
+        """Sweep, assuming the given results for the operations whose results are unrecorded."""
         told.update(dict.fromkeys(self.pending, True))
-        pools: dict[int, bool] = {}  # whether it adds
-        wanted: dict[int, bool] = {}  # whether it needs the value to be there
+        pools: dict[int, bool] = {}  # update -> whether it adds
+        wanted: dict[int, bool] = {}  # position -> whether it needs the element to be present
         for position in self.positions:
             op = self.operations[position]
             done = told.get(position, op.result)

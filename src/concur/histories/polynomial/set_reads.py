@@ -1,26 +1,23 @@
-"""Linearizability of a set that only grows and is read as a whole, in linear time.
+"""Decide linearizability of a grow-only set that is read as a whole, in O(n log n).
 
-Problem: clients add values, each once, and read everything now and then. (The set test of Jepsen.)
-Which adds has a read seen, and do all reads together make sense?
+This is Jepsen's set workload: clients add unique elements and occasionally read the whole set.
 
-Idea: what a growing set holds is in order by inclusion, so two reads of which neither includes
-the other contradict each other. Sort the reads by size and let S_1, S_2 ... be what they hold,
-each more than the one before. Then it is known what comes when: reads of what was there at first,
-adds of what is new in S_1, reads of S_1, adds of what is new in S_2, and so on; at the end adds
-of values that no read has. `contains` of a value with true (or an add of it that tells false)
-comes after the value's add, with false before.
+Algorithm: the states of a growing set are ordered by inclusion, so two reads of which neither
+includes the other are a violation. Sort the reads by size, and let S_1, S_2, ... be their distinct
+results, each a strict superset of the previous one. This fixes the order: reads of the initial
+contents, adds of the elements new in S_1, reads of S_1, adds of the elements new in S_2, and so on,
+and finally adds of the elements that no read contains. A `contains` that returned true (or an add
+that returned false) follows the element's add. A `contains` that returned false precedes it.
 
-Why it is right: these are all the demands that a set which grows can make, since each of them
-puts one operation before another and an order of operations that meets them all explains
-every outcome. And whether an order exists that extends both them and real time is easily told:
-follow the demands and compute for each operation the earliest moment at which it can happen,
-which is the latest call among itself and what must be before it. If some operation returned
-before that, it and the one that was called then go round in a circle: what was called after it
-had returned must come before it. If none did, their order by earliest moments is the one that
-we look for.
+Correctness: these are all the constraints that a growing set imposes. Each orders one operation
+before another, and an order that meets them all is legal. It remains to test whether some order
+extends both the constraints and real time. Compute each operation's earliest possible moment: the
+latest call among itself and the operations that must precede it. If an operation returned before
+that moment, there is a cycle, because an operation that was called after its return must precede
+it. Otherwise, sorting the operations by earliest moment gives a linearization.
 
-It takes O(n log n) for n operations and values read. Nothing of it is known with removals, or if
-a value was added twice: then this does not apply.
+n counts the operations and the elements read. The decider declines if an element may have been
+removed, or was added twice.
 """
 
 from collections.abc import Sequence
@@ -35,7 +32,7 @@ from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision, listed
 
 PLAIN = frozenset({int, str, bytes})
-"""Types of which `identity` changes nothing. Looking at the types is faster than at each value."""
+"""Types that `identity` leaves unchanged. Checking the types is faster than mapping each value."""
 
 
 def growing(
@@ -44,17 +41,17 @@ def growing(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one set in O(n log n) for n positions and values read.
+    """Decide one set in O(n log n), where n counts the positions and the elements read.
 
-    Does not apply if anything may have been removed, if a value was added twice, or if a result
-    is not of the kind that it should be.
+    Return None if an element may have been removed or was added twice, or if a result has the wrong
+    type.
     """
     says_nothing = unrecorded(specification)
     start = getattr(specification, "start", ())
     adds: dict[Any, int] = {identity(value): INITIAL for value in start}
     reads: list[int] = []
-    found: list[tuple[Any, int]] = []  # values that were there, and who says so
-    missed: list[tuple[Any, int]] = []  # and that were not
+    found: list[tuple[Any, int]] = []  # (element, operation that found it present)
+    missed: list[tuple[Any, int]] = []  # (element, operation that found it absent)
     for position in positions:
         op = operations[position]
         if op.f == "read":
@@ -80,8 +77,11 @@ def growing(
 
 
 class _Growing:
-    """`order` meets all demands. `due` is, for each operation in it, the one whose call is the
-    earliest moment for it; `after` what must come before it for that reason."""
+    """Builds `order`, which meets all of the set's constraints, and tests it against real time.
+
+    For each operation, `due` is the operation whose call is its earliest possible moment, and
+    `after` is the predecessor from which it inherits that bound.
+    """
 
     def __init__(
         self,
@@ -98,13 +98,13 @@ class _Growing:
         self.due: dict[int, int] = {}
         self.after: dict[int, int] = {}
         self.finders: dict[Any, list[int]] = {}
-        self.missers: dict[Any, int] = {}  # the one that was called last
+        self.missers: dict[Any, int] = {}  # element -> the last-called operation that missed it
 
     def decide(
         self, reads: list[int], found: list[tuple[Any, int]], missed: list[tuple[Any, int]]
     ) -> Decision:
         operations, adds, calls = self.operations, self.adds, self.calls
-        # Forgotten, these could be a second add of a value, or a removal.
+        # These belong in every core: if pending, they could be a second add, or a removal.
         self.others = [p for _, p in found + missed if operations[p].f != "contains"]
         for value, position in found:
             if value not in adds:
@@ -123,8 +123,9 @@ class _Growing:
                 self._put(position)
         reads.sort(key=lambda p: (len(operations[p].result), calls[p]))
         before: tuple[Any, ...] | None = None
-        added = barrier = latest = INITIAL  # the latest add of a group, and read, up to now
-        holder = INITIAL  # whose read told what is held
+        # `added` is the latest add of the current group, and `latest` the latest read so far.
+        added = barrier = latest = INITIAL
+        holder = INITIAL  # the read that returned `held`
         for position in reads:
             result = operations[position].result
             simple = PLAIN.issuperset(map(type, result))
@@ -158,7 +159,7 @@ class _Growing:
             self.after[position] = after
 
     def _add(self, value: Any, after: int) -> int:
-        """Put the add of a value, and then who found it."""
+        """Append the add of `value`, then the operations that found it. Return the add."""
         made = self.adds[value]
         self._put(made, self._later(after, self.missers.get(value, INITIAL)))
         for position in self.finders.get(value, ()):
@@ -166,7 +167,7 @@ class _Growing:
         return made
 
     def _later(self, one: int, other: int) -> int:
-        """Which of the two can happen only later."""
+        """Return the operation whose earliest possible moment is later."""
         if one == INITIAL or other == INITIAL:
             return max(one, other)
         return one if self.calls[self.due[one]] >= self.calls[self.due[other]] else other
@@ -174,7 +175,7 @@ class _Growing:
     def _compare(
         self, position: int, before: int, now: set[Any], held: set[Any]
     ) -> Decision | None:
-        """What is wrong with a read, given one that saw less or as much."""
+        """Compare a read with `before`, which is no larger. Return a violation, or None."""
         result = self.operations[position].result
         if len(now) < len(result):
             return self._wrong([position], "but a set holds nothing twice")

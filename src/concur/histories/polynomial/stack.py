@@ -1,32 +1,33 @@
-"""Linearizability of a stack onto which no value is pushed twice, in O(n log n).
+"""Decide linearizability of a stack with unique values, in O(n log n).
 
-Problem: the order in which values lie upon each other is not what they were pushed in, since pushes
-overlap, and a pair of values seldom tells who was below. Earlier algorithms had wrong proofs, or
-were wrong (Abdulla, Grahn, Jonsson, Krishna and Mishra, "Efficient linearizability monitoring",
-PLDI 2025, arXiv 2509.17795, give counterexamples).
+Pushes overlap, so their calls do not give the order of values on the stack, and two values alone
+seldom reveal which was lower. Several earlier algorithms or their proofs were wrong; Abdulla,
+Grahn, Jonsson, Krishna and Mishra give counterexamples ("Efficient linearizability monitoring",
+PLDI 2025, arXiv 2509.17795).
 
-Idea (Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on stacks): in any legal order some
-value is never above another. When it is pushed, peeked at or popped, nothing else is there: each of
-its operations has a moment at which no other value is critical. Conversely, let `v` be any value of
-which this is true. If the others are linearizable, so is the whole: at the moments of `v` every
-other value can be wholly before or wholly after, so the others fall into independent groups between
-these moments (`concur.histories.polynomial.merge_order`), and within a group everything lies above
-`v` or `v` is not there. So we may *take away* such values in any order: taking one away makes fewer
-values critical and never spoils another. The history is linearizable iff none remains.
+Algorithm (Lee and Mathur, OOPSLA 2025, arXiv 2410.04581, the section on stacks): in any legal
+sequence some value is never above another. The stack holds nothing else when that value is pushed,
+peeked at or popped, so each of its operations has a moment at which no other value is critical (see
+`lifetimes`). Conversely, let `v` be any value with this property. If the other values are
+linearizable, so is the whole history. At each of v's moments every other value can go entirely
+before or entirely after, so the other values split into independent groups between these moments
+(see `merge_order`). Within a group, either all values lie above `v` or `v` is absent. Such values
+can be *peeled* off in any order, because removing one only reduces the critical values and never
+disqualifies another. The history is linearizable iff no value remains.
 
-Here: a segment tree over the moments holds how many remaining values are critical, and finds the
-moments at which none is, or only one. An operation is *free* once one of its moments is; a value
-all of whose operations are free is taken away. Where one value alone is critical only its own peeks
-become free, and the rest when that value is gone. The operations wait at the O(log n) nodes that
-make up their interval, so that a moment finds all it frees on its path to the root. What found
-nothing needs a moment at which no value at all is critical, and separates before all others.
+Implementation (see `peeling`): a segment tree over the moments counts the remaining critical
+values, and finds the moments with a count of zero or one. An operation is *free* once one of its
+moments is, and a value is peeled once all its operations are free. A moment at which exactly one
+value is critical frees only that value's own peeks; it frees the other operations once that value
+is peeled. Each operation waits at the O(log n) tree nodes that make up its interval, so a moment
+finds the operations that it frees on its path to the root. An empty result needs a moment at which
+no value at all is critical, and forms the first layer of the merge.
 
-Without an outcome: a value that nobody is known to have popped must be gone before anything comes
-out from below it: a deadline for the pops whose outcome is unknown, of which
-`concur.histories.polynomial.lost` makes use.
+Pending pops: a value that no completed pop returned must be gone before any value below it is
+popped. This gives the deadlines that `lost` uses to assign values to pending pops.
 
-Cost: O(n log n). An explanation of what remains takes O(n k) for k values that contradict each
-other, each of which would have to lie upon another of them.
+Cost: O(n log n). Explaining a violation takes O(n k) for k conflicting values, each of which would
+have to lie above another of them.
 """
 
 from collections.abc import Iterator, Sequence
@@ -54,7 +55,7 @@ POPS = ("pop",)
 PEEKS = ("peek",)
 
 MINIMISED_MAX = 64
-"""Of so many values that contradict each other we find out which are needed for that."""
+"""The largest set of conflicting values that is minimised for an explanation."""
 
 
 def stack(
@@ -63,8 +64,11 @@ def stack(
     timeline: Timeline,
     specification: Specification,
 ) -> Decision | None:
-    """Judge one stack. Does not apply if a value that was seen was pushed twice, nor if it depends
-    on which values were taken by pops without an outcome."""
+    """Decide one stack.
+
+    Return None if an observed value was pushed twice, or if the outcome depends on which values
+    pending pops took.
+    """
     history = lifetimes(operations, positions, timeline, specification, PUSHES, POPS, PEEKS)
     if not isinstance(history, Lifetimes):
         return history
@@ -81,7 +85,7 @@ def stack(
     empty = history.moments_of_empty()
     while isinstance(empty, Blocked) and cut(history, history.all, [(empty.first, empty.last)]):
         empty = history.moments_of_empty()
-        if not isinstance(empty, Blocked):  # once more: they have been removed earlier
+        if not isinstance(empty, Blocked):  # peel again: some values are now removed earlier
             peeling = Peeling(history, history.all)
             remaining, layers = peeling.remaining, list(peeling.layers())
     if not remaining and not isinstance(empty, Blocked):
@@ -99,8 +103,11 @@ def stack(
 
 
 def _deadlines(history: Lifetimes) -> Iterator[tuple[int, int]]:
-    """A value that nobody is known to have popped was taken before each value came out that was
-    pushed before it and came out after it was pushed."""
+    """Yield (deadline, number) for each value that no completed pop returned.
+
+    Such a value must be gone before the pop of any value that was pushed before it and popped after
+    its push, and before any later empty result.
+    """
     gone = Earliest(history.end)
     for position in history.empty:
         gone.add(history.first[position], history.last[position])
@@ -120,7 +127,7 @@ def _order(history: Lifetimes, layers: Sequence[Layer]) -> list[int]:
 
 
 def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:
-    """Start with one value, and let each be joined by what it would have to lie upon."""
+    """Explain the violation: start from one value, and add the values that each must lie above."""
     together = [min(remaining, key=lambda lifetime: lifetime.dying - lifetime.born)]
     for lifetime in together:
         _, chain = _lies_upon(history, lifetime, remaining, together)
@@ -160,7 +167,7 @@ def _lies_upon(
     lifetimes: Sequence[Lifetime],
     preferred: Sequence[Lifetime],
 ) -> tuple[int, list[Lifetime]]:
-    """An operation on a value that has no moment, and the others that are critical then."""
+    """Return an operation on `lifetime` with no free moment, and the values that block it."""
     found = []
     others = [other for other in lifetimes if other is not lifetime]
     known = [other for other in preferred if other is not lifetime]

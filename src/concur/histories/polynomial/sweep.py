@@ -1,36 +1,37 @@
-"""Objects whose changes come in a known order, at unknown moments: nothing is done before it must.
+"""Linearize an object whose updates have a known order but unknown times, in O(n log n).
 
-Problem: of many objects we know in which order they changed, but not when: a lock is taken and
-given, a value is added to a set and removed, a counter went from each total to the next. Number
-the changes 0, 1, 2 ... and say that the object is in *phase* n when n changes have happened. The
-change out of phase n is made by an operation out of a known *pool*, perhaps of one, perhaps of
-several that do the same. All others are observers; each fits into some phases and not into others.
+For many objects the history determines the sequence of updates: a lock is acquired and released, an
+element is added and removed, a counter moves from each total to the next. Number the updates 0, 1,
+2, ... and say that the object is in *phase* n after n updates. The update that ends phase n is made
+by an operation from a known *pool*, which holds one operation or several interchangeable ones. All
+other operations are *observers*, each of which is legal in some phases only.
 
-Idea: sweep over calls and returns in order of time and be lazy. An operation goes into the order
-only when it must: one that changes, when it returns; an observer, when it returns and no phase
-since its call has suited it. What then has to happen first happens then: all changes up to the
-phase that it needs, each by the operation of its pool that was called and returns first. An
-operation without an outcome stays in its pool for ever, and is taken if there is no other.
+Algorithm: sweep over the calls and returns in time order, and advance the phase as late as
+possible. The phase advances only when an update returns that has not been applied yet, or when an
+observer returns that has been legal in no phase since its call. The sweep then applies all updates
+up to the required phase. For each update it takes, among the pool's operations that have been
+called, the one that returns first. A pending operation stays in its pool indefinitely and is used
+only if no other is available.
 
-Why it is right: let N(t) be the phase of the sweep at time t, N'(t) that of any order that explains
-everything. Then N(t) <= N'(t) always, by induction over the moments at which the sweep does
-something, at a return.
+Correctness: let N(t) be the sweep's phase at time t, and N'(t) the phase of any linearization. Then
+N(t) <= N'(t) for all t, by induction over the returns at which the sweep advances:
 
-* *An observer returns, not yet placed.* Since its call, the sweep was in no phase that suits it.
-  The first such phase that is not before the sweep's phase at the call is therefore still ahead,
-  and the other order was in a suitable phase in that time, by induction not before this one.
-* *A change `x` of a pool returns, not yet made.* Say that the sweep has made k of this pool. In the
-  other order at least k + 1 have been made. That is so if all k returned before `x` does. If not,
-  look at the last of them that returns after `x`, and when the sweep took it: it preferred it,
-  so `x` and all that it took afterwards were called later. By induction the other order had made
-  as many as the sweep by that moment, and then those called later, which had to return.
+* *An unplaced observer returns.* It has been legal in none of the sweep's phases since its call, so
+  its first legal phase at or after the sweep's phase at the call still lies ahead. The
+  linearization was in a legal phase during the operation, and by induction not in an earlier one
+  than that.
+* *An unapplied update `x` returns.* Suppose the sweep has applied k updates from x's pool. Then the
+  linearization has applied at least k + 1. This is immediate if all k return before `x`. Otherwise
+  consider the last of them that returns after `x`, at the time the sweep chose it. The sweep
+  preferred it, so `x` and all updates chosen afterwards were called later. By induction the
+  linearization had applied as many updates as the sweep at that time, and it must also have applied
+  those that were called later and have since returned.
 
-So if the sweep needs a change and its pool has nobody who was called already, every other order
-would need it as well: there is none. If it never gets stuck, what it did is an order: everything
-was placed between its call and its return. Such constraints are Horn clauses ("if this change was
-before that call, that one was before that return"), which have a least solution; this is it.
-
-It takes O(n log n) for n operations.
+So if the sweep needs an update and no operation of its pool has been called yet, every
+linearization would need that update too, and none exists. If the sweep never gets stuck, it has
+placed every operation between its call and its return, so its order is a linearization. In other
+terms, the constraints are Horn clauses ("if this update precedes that call, then that update
+precedes that return"), and the sweep computes their least solution.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -41,9 +42,12 @@ from concur.histories.linearizability.timeline import NEVER, Timeline
 
 
 class Stuck(NamedTuple):
-    """`operation` must happen by `rank` and cannot: the object is in `phase`, forced there by
-    `cause` (itself if by nothing), and either nobody called so far can change that, or
-    no phase from there on suits it."""
+    """A failed sweep: `operation` must take effect by `rank`, and cannot.
+
+    The operation `cause` forced the object into `phase` (`cause` equals `operation` if none did).
+    Either no operation called so far can end that phase, or `operation` is legal in no phase from
+    there on.
+    """
 
     operation: int
     phase: int
@@ -52,7 +56,7 @@ class Stuck(NamedTuple):
 
 
 class Swept(NamedTuple):
-    """An order of positions, and for each the rank of the event at which it was placed."""
+    """A successful sweep: the linearization, and the rank at which each operation was placed."""
 
     order: list[int]
     moments: list[int]
@@ -65,12 +69,12 @@ def sweep(
     pool_of: Callable[[int], Hashable],
     ahead: Callable[[int, int], int | None],
 ) -> Swept | Stuck:
-    """Place all operations that returned, and of the others those that are needed.
+    """Place every completed operation, and those pending operations that are needed.
 
-    `pools` has the pool of each position that changes the object, the rest are observers. `pool_of`
-    gives the pool of the change out of a phase. `ahead(position, phase)` is the first phase, this
-    one or later, that suits an observer, or of which the change is of this position's pool; None
-    if there is none.
+    `pools` maps the position of each update to its pool; all other positions are observers.
+    `pool_of(phase)` returns the pool of the update that ends `phase`. `ahead(position, phase)`
+    returns the first phase at or after `phase` in which the observer is legal, or which the
+    update's pool can end. It returns None if there is no such phase.
     """
     calls, returns = timeline.calls, timeline.returns
     events = [(calls[p], p) for p in positions]
@@ -78,8 +82,8 @@ def sweep(
     events.sort()
     phase, cause = 0, -1
     called: dict[Hashable, list[tuple[int, int]]] = {}
-    waiting: dict[int, list[int]] = {}  # observers, by the phase that they need
-    needs: dict[int, int] = {}  # operations that are open and not yet placed -> that phase
+    waiting: dict[int, list[int]] = {}  # phase -> observers that wait for it
+    needs: dict[int, int] = {}  # open, unplaced operation -> required phase (-1 for an update)
     order: list[int] = []
     moments: list[int] = []
     for rank, position in events:

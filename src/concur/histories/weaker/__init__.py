@@ -1,4 +1,8 @@
-"""Consistency below linearizability: which of a dozen models a history has, and why."""
+"""Check a history against consistency models that are weaker than linearizability.
+
+`check_consistency` checks one model, and `spectrum` checks them all. docs/consistency.md defines
+the models, with examples.
+"""
 
 from concur.histories.weaker.catalogue import CONSISTENCIES, Consistency, implies, parse
 from concur.histories.weaker.checker import check_consistency

@@ -1,21 +1,20 @@
-"""A history as reads and writes of registers, and which write each read may have seen.
+"""Convert a history to register accesses, and find the writes that each read may have seen.
 
-The models below linearizability speak of reads and writes, not of arbitrary operations. So a
-history is first turned into accesses:
+The weak consistency models are defined for reads and writes, not for arbitrary operations:
 
-* a *write* is a `write` or `put`, a *read* a `read` or `get`; keys name independent registers;
-* a failed operation did not happen and is left out; so is a read without an outcome;
-* a write without an outcome may have happened, at any time after its call. If nobody can have
-  read its value it is left out, which is exact: it is the last operation of its process, so
-  nothing is ever required to come after it;
-* the initial value is read "from nobody". It is what the machine reads in its initial state.
+* A *write* is a `write` or `put`, and a *read* is a `read` or `get`. Each key is an independent
+  register.
+* Failed operations and pending reads (those with no known outcome) are omitted.
+* A pending write may take effect at any time after its call. It is omitted if no read returned its
+  value. This is exact: it is the last operation of its process, so no operation is required to
+  follow it.
+* The initial value is what the machine reads in its initial state. Its pseudo-write is INITIAL.
 
-Any other operation (compare-and-set, append, scan, delete) makes the models that are defined for
-registers not applicable, and `Accesses` says so by NotApplicable.
+For any other operation (compare-and-set, append, scan, delete), `Accesses` raises NotApplicable.
 
-A read's *candidates* are the writes of its key with the value that it returned (and INITIAL if that
-is the initial value). With unique values there is exactly one. If there is none, the value came
-out of thin air, and every model here is broken.
+A read's *candidates* are the writes of the returned value to its key, plus INITIAL if that is the
+initial value. With unique values there is exactly one. A read with no candidate is a thin-air read,
+which violates every model.
 """
 
 from collections.abc import Sequence
@@ -33,19 +32,21 @@ READS = ("read", "get")
 WRITES = ("write", "put")
 
 INITIAL = -1
-"""Stands for the write of the initial value."""
+"""The pseudo-write of the initial value."""
 
 UNKNOWN = -2
-"""Stands for the source of a read that is not decided (yet): the read says nothing."""
+"""The source of a read that has not been assigned a write yet. Checkers ignore such a read."""
 
 
 class Accesses:
-    """The accesses of a history, numbered in the order of their calls.
+    """The reads and writes of a history, numbered in call order.
 
-    Processes and keys are numbered densely, in order of appearance. `rank` counts the accesses of
-    one process from 1. `evidence` tells whether something refused says what was not there, which
-    is left out here. Raises BadInput for an operation that is none of the machine's and
-    NotApplicable for one that is neither read nor write.
+    Processes and keys are numbered densely, in order of appearance. `rank` numbers the accesses of
+    each process from 1. `evidence` is True if the history has a failed compare-and-set that
+    constrains the value; such operations are omitted here.
+
+    Raises BadInput for an operation that the machine does not support, and NotApplicable for one
+    that is neither a read nor a write.
     """
 
     def __init__(self, history: History, machine: Specification) -> None:
@@ -73,7 +74,7 @@ class Accesses:
         self.key: list[int] = []
         self.keys: list[Any] = []
         self.rank: list[int] = []
-        self.processes: list[list[int]] = []  # accesses of each process, in its order
+        self.processes: list[list[int]] = []  # the accesses of each process, in program order
         process_number: dict[int, int] = {}
         key_number: dict[Any, int] = {}
         for i, op in enumerate(self.operations):
@@ -103,15 +104,15 @@ class Accesses:
 
     @property
     def ambiguous(self) -> list[int]:
-        """The reads of which nobody can say, by the value alone, which write they saw."""
+        """The reads that have more than one candidate write."""
         return [i for i in self.reads if len(self.candidates[i]) > 1]
 
     def fixed_sources(self) -> list[int]:
-        """For each access the write that it certainly read; UNKNOWN for writes and other reads."""
+        """Return each read's only candidate, and UNKNOWN for writes and all other reads."""
         return [c[0] if len(c) == 1 else UNKNOWN for c in self.candidates]
 
     def thin_air(self) -> list[str]:
-        """Lines about the first read of a value that nobody wrote; empty if there is none."""
+        """Explain the first read of a value that was never written. Return [] if there is none."""
         for i in self.reads:
             if not self.candidates[i]:
                 op = self.operations[i]
@@ -131,11 +132,11 @@ class Accesses:
         return describe(self.operations[i])
 
     def value(self, source: int) -> str:
-        """What was read from `source`, for people."""
+        """Format the value that `source` wrote."""
         return "the initial value" if source == INITIAL else phrase(self.operations[source].value)
 
     def by_key(self, positions: Sequence[int]) -> list[list[int]]:
-        """`positions`, key by key."""
+        """Group `positions` by key."""
         parts: dict[int, list[int]] = {}
         for i in positions:
             parts.setdefault(self.key[i], []).append(i)
@@ -143,7 +144,7 @@ class Accesses:
 
 
 def _initial_values(operations: Sequence[Operation], machine: Specification) -> dict[Any, Any]:
-    """What each key reads as before any write; checks that the machine is made of registers."""
+    """Return each key's initial value, and check that the machine behaves like registers."""
     initial: dict[Any, Any] = {}
     state = machine.initial()
     probed = False

@@ -1,25 +1,25 @@
-"""What a checker may spend: seconds of wall time, and steps, which are the same everywhere."""
+"""Limit a checker's work by wall-clock time and by steps, which are machine-independent."""
 
 from time import perf_counter
 
 CLOCK_STEPS = 256
-"""The wall clock is read once in so many steps."""
+"""The number of steps between two readings of the wall clock."""
 
 
 class OutOfBudget(Exception):
-    """Raised when steps or seconds run out; says which."""
+    """The budget is exhausted. The message names the resource."""
 
 
 class Undecided(Exception):
-    """Raised by a checker that cannot tell; says why."""
+    """The checker cannot reach a verdict. The message gives the reason."""
 
 
 class NotApplicable(Exception):
-    """Raised by a checker for histories that its model says nothing about; says why."""
+    """The model is not defined for this history. The message gives the reason."""
 
 
 class Budget:
-    """`spend` raises OutOfBudget past `steps_max` steps or `seconds` seconds."""
+    """Counts steps. `spend` raises OutOfBudget after `steps_max` steps or `seconds` seconds."""
 
     __slots__ = ("_look", "deadline", "started", "steps", "steps_max")
 
@@ -40,7 +40,7 @@ class Budget:
                 raise OutOfBudget("seconds")
 
     def share(self, parts: int) -> "Budget":
-        """One of so many parts of what is left; whoever asked adds the steps that it took."""
+        """Return a budget with 1/`parts` of what is left. The caller must add its steps back."""
         return Budget(self.seconds_left / parts, self.steps_left // parts)
 
     @property

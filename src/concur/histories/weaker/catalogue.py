@@ -1,9 +1,9 @@
-"""The consistency models below linearizability: what each is called, promises and implies.
+"""The catalogue of consistency models: their names, their checkers and their implications.
 
-Weakest first; a model stands after those that it implies. `implies` lists the next weaker ones; the
-whole relation is their closure, and for models with a parameter what `implies` below adds. "A
-implies B" means: every history that has A has B. A test holds that against independently computed
-verdicts.
+"A implies B" means that every history that satisfies A also satisfies B. The models are listed
+weakest first, so each comes after those that it implies. `Consistency.implies` names the next
+weaker models. The function `implies` computes the transitive closure and adds the rules for
+parameters. A test compares this relation with independently computed verdicts.
 """
 
 import re
@@ -31,11 +31,11 @@ from concur.histories.weaker.sources import find_sources
 from concur.histories.weaker.staleness import bounded_staleness, duration
 
 QUICK_SHARE = 16
-"""A search for what reads saw first gets one part in so many of the budget."""
+"""The first search for the reads-from relation gets 1/QUICK_SHARE of the budget."""
 
 
 class Task:
-    """One history to be judged by several models: what they share is computed once."""
+    """A history and its specification, with cached results that several models share."""
 
     def __init__(self, history: History, machine: Specification) -> None:
         self.history = admitted(history, machine)
@@ -45,7 +45,7 @@ class Task:
 
     @property
     def accesses(self) -> Accesses:
-        """Raises NotApplicable unless the history is reads and writes of registers."""
+        """The history as register accesses. Raises NotApplicable if it has other operations."""
         if self._accesses is None:
             try:
                 self._accesses = Accesses(self.history, self.machine)
@@ -56,8 +56,10 @@ class Task:
         return self._accesses
 
     def is_sequential(self, budget: Budget) -> bool:
-        """Whether it is known to be sequentially consistent; a third of the budget may be spent to
-        find out, the first time that somebody asks."""
+        """Return whether the history is known to be sequentially consistent.
+
+        The first call may spend a third of the budget.
+        """
         if self._sequential is None:
             share = budget.share(3)
             try:
@@ -69,7 +71,7 @@ class Task:
 
 
 class Answer(NamedTuple):
-    """`wrong`: line by line, empty if the model holds. `note` is added to the reason."""
+    """A checker's result. `anomaly` is empty if the model holds; `note` extends the reason."""
 
     wrong: list[str]
     algorithm: str
@@ -80,9 +82,24 @@ Decide = Callable[[Task, int, Budget], Answer]
 
 
 class Consistency(msgspec.Struct, frozen=True, kw_only=True):
-    """A model. `holds` and `broken` are the reasons of verdicts.
+    """A consistency model, as listed in `CONSISTENCIES`.
 
-    `parameter` is "", "count" or "duration" (in ns); `default` is what it is if not given.
+    Attributes
+    ----------
+    name : str
+        The name that `check_consistency` and `concur check --consistency` accept.
+    holds, broken : str
+        The `reason` of a valid and of an invalid verdict.
+    implies : tuple of str
+        The names of the next weaker models.
+    decide : callable
+        The checker. It takes the prepared history, the parameter and the budget.
+    parameter : str
+        The kind of parameter: "" (none), "count", or "duration" (in nanoseconds).
+    default : int
+        The parameter's value if none is given.
+    registers_only : bool
+        Whether the model is defined only for reads and writes of registers.
     """
 
     name: str
@@ -123,10 +140,11 @@ def _sequential(task: Task, _: int, budget: Budget) -> Answer:
 def _searched(
     decide: Callable[[Accesses, Budget], list[str]], algorithm: str
 ) -> Callable[[Task, int, Budget], Answer]:
-    """Decided by `decide`, once it is known which write each read saw.
+    """Wrap `decide`, a checker that depends on which write each read saw.
 
-    If values repeat, that is a search. A sequentially consistent history has all models that ask,
-    and to find it so may be much cheaper, so that is tried before most of the budget is spent.
+    If values repeat, finding the reads-from relation takes a search. Sequential consistency implies
+    every model checked this way and may be much cheaper to establish, so it is tried before most of
+    the budget is spent.
     """
 
     def decided(task: Task, _: int, budget: Budget) -> Answer:
@@ -153,7 +171,7 @@ def _searched(
 def _each_choice(
     decide: Callable[[Accesses, list[int], Budget], list[str]],
 ) -> Callable[[Accesses, Budget], list[str]]:
-    """`decide` for every choice of the writes that reads saw, until one has nothing wrong."""
+    """Wrap `decide` to try every reads-from assignment until one passes."""
 
     def decided(accesses: Accesses, budget: Budget) -> list[str]:
         def check(accesses: Accesses, sources: list[int]) -> list[str]:
@@ -314,21 +332,21 @@ _WEAKEST_FIRST = (
 )
 
 CONSISTENCIES: dict[str, Consistency] = {model.name: model for model in _WEAKEST_FIRST}
-"""By name, weakest to strongest: a model stands after all that it implies."""
+"""All models by name, weakest first: each comes after the models that it implies."""
 
 DURATION = re.compile(r"(\d+(?:\.\d+)?)(ns|us|ms|s)")
 UNITS = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": 1_000_000_000}
 
 
 class Model(NamedTuple):
-    """A model with its parameter, if it has one."""
+    """A consistency model together with the value of its parameter, if it has one."""
 
     consistency: Consistency
     parameter: int
 
     @property
     def name(self) -> str:
-        """As it is written on a command line: `pram`, `k-atomic=2`, `bounded-staleness=100ms`."""
+        """The command-line spelling, such as `pram`, `k-atomic=2` or `bounded-staleness=100ms`."""
         kind = self.consistency.parameter
         if not kind or (self.consistency.name == "eventual" and not self.parameter):
             return self.consistency.name
@@ -337,7 +355,24 @@ class Model(NamedTuple):
 
 
 def parse(text: str) -> Model:
-    """`name` or `name=parameter`. Raises BadInput."""
+    """Parse the name of a consistency model.
+
+    Parameters
+    ----------
+    text : str
+        A key of `CONSISTENCIES`, optionally with a parameter: "pram", "k-atomic=3" (1 to 64), or
+        "eventual=1.5s" (ns, us, ms or s).
+
+    Returns
+    -------
+    Model
+        The `consistency` and its `parameter`. Durations are in nanoseconds.
+
+    Raises
+    ------
+    BadInput
+        If the name is unknown, or the parameter is malformed or not expected.
+    """
     name, given, value = text.partition("=")
     consistency = CONSISTENCIES.get(name)
     if consistency is None:
@@ -357,7 +392,20 @@ def parse(text: str) -> Model:
 
 
 def implies(a: Model, b: Model) -> bool:
-    """Whether every history that has `a` has `b` (applicable to it or not)."""
+    """Return whether every history that satisfies `a` also satisfies `b`.
+
+    This disregards whether `b` is applicable to the history.
+
+    Parameters
+    ----------
+    a, b : Model
+        Models as returned by `parse`.
+
+    Examples
+    --------
+    >>> implies(parse("sequential"), parse("pram"))
+    True
+    """
     strong, weak = _plain(a), _plain(b)
     if strong == "linearizable":
         return True
@@ -369,7 +417,7 @@ def implies(a: Model, b: Model) -> bool:
 
 
 def _plain(model: Model) -> str:
-    """1-atomic, or stale by nothing, is linearizable."""
+    """Return the model's base name. 1-atomicity and zero staleness are "linearizable"."""
     name = model.consistency.name
     if (name, model.parameter) in (("k-atomic", 1), ("bounded-staleness", 0)):
         return "linearizable"

@@ -1,23 +1,23 @@
-"""Causal consistency (CC): what was seen may depend on nothing that was not seen.
+"""Check causal consistency (CC): a read that sees a write also sees all that the write depends on.
 
-Definition (Bouajjani, Enea, Guerraoui, Hamza, "On verifying causal consistency", POPL 2017):
-there is a strict partial order, the *causal order*, that contains the order of each process, so
-that for each read some total order of what is causally before it explains that one read. Reads need
-not agree with each other on anything: not even two reads of one process.
+Definition (Bouajjani, Enea, Guerraoui, Hamza, "On verifying causal consistency", POPL 2017): there
+is a strict partial order, the *causal order*, that contains program order, such that each read is
+explained by some linear extension of its causal past. Different reads, even of one process, may use
+different extensions.
 
-Algorithm (theirs): with unique values a read's write must be in its causal past, so the least
-causal order is the closure of process order and reads-from, and CC holds iff none of four *bad
-patterns* is there:
+Algorithm (from the same paper): with unique values, a read's write must lie in its causal past. The
+least causal order is therefore the transitive closure of program order and reads-from, and CC holds
+iff it has none of four *bad patterns*:
 
-* ThinAirRead: a read of what nobody wrote;
-* CyclicCO: the causal order runs in a circle;
-* WriteCOInitRead: a read of the initial value, with a write of that key in its causal past;
-* WriteCORead: a read of write `a`, with another write `b` of that key causally between.
+* ThinAirRead: a read returns a value that was never written.
+* CyclicCO: the causal order has a cycle.
+* WriteCOInitRead: a read returns the initial value, but its causal past has a write to the key.
+* WriteCORead: a read sees write `a`, but another write `b` to the key lies causally between them.
 
-Vector clocks find them: for a read it is enough to look at the last write of each process in its
-causal past. O(n k) for n accesses that know of k processes, times a logarithm.
+With vector clocks it suffices to examine the last write of each process in a read's causal past.
+This takes O(n k log n) for n accesses that each depend on at most k processes.
 
-Traps: keys cannot be checked one by one; causality runs across them. Real time plays no role.
+Caveats: causality crosses keys, so keys cannot be checked separately. Real time is irrelevant.
 """
 
 from collections.abc import Sequence
@@ -28,14 +28,14 @@ from concur.histories.weaker.order import Order
 
 
 def causal(accesses: Accesses, sources: Sequence[int], budget: Budget) -> list[str]:
-    """What is wrong, line by line; empty if it is causally consistent (CC)."""
+    """Return the lines that explain a violation of causal consistency (CC), or []."""
     return causal_order(accesses, sources, budget)[1]
 
 
 def causal_order(
     accesses: Accesses, sources: Sequence[int], budget: Budget
 ) -> tuple[Order, list[str]]:
-    """The least causal order, and the first bad pattern in it, if any."""
+    """Return the least causal order, and the explanation of its first bad pattern, if any."""
     order = Order(accesses, sources, budget)
     if order.cycle:
         return order, ["Each of these had to come before the next (CyclicCO):", *order.cycle]

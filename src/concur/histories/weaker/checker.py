@@ -1,4 +1,4 @@
-"""`check_consistency`: does a history have a given consistency?"""
+"""Check a history against one consistency model and report the result as a `Verdict`."""
 
 from concur.errors import BadInput
 from concur.histories.history import History
@@ -9,10 +9,10 @@ from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, U
 from concur.histories.weaker.catalogue import Model, Task, parse
 
 STEPS_MAX = 20_000_000
-"""A step of these algorithms takes between a tenth of a microsecond and some microseconds."""
+"""The default limit on the steps of a check."""
 
 NOT_APPLICABLE = "not applicable: "
-"""How the reason of a verdict "unknown" begins if the model says nothing about such histories."""
+"""The prefix of an "unknown" verdict's reason if the model is not defined for the history."""
 
 
 def check_consistency(
@@ -22,18 +22,50 @@ def check_consistency(
     budget_s: float = 10.0,
     steps_max: int = STEPS_MAX,
 ) -> Verdict:
-    """Whether `history` has `consistency`, a name as in CONSISTENCIES, `k-atomic=3` or the like.
+    """Check whether a history satisfies a consistency model.
 
-    The machine is the sequential specification: registers (`read` and `write`, or `get` and `put`)
-    for most models, any machine for sequential, linearizable and bounded-staleness. The verdict is
-    "unknown" past the budget, and if the model is not defined for such a history. Raises BadInput
-    for an unknown name and for operations that are none of the machine's.
+    Parameters
+    ----------
+    history : History
+        The operations to check.
+    machine : Specification
+        The sequential specification. Most models need registers (`read` and `write`, or `get` and
+        `put`). "sequential", "linearizable" and "bounded-staleness" accept any machine.
+    consistency : str
+        A key of `CONSISTENCIES`, optionally with a parameter, as in "k-atomic=3"
+        (docs/consistency.md).
+    budget_s : float, default 10.0
+        The limit on wall-clock time, in seconds.
+    steps_max : int, default 20,000,000
+        The limit on the algorithm's steps, which does not depend on the computer's speed.
+
+    Returns
+    -------
+    Verdict
+        `valid` is "unknown" if the budget runs out, or if the model is not defined for the history.
+
+    Raises
+    ------
+    BadInput
+        If the model's name is unknown, the machine does not support an operation, or the `step` of
+        a `Nondeterministic` specification raises.
+
+    Examples
+    --------
+    >>> from concur.histories import History, model
+    >>> history = History()
+    >>> history.complete(history.invoke(0, "put", "x", 1, time=0), "ok", 1, time=10)
+    >>> history.complete(history.invoke(1, "get", "x", None, time=20), "ok", None, time=30)
+    >>> check_consistency(history, model("kv"), "sequential").valid
+    True
+    >>> check_consistency(history, model("kv"), "linearizable").valid
+    False
     """
     return judge(Task(history, machine), parse(consistency), Budget(budget_s, steps_max))
 
 
 def judge(task: Task, model: Model, budget: Budget) -> Verdict:
-    """One model, on a history that may be judged by others too."""
+    """Check one model. `task` may be shared with the checks of other models."""
     valid: Valid = "unknown"
     algorithm, wrong = "none", list[str]()
     try:

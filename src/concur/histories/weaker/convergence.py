@@ -1,16 +1,18 @@
-"""Causal convergence (CCv): causal, and all processes agree on the order of concurrent writes.
+"""Check causal convergence (CCv): causal consistency with an agreed order of concurrent writes.
 
-Definition (Bouajjani, Enea, Guerraoui, Hamza, POPL 2017; what many systems call
-causal+): there are a causal order and one total order of everything that contains it, the
-arbitration, and each read returns the last write, in the arbitration, of its key in its causal
-past. Replicas that received the same writes hold the same values.
+Definition (Bouajjani, Enea, Guerraoui, Hamza, POPL 2017; many systems call it causal+): there is a
+causal order, and a total *arbitration* order that contains it. Each read returns the write to its
+key that is last in arbitration order within its causal past. Replicas that have received the same
+writes therefore hold the same values.
 
-Algorithm (theirs): CC's bad patterns, and CyclicCF. If `a` is in the causal past of a read that
-saw `b`, then `a` was arbitrated before `b`: a *conflict* edge. Causal order and conflicts together
-must not run in a circle. The last write of each process is enough here too, O(n k) edges.
+Algorithm (from the same paper): check the bad patterns of causal consistency (see `causal`), and
+CyclicCF. If write `a` is in the causal past of a read that saw `b`, then `a` is arbitrated before
+`b`: a *conflict* edge. The union of causal order and conflict edges must be acyclic. Again the last
+write of each process suffices, which gives O(n k) edges for n accesses and k processes.
 
-Trap: CCv and causal memory do not imply each other. Here a process may see a value come back if the
-arbitration says so and it learnt of a write late, but never two processes in opposite orders.
+Caveat: neither of CCv and causal memory implies the other. Under CCv a process that learns of a
+write late may see an earlier value again, if the arbitration order says so. Two processes never see
+writes in opposite orders.
 """
 
 from collections.abc import Sequence
@@ -22,14 +24,14 @@ from concur.histories.weaker.order import Order
 
 
 def convergence(accesses: Accesses, sources: Sequence[int], budget: Budget) -> list[str]:
-    """What is wrong, line by line; empty if it is causally convergent."""
+    """Return the lines that explain a violation of causal convergence, or []."""
     return convergent_order(accesses, sources, budget)[1]
 
 
 def convergent_order(
     accesses: Accesses, sources: Sequence[int], budget: Budget
 ) -> tuple[Order, list[str]]:
-    """The causal order with all conflict edges, and what is wrong with it, if anything."""
+    """Return the causal order with all conflict edges, and the anomaly, if any."""
     order, wrong = causal_order(accesses, sources, budget)
     if wrong:
         return order, wrong
@@ -40,7 +42,9 @@ def convergent_order(
         for write in order.last_writes(accesses.key[read], read)
         if write != sources[read]
     ]
-    for write, source, read in conflicts:  # of the causal order alone, so first all, then infer
+    # Conflicts are defined by the causal order alone, so they are all collected before any is
+    # added.
+    for write, source, read in conflicts:
         if order.before(write, source):
             continue
         if order.before(source, write):

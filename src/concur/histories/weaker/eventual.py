@@ -1,19 +1,19 @@
-"""Eventual consistency, as far as a history can show it: convergence after the last write.
+"""Check eventual consistency as far as a finite history can: convergence after the last write.
 
-Eventual consistency (Terry et al., 1994; Vogels, "Eventually consistent", CACM 52(1), 2009) says
-that if writes stop, all reads return the same value in the end. A finite history can only disprove
-a version of it with a deadline. Ours, for each key:
+Eventual consistency (Terry et al., 1994; Vogels, "Eventually consistent", CACM 52(1), 2009)
+promises that if writes stop, all reads eventually return the same value. A finite history can only
+refute a version of this with a deadline, the *settling time*. For each key, a read is *settled* if
+it began more than the settling time after the last completed write returned. If no write completed,
+all reads are settled. The conditions are:
 
-* the *settled* reads are those that began later than the settling time after the last completed
-  write of that key returned (all reads, if no write of it completed);
-* all settled reads return the same value, except that a write without a known outcome may be taking
-  effect just then: reads of its value are excused;
-* they do not return the initial value if a write of the key completed: that write must arrive;
-* and, at any time, no value comes out of thin air.
+* All settled reads return the same value. Reads of a pending write's value are exempt, because that
+  write may be taking effect just then.
+* No settled read returns the initial value if a write completed, because that write must arrive.
+* No read, settled or not, returns a value that was never written.
 
-Which write wins is free: concurrent or not, the store may order them by its own clocks. Without
-settled reads nothing contradicts it, and the verdict says so. O(n). Values written more than once
-make no difference here: values are compared, not writes.
+Any write may win, concurrent or not, since the store may order writes by its own clocks. Without
+settled reads the model holds vacuously, and the verdict notes this. The check takes O(n). It
+compares values rather than writes, so repeated values make no difference.
 """
 
 from concur.histories.explain import phrase
@@ -22,7 +22,7 @@ from concur.histories.weaker.accesses import INITIAL, Accesses
 
 
 def eventual(accesses: Accesses, settling_ns: int) -> tuple[list[str], int]:
-    """What is wrong, line by line, empty if reads converge; and how many reads had settled."""
+    """Return the anomaly ([] if the reads converge) and the number of settled reads."""
     settled = 0
     operations = accesses.operations
     for positions in accesses.by_key(range(len(accesses))):

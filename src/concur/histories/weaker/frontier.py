@@ -1,14 +1,17 @@
-"""Sequential consistency by search: advance the processes one access at a time, in any order.
+"""Search for a sequentially consistent order by interleaving the processes' operations.
 
-A *frontier* says how far each process has come, and with it goes the state. From a frontier any
-process may do its next operation if the state explains its outcome. The history is sequentially
-consistent iff all can be brought to their end. It is exponential in the worst case (deciding it is
-NP-complete, Gibbons and Korach, SIAM J. Computing 26(4), 1997), and a budget bounds it. Three
-things keep it small: what does not change the state is done as soon as it can be (nobody notices);
-a frontier and state that failed once are not tried again; and, for registers, `Registers` knows
-more.
+A *frontier* records how far each process has advanced, and a search node is a frontier with a
+state. From a node, any process may perform its next operation if the state yields the recorded
+outcome. The history is sequentially consistent iff every process can reach its end. The problem is
+NP-complete (Gibbons and Korach, SIAM J. Computing 26(4), 1997), so the search is exponential in the
+worst case and is bounded by a budget. Three techniques keep it small:
 
-Pending operations may be done at any time or never; each is the last of its process.
+* An operation that leaves the state unchanged is performed as soon as it is legal, since it cannot
+  affect any other.
+* A node that has failed is not explored again.
+* For registers, `Registers` also uses the saturated order.
+
+A pending operation is the last of its process, and may be performed at any time or never.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,39 +26,39 @@ from concur.histories.weaker.budget import Budget, OutOfBudget
 from concur.histories.weaker.order import Order
 
 TRIED_MAX = 5_000_000
-"""Frontiers that are remembered. The step limit grows with the time budget; memory must not."""
+"""The most nodes that are memoised. The step limit grows with the time budget; memory must not."""
 
 Position = tuple[int, ...]
 
 
 class Rules(Protocol):
-    """What the search asks: operations are numbered, states are values."""
+    """The transition rules of the search. Operations are indices, and states are immutable."""
 
     def initial(self) -> Any: ...
 
     def observe(self, state: Any, i: int) -> Any | None:
-        """The state after `i`, if `i` fits now and nobody can notice it; None otherwise."""
+        """Return the state after `i` if `i` is legal now and affects no other operation."""
         ...
 
     def change(self, state: Any, i: int, position: Sequence[int]) -> Any | None:
-        """The state after `i`, if it may come now; None otherwise."""
+        """Return the state after `i`, or None if `i` is not legal now."""
         ...
 
     def memo(self, state: Any) -> Any:
-        """What tells `state` from others that are reached with the same frontier."""
+        """Return a key that distinguishes `state` from other states with the same frontier."""
         ...
 
     def preference(self, i: int) -> int:
-        """Of several operations the one with the least is tried first."""
+        """Return a sort key: operations with smaller keys are tried first."""
         ...
 
 
 def advance(
     chains: Sequence[Sequence[int]], optional: Sequence[bool], rules: Rules, budget: Budget
 ) -> list[int] | None:
-    """None if there is an order. Else the furthest frontier: how many of each chain were done.
+    """Return None if an order exists, or else the furthest frontier, as a count for each chain.
 
-    `optional` operations need not be done. Raises OutOfBudget.
+    Operations marked `optional` may be skipped. Raises OutOfBudget.
     """
     lengths = [len(chain) for chain in chains]
     needed = [
@@ -121,11 +124,11 @@ def advance(
 
 
 class Registers:
-    """Rules for registers whose reads each have one source, after saturation.
+    """The rules for registers whose reads each have one source, after saturation.
 
-    A write waits for all that the saturated order puts before it, and for all reads of the write
-    that it replaces: no other write could serve them. So the state is only, for each key, which
-    write is current and how many of its reads are still to come.
+    A write waits for its predecessors in the saturated order. It also waits for all reads of the
+    write that it replaces, since no other write could serve them. The state therefore holds, for
+    each key, only the current write and the number of its outstanding reads.
     """
 
     def __init__(self, order: Order) -> None:
@@ -138,7 +141,7 @@ class Registers:
             self.reads_of[name] = self.reads_of.get(name, 0) + 1
 
     def initial(self) -> dict[int, tuple[int, int]]:
-        """key -> current write, reads of it that are to come; only where there are any."""
+        """Return key -> (current write, outstanding reads), for the keys that have such reads."""
         return {-1 - name: (INITIAL, count) for name, count in self.reads_of.items() if name < 0}
 
     def observe(self, state: dict[int, tuple[int, int]], i: int) -> Any | None:
@@ -175,12 +178,14 @@ class Registers:
         return tuple(sorted((key, current) for key, (current, _) in state.items()))
 
     def preference(self, i: int) -> int:
-        """How much came before it: clocks of processes that do not communicate say nothing."""
+        """Count the predecessors of `i`. Times of processes that do not communicate are no
+        guide.
+        """
         return self.accesses.rank[i] + sum(self.order.clocks[i].values())
 
 
 class Machines:
-    """Rules for any machine: states are the machine's, outcomes what it answers."""
+    """The rules for an arbitrary machine, which supplies the states and the outcomes."""
 
     def __init__(self, operations: Sequence[Operation], machine: Specification) -> None:
         self.operations = operations
@@ -211,7 +216,7 @@ class Machines:
         try:
             after, result = machine.apply(state[slot][1], command)
         except Exception:
-            return None  # the machine refused, and nobody was told so: that did not happen here
+            return None  # the machine rejects the command, but the history records no rejection
         if op.type != "info" and not agrees(machine, command, op, result):
             return None
         return (*state[:slot], (name, after), *state[slot + 1 :])

@@ -1,17 +1,19 @@
-"""k-atomicity: reads may be stale, but by fewer than k writes.
+"""Check k-atomicity: reads may be stale, but by fewer than k writes.
 
 Definition (Aiyer, Alvisi, Bazzi, "On the availability of non-strict quorum systems", DISC 2005;
-Golab, Hurwitz, Li, "On the k-atomicity-verification problem", ICDCS 2013): there is an order of all
-operations within real time in which each read returns one of the k latest writes before it. The
-initial value counts as a first write. 1-atomic is linearizable. It is local where times make an
-interval order (`timeline`); where not, all keys are searched at once.
+Golab, Hurwitz, Li, "On the k-atomicity-verification problem", ICDCS 2013): there is a total order
+that respects real time, in which each read returns one of the k latest preceding writes. The
+initial value counts as the first write. 1-atomicity is linearizability. The property is local if
+real time is an interval order (see `timeline`); otherwise all keys are searched at once.
 
 Algorithm:
-* k = 1: `check`.
-* k = 2 and every value that is read written once: `two_atomic`, polynomial.
-* otherwise: what is linearizable is k-atomic; if k writes certainly came between a write and a
-  read of it, it is not; else the search for linearizability, with a register that remembers k
-  values, within the budget. No polynomial algorithm is known for k > 2.
+
+* For k = 1, call `check`.
+* For k = 2 with unique values, use the polynomial algorithm in `two_atomic`.
+* Otherwise, a linearizable history is k-atomic, and a history with k writes strictly between a
+  write and one of its reads is not. In the remaining cases, run the linearizability search, within
+  the budget, against a register that keeps its last k values. No polynomial algorithm is known for
+  k > 2.
 """
 
 from typing import Any, NamedTuple
@@ -32,7 +34,7 @@ K_MAX = 64
 def k_atomic(
     history: History, machine: Specification, accesses: Accesses, k: int, budget: Budget
 ) -> list[str]:
-    """What is wrong, line by line; empty if it is k-atomic."""
+    """Return the lines that explain a violation of k-atomicity, or []."""
     verdict = check(history, machine, budget.seconds_left, max(1, budget.steps_left))
     budget.steps += verdict.steps
     if verdict.valid is True:
@@ -56,12 +58,12 @@ def k_atomic(
 
 
 def _certainly_too_old(accesses: Accesses, k: int) -> list[str]:
-    """A read whose write was followed, in real time, by k others that ended before the read."""
+    """Find a read with k writes strictly between its write and itself in real time."""
     timeline = loose(accesses.operations)
     calls, returns = timeline.calls, timeline.returns
     for positions in accesses.by_key(range(len(accesses))):
-        # Writes by return. Of the last ones that returned before a read, k must be later than its
-        # write; looking at a bounded number of them misses few and costs little.
+        # Among the writes that returned before a read, look for k that began after its source
+        # returned. Examining only the last 4k is cheap and misses few cases.
         writes = sorted((i for i in positions if accesses.is_write[i]), key=returns.__getitem__)
         ended = [returns[i] for i in writes]
         at = 0
@@ -84,7 +86,7 @@ def _certainly_too_old(accesses: Accesses, k: int) -> list[str]:
 
 
 def _search(history: History, accesses: Accesses, k: int, budget: Budget) -> list[str]:
-    """Linearizability of a register that may answer with any of its last k values."""
+    """Check linearizability against registers that may return any of their last k values."""
     initial = None
     for read in accesses.reads:
         if INITIAL in accesses.candidates[read]:
@@ -98,7 +100,7 @@ def _search(history: History, accesses: Accesses, k: int, budget: Budget) -> lis
 
 
 def _asking(history: History) -> History:
-    """The same events, but a read asks whether its value is among the latest, and is told True."""
+    """Rewrite each read as a query "is this value among the latest?" that returns True."""
     results = {op.index: op.result for op in history.operations() if op.type == "ok"}
     asking = FileHistory("remembering register")
     handles: dict[int, int] = {}
@@ -117,25 +119,25 @@ def _asking(history: History) -> History:
 
 
 class Ask(NamedTuple):
-    """Is `value` one of the latest?"""
+    """Query whether `value` is among the register's latest values."""
 
     register: Any
     value: Any
 
 
 class Put(NamedTuple):
-    """`value` is the latest now."""
+    """Make `value` the register's latest value."""
 
     register: Any
     value: Any
 
 
 Latest = tuple[tuple[Any, tuple[Any, ...]], ...]
-"""Of each register that was written, the latest values; sorted, so that equal states are equal."""
+"""The latest values of each written register, sorted so that equal states compare equal."""
 
 
 class Remembering:
-    """Registers that remember their last k values, and are asked whether one is among them."""
+    """A specification of registers that keep their last k values and answer membership queries."""
 
     def __init__(self, k: int, initial: Any) -> None:
         self.k = k

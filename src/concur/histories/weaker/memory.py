@@ -1,18 +1,19 @@
-"""Causal memory (CM): each process sees all writes in one order that respects causality.
+"""Check causal memory (CM): each process sees all writes in one order that respects causality.
 
-Definition (Ahamad, Neiger, Burns, Kohli, Hutto, "Causal memory", Distributed Computing 9, 1995;
-here in the form of Bouajjani, Enea, Guerraoui, Hamza, POPL 2017): there is a causal
-order, and for each access some total order of its causal past, within the causal order, explains
-all reads of its process up to it. Different processes may order concurrent writes differently.
+Definition (Ahamad, Neiger, Burns, Kohli, Hutto, "Causal memory", Distributed Computing 9, 1995, in
+the form given by Bouajjani, Enea, Guerraoui, Hamza, POPL 2017): there is a causal order such that,
+for each access, some linear extension of its causal past explains all reads of its process up to
+that access. Different processes may order concurrent writes differently.
 
-Algorithm: CC's bad patterns, and then one saturated view for each process (`views`),
-since the view of its last access contains those of the earlier ones. O(n k) a process where nothing
+Algorithm: check the bad patterns of causal consistency (CC, see `causal`), then saturate one view
+per process (see `views`). One view suffices, because the view of a process's last access contains
+those of its earlier ones. With n accesses and k processes this takes O(n k) per process if no edge
 is inferred.
 
-Traps: CM and causal convergence do not imply each other. If values were written more than once, the
-definition lets a read be explained by one write in its own order and by another in that of a later
-access. Then an assignment of sources that passes proves that CM holds, but "none passes" proves a
-violation only if none passes CC either; in between the verdict is "unknown".
+Caveats: neither of CM and causal convergence implies the other. If values repeat, the definition
+lets a read be explained by one write in its own order, and by another write in the order of a later
+access. A reads-from assignment that passes then proves CM. If none passes, that proves a violation
+only if none passes CC either; otherwise the verdict is "unknown".
 """
 
 from collections.abc import Sequence
@@ -24,13 +25,13 @@ from concur.histories.weaker.views import view
 
 
 def memory(accesses: Accesses, sources: Sequence[int], budget: Budget) -> list[str]:
-    """What is wrong, line by line; empty if it is a causal memory."""
+    """Return the lines that explain a violation of causal memory, or []."""
     order, wrong = causal_order(accesses, sources, budget)
     if wrong:
         return wrong
     for chain in accesses.processes:
         reads = [i for i in chain if not accesses.is_write[i]]
-        if len(reads) > 1:  # causality explains each read alone
+        if len(reads) > 1:  # CC already explains any single read
             wrong = view(order.fork(), reads, budget)
             if wrong:
                 return wrong

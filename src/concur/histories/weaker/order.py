@@ -1,17 +1,17 @@
-"""Partial orders of accesses by vector clocks: what certainly came before what, and why.
+"""A partial order over accesses, stored as vector clocks, that can explain each of its edges.
 
-An order is made of three kinds of edges: from an access to the next one of its process, from a
-write to the reads that saw it, and *inferred* ones that a model derives. A process is a chain, so
-one number per process says all that came before an access: `clocks[i][q]` is the rank of the last
-access of another process q that is before `i`; of its own process that is its own rank.
+There are three kinds of edges: program order, reads-from (a write to the reads that saw it), and
+*inferred* edges, which a model derives. Each process is a chain, so one number per process
+describes the predecessors of an access: `clocks[i][q]` is the rank of the last access of another
+process q that precedes `i`. The entry for i's own process is implicit: it is the rank of `i`.
 
-Clocks are sparse, since a client that opens a session for each request leaves as many processes as
-operations, of which an access knows a few. They are shared, since only what learns something needs
-one of its own, and never changed, so that orders can be forked. A question costs O(1), and an
-inferred edge is propagated only where it says something new.
+Clocks are sparse, because a client that opens one session per request creates as many processes as
+operations, and each access depends on only a few. Accesses share a clock object until one gains a
+new predecessor. Clocks are immutable, so an order can be forked. A query costs O(1), and an
+inferred edge is propagated only as far as it changes clocks.
 
-A pipeline (PRAM) looks at the world through one process: the reads of the others are no part of it.
-So it forks an order of the writes alone, and adds the reads of one process (`seen_by`).
+PRAM considers one process at a time and ignores the reads of all others. It forks an order of the
+writes alone, and adds the reads of one process (`seen_by`).
 """
 
 from bisect import bisect_right
@@ -26,16 +26,16 @@ from concur.histories.weaker.budget import Budget
 Clock = dict[int, int]
 
 ENTRY_STEPS = 4
-"""What an entry of a clock that stays costs: 20 million steps are about 250 MB."""
+"""The steps charged for each stored clock entry, so that the step limit also bounds memory."""
 
 COPIED_IN_A_STEP = 16
-"""How much of a clock, or of the list of all clocks, is copied in the time of a step."""
+"""How many entries of a clock, or of the list of clocks, are copied per step charged."""
 
 
 class Order:
-    """Program order and reads-from over all accesses, or over the writes alone.
+    """The transitive closure of program order and reads-from, over all accesses or writes only.
 
-    `cycle` says what is wrong if these two contradict each other; then there are no clocks.
+    If these relations form a cycle, `cycle` explains it and the clocks are invalid.
     """
 
     def __init__(
@@ -51,9 +51,9 @@ class Order:
         self.previous = [-1] * len(accesses)
         self.following = [-1] * len(accesses)
         self.readers: dict[int, list[int]] = {}
-        self.inferred: dict[int, list[tuple[int, str]]] = {}  # to -> (from, why)
+        self.inferred: dict[int, list[tuple[int, str]]] = {}  # target -> (origin, reason)
         self._inferred_after: dict[int, list[int]] = {}
-        # key -> process -> its writes of that key
+        # key -> process -> that process's writes to the key
         self.writes: dict[int, dict[int, list[int]]] = {}
         for i in accesses.writes:
             of_key = self.writes.setdefault(accesses.key[i], {})
@@ -65,7 +65,7 @@ class Order:
         self.cycle = self._build(accesses.writes if writes_only else range(len(accesses)))
 
     def _link(self, chain: Sequence[int]) -> None:
-        """`chain` is what there is of a process."""
+        """Add the program-order and reads-from edges of one process's accesses."""
         for before, after in pairwise(chain):
             self.previous[after] = before
             self.following[before] = after
@@ -75,7 +75,10 @@ class Order:
                 self.readers.setdefault(source, []).append(i)
 
     def _build(self, among: Sequence[int]) -> list[str]:
-        """Clocks of `among`. What comes before them has its clock or is one of them."""
+        """Compute the clocks of `among`. Return the explanation of a cycle, or [].
+
+        Every predecessor must be in `among` or already have its clock.
+        """
         clocks = self.clocks
         waiting = dict.fromkeys(among, 0)
         for i in among:
@@ -102,11 +105,11 @@ class Order:
         return self._cycle([i for i in among if waiting[i] > 0])
 
     def _known(self, i: int) -> Clock:
-        """What whoever comes after `i` knows at least."""
+        """Return the clock that any successor of `i` inherits."""
         return {**self.clocks[i], self.accesses.process[i]: self.accesses.rank[i]}
 
     def _news(self, i: int, clock: Clock, told: Clock) -> Clock:
-        """What of `told` is new to `i`, if it knew `clock`."""
+        """Return the entries of `incoming` that advance `clock`, the clock of `i`."""
         own = self.accesses.process[i]
         return {q: rank for q, rank in told.items() if rank > clock.get(q, 0) and q != own}
 
@@ -114,7 +117,7 @@ class Order:
         return -1 if self.accesses.is_write[i] else self.sources[i]
 
     def after(self, i: int) -> list[int]:
-        """What comes directly after `i`."""
+        """Return the direct successors of `i`."""
         found = list(self.readers.get(i, ()))
         found += self._inferred_after.get(i, ())
         if self.following[i] >= 0:
@@ -122,14 +125,14 @@ class Order:
         return found
 
     def before(self, a: int, b: int) -> bool:
-        """Whether `a` comes before `b`. Never of an access and itself."""
+        """Return whether `a` strictly precedes `b`."""
         process = self.accesses.process
         if process[a] == process[b]:
             return a < b
         return self.clocks[b].get(process[a], 0) >= self.accesses.rank[a]
 
     def last_writes(self, key: int, i: int) -> list[int]:
-        """Of each process the last write to `key` that is before `i` or is `i`, if there is one."""
+        """Return each process's last write to `key` that precedes or equals `i`, if it has one."""
         writers = self.writes.get(key, {})
         clock = self.clocks[i]
         found = []
@@ -147,10 +150,10 @@ class Order:
         return found
 
     def first_write_after(self, key: int, process: int, i: int) -> int:
-        """The first write of `process` to `key` that comes after `i`; -1 if none."""
+        """Return the first write of `process` to `key` that follows `i`, or -1."""
         writes = self.writes[key][process]
         low, high = 0, len(writes)
-        while low < high:  # what comes after a write of a chain comes after the earlier ones
+        while low < high:  # if a write follows `i`, so do the process's later writes
             middle = (low + high) // 2
             if writes[middle] != i and self.before(i, writes[middle]):
                 high = middle
@@ -159,7 +162,10 @@ class Order:
         return writes[low] if low < len(writes) else -1
 
     def infer(self, a: int, b: int, why: str) -> list[int]:
-        """Let `a` come before `b`, which must not be before `a`; what got to know of more."""
+        """Add an edge from `a` to `b`, and return the accesses whose clocks advanced.
+
+        `b` must not precede `a`.
+        """
         self.inferred.setdefault(b, []).append((a, why))
         self._inferred_after.setdefault(a, []).append(b)
         changed = []
@@ -173,7 +179,8 @@ class Order:
                 continue
             new = {**old, **news}
             self.budget.spend(1 + len(new) // COPIED_IN_A_STEP)
-            while i >= 0 and clocks[i] is old:  # what knew the same knows the same again
+            # accesses that shared the old clock share the new one
+            while i >= 0 and clocks[i] is old:
                 clocks[i] = new
                 changed.append(i)
                 if i in self.readers or i in self._inferred_after:
@@ -185,7 +192,7 @@ class Order:
         return changed
 
     def fork(self) -> "Order":
-        """A copy that can infer more, of an order without inferred edges."""
+        """Return a copy to which edges can be added. This order must have no inferred edges."""
         assert not self.inferred
         self.budget.spend(1 + len(self.accesses) // COPIED_IN_A_STEP)
         twin = copy(self)
@@ -194,7 +201,7 @@ class Order:
         return twin
 
     def seen_by(self, chain: Sequence[int], sources: Sequence[int]) -> "Order":
-        """A copy of an order of writes, with the reads of the process that did `chain`."""
+        """Return a copy of this writes-only order, with the reads of the process `chain` added."""
         twin = self.fork()
         twin.sources = sources
         twin.previous, twin.following = self.previous.copy(), self.following.copy()
@@ -203,10 +210,10 @@ class Order:
         twin.cycle = twin._build(chain)
         return twin
 
-    # --- in words -------------------------------------------------------------------------------
+    # --- explanations -----------------------------------------------------------------------------
 
     def _cycle(self, stuck: list[int]) -> list[str]:
-        """Program order and reads-from run in a circle among `stuck`, which wait for others."""
+        """Explain a cycle among `stuck`, the accesses that the topological sort did not reach."""
         inside = set(stuck)
         seen: dict[int, int] = {}
         path: list[int] = []
@@ -219,10 +226,10 @@ class Order:
         return self.path(path[seen[i] :][::-1], closed=True)
 
     def chain(self, a: int, b: int) -> list[str]:
-        """Why `a` comes before `b`, line by line; a shortest explanation."""
+        """Explain by a shortest path why `a` precedes `b`."""
         reached = {b: -1}
         queue = deque([b])
-        looked: Clock = {}  # ranks of each process that were queued
+        looked: Clock = {}  # process -> highest rank queued
         while queue and a not in reached:
             i = queue.popleft()
             for before in self._reasons(i, looked):
@@ -235,9 +242,9 @@ class Order:
         return self.path(path)
 
     def _reasons(self, i: int, looked: Clock) -> list[int]:
-        """What comes directly before `i`, and all of its process, so that explanations are short.
+        """Return the direct predecessors of `i`, and the earlier accesses of its process.
 
-        Of a process, only what is later than `looked` says.
+        Including the latter keeps explanations short. Ranks up to `looked` are skipped.
         """
         process, rank = self.accesses.process[i], self.accesses.rank[i]
         found = [] if self._source(i) < 0 else [self.sources[i]]
@@ -250,7 +257,7 @@ class Order:
         return found
 
     def path(self, path: Sequence[int], closed: bool = False) -> list[str]:
-        """One line for each access of `path`, and between two of them why that order."""
+        """Format each access of `path`, with the reason for each edge in between."""
         lines = ["  " + self.accesses.describe(path[0])]
         steps = list(zip(path, [*path[1:], path[0]], strict=True))
         for a, b in steps if closed else steps[:-1]:

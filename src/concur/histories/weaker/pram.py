@@ -1,18 +1,18 @@
-"""PRAM, or FIFO consistency: each process sees the writes of each other process in their order.
+"""Check PRAM (FIFO) consistency: every process sees each process's writes in program order.
 
 Definition (Lipton and Sandberg, "PRAM: a scalable shared memory", 1988; Steinke and Nutt, "A
 unified theory of shared memory consistency", JACM 51(5), 2004): for each process there is a total
-order of all writes and its own reads that respects the order of every process and in which each
-read returns the last write of its key before it.
+order of all writes and its own reads that respects every process's program order, and in which each
+read returns the last preceding write to its key.
 
-Algorithm: one saturated view for each process (`views`) over the writes of all and the reads of
-one: that is causal memory of the history from which all other reads were taken out. The order of
-the writes is built once, and forked for each process. If values
-repeat, sources are searched for one process at a time, which is exact: views need not agree.
+Algorithm: saturate one view per process (see `views`) over all writes and that process's reads.
+This is causal memory of the history without the other processes' reads. The order of the writes is
+built once and forked for each process. If values repeat, the search for sources runs on one process
+at a time, which is exact because views need not agree.
 
-Trap: keys cannot be checked one by one; process order runs across them. In Viotti and Vukolic's
-survey ("Consistency in non-transactional distributed storage systems", 2016) PRAM also has one
-arbitration for all processes, which is stronger than this.
+Caveats: program order crosses keys, so keys cannot be checked separately. In Viotti and Vukolic's
+survey ("Consistency in non-transactional distributed storage systems", 2016), PRAM also requires
+one arbitration order for all processes, which is stronger.
 """
 
 from collections.abc import Sequence
@@ -25,12 +25,12 @@ from concur.histories.weaker.views import view
 
 
 def pram(accesses: Accesses, budget: Budget) -> list[str]:
-    """What is wrong, line by line; empty if every process has a view."""
+    """Return the lines that explain a violation of PRAM, or [] if every process has a view."""
     sources = accesses.fixed_sources()
     written = Order(accesses, sources, budget, writes_only=True)
     for chain in accesses.processes:
         if len(chain) == 1:
-            continue  # some order explains one access
+            continue  # a single access always has a view
         reads = [i for i in chain if not accesses.is_write[i]]
 
         def check(

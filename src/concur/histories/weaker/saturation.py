@@ -1,12 +1,15 @@
-"""What every sequentially consistent order of a history must contain, as far as rules can tell.
+"""Infer ordering constraints that every sequentially consistent order of a history must contain.
 
-A read of `b` stands between `b` and the next write of that key. So, of `b`, a read of it and
-another write `a` of the same key: if `a` comes before the read, then `a` comes before `b`; if `b`
-comes before `a`, then the read comes before `a`. From process order and reads-from these two rules
-are applied until nothing new follows. If they run in a circle the history is not sequentially
-consistent; if not, it may still not be (that is NP-complete), but the search has far fewer orders
-left to try. (Zennou, Bouajjani, Enea, Erradi, "Gradual consistency checking", CAV 2019, use the
-same two steps.)
+A read of write `b` lies between `b` and the next write to that key. For any other write `a` to the
+key, this gives two rules:
+
+* If `a` precedes the read, then `a` precedes `b`.
+* If `b` precedes `a`, then the read precedes `a`.
+
+Starting from program order and reads-from, the rules are applied until a fixed point is reached. A
+cycle proves that the history is not sequentially consistent. The absence of a cycle proves nothing
+(the problem is NP-complete), but leaves far fewer orders for the search to try. Zennou, Bouajjani,
+Enea and Erradi use the same two stages ("Gradual consistency checking", CAV 2019).
 """
 
 from collections.abc import Sequence
@@ -17,7 +20,7 @@ from concur.histories.weaker.order import Order
 
 
 def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tuple[Order, list[str]]:
-    """The order so far, and why there is none, line by line."""
+    """Return the saturated order, and the explanation of a cycle if one is found."""
     order = Order(accesses, sources, budget)
     if order.cycle:
         return order, ["Each of these had to come before the next:", *order.cycle]
@@ -48,7 +51,7 @@ def _one_after_the_other(accesses: Accesses, first: int, second: int) -> list[st
 
 
 def _rules(order: Order, read: int, budget: Budget) -> list[tuple[int, int, str]]:
-    """Pairs that must be in this order because of one read, and why."""
+    """Return the edges (before, after, reason) that one read forces."""
     accesses = order.accesses
     source, key = order.sources[read], accesses.key[read]
     found = []

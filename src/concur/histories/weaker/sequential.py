@@ -1,15 +1,17 @@
-"""Sequential consistency: one order of all operations that respects the order of each process.
+"""Check sequential consistency: one legal order of all operations that respects program order.
 
 Definition (Lamport, "How to make a multiprocessor computer that correctly executes multiprocess
 programs", IEEE Trans. Computers, 1979; Attiya and Welch, "Sequential consistency versus
-linearizability", TOCS 12(2), 1994): like linearizability, without real time between processes.
+linearizability", TOCS 12(2), 1994): linearizability without the real-time order between processes.
 
-Algorithm: what is linearizable is sequentially consistent, and that is found out sooner. Else, for
-reads and writes of unique values, saturation decides most histories that are wrong, and a frontier
-search the others. Values written twice and any other machine go to the search alone.
+Algorithm: a linearizable history is sequentially consistent, and linearizability is cheaper to
+check, so the caller tries it first. For reads and writes of unique values, `saturation` refutes
+most invalid histories and the `frontier` search decides the rest. Repeated values and all other
+machines use the search alone.
 
-Traps: it is not local. Two keys may each be sequentially consistent and not both together, so the
-whole history is one search. A process that never communicates may lag behind by any time.
+Caveats: sequential consistency is not local. Two keys may each be sequentially consistent while
+their combination is not, so one search covers the whole history. A process that never communicates
+may lag arbitrarily far behind.
 """
 
 from collections.abc import Sequence
@@ -26,7 +28,7 @@ from concur.histories.weaker.saturation import saturate
 
 
 def sequential_registers(accesses: Accesses, budget: Budget) -> list[str]:
-    """Reads and writes, each value that is read written once. Lines, empty if it holds."""
+    """Check registers with unique values. Return the anomaly, or [] if the model holds."""
     sources = accesses.fixed_sources()
     order, wrong = saturate(accesses, sources, budget)
     if wrong:
@@ -39,7 +41,7 @@ def sequential_registers(accesses: Accesses, budget: Budget) -> list[str]:
 
 
 def sequential(history: History, machine: Specification, budget: Budget) -> list[str]:
-    """Any machine. Lines, empty if it holds."""
+    """Check any machine by search. Return the anomaly, or [] if the model holds."""
     operations = []
     for op in history.operations():
         if dropped(op):

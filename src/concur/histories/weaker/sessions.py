@@ -1,40 +1,44 @@
-"""The four session guarantees, as far as clients can tell that they were broken.
+"""Check the four session guarantees, to the extent that clients can observe a violation.
 
-Source: Terry, Demers, Petersen, Spreitzer, Theimer, Welch, "Session guarantees for weakly
-consistent replicated data", PDIS 1994. There each read is answered by a server, which knows some of
-the writes and puts them in the one order that all servers have; a session is a process:
+In the model of Terry, Demers, Petersen, Spreitzer, Theimer and Welch ("Session guarantees for
+weakly consistent replicated data", PDIS 1994), each read is answered by a server that has a subset
+of the writes. These writes are *visible* to the read, and all servers apply them in the same
+*arbitration* order. A session is a process.
 
-* **monotonic reads**: each read knows all that the earlier reads of its process knew. (There, only
-  the writes that these had seen, which makes no difference here.)
-* **read your writes**: each read knows the writes that its process made before, and none that it
-  makes later.
-* **monotonic writes**: the order has the writes of a process as it made them, and who knows one
-  knows the earlier ones.
-* **writes follow reads**: the order puts a write after what its process had read before, and who
-  knows it knows that.
+* **Monotonic reads**: every write visible to a read is visible to the later reads of its process.
+  (The paper requires this only of the writes that determined the read's result, which makes no
+  difference here.)
+* **Read your writes**: all earlier writes of a process are visible to its reads, and none of its
+  later writes.
+* **Monotonic writes**: arbitration respects the program order of writes, and wherever a write is
+  visible, so are the earlier writes of its process.
+* **Writes follow reads**: a write is arbitrated after the writes that its process had read, and
+  wherever it is visible, so are they.
 
-Viotti and Vukolic ("Consistency in non-transactional distributed storage systems", 2016) say the
-same by visibility and arbitration. A history shows neither what servers knew nor their order. So a
-guarantee is broken only if no knowledge and no order explain the reads with it. One thing is weaker
-here than there: each process may have an order of its own, as in `pram`, which asks for the first
-three at once. For the last two that makes no difference.
+Viotti and Vukolic use the same terms ("Consistency in non-transactional distributed storage
+systems", 2016). A history shows neither visibility nor arbitration, so a guarantee is violated only
+if no choice of the two satisfies it and explains the reads. The definitions here are weaker in one
+respect: each process may have its own arbitration order, as in `pram`, which requires the first
+three guarantees together. For the last two guarantees this makes no difference.
 
-What that comes to, for reads of single registers:
+For reads of single registers, the guarantees reduce to these conditions:
 
-* monotonic reads: no value comes back: not `a`, then `b`, then `a`; not `a`, then the initial one.
-* read your writes: after a write of its own a process does not read the initial value; and of two
-  writes of its own, when it has made both, it reads only one: each read says that this one is the
-  later. (`put a`, `put b`, `get a` alone is explained: `b` was ordered before `a`. It is monotonic
-  writes that forbids such an order, so only both together exclude it.)
-* monotonic writes: nothing. Whoever reads the second write and then the first asked a server that
-  did not know the second. It is monotonic reads that forbids that.
-* writes follow reads: nothing either, unless knowledge runs in a circle: each of some writes was
-  made by one who had read the one before.
+* Monotonic reads: no value reappears. A process reads neither `a`, `b`, `a`, nor `a` and then the
+  initial value.
+* Read your writes: a process does not read the initial value after its own write. Once it has made
+  two writes, it reads at most one of them, because each read shows that its write is the later one.
+  (`put a`, `put b`, `get a` is allowed: `b` may be arbitrated before `a`. Monotonic writes forbids
+  that order, so only the two guarantees together exclude this history.)
+* Monotonic writes: no condition. A process that reads the second write and then the first may have
+  switched to a server that lacks the second. Monotonic reads forbids that.
+* Writes follow reads: there is no cycle of writes in which each was made by a process that had read
+  the previous one.
 
-So these are worth asking for together: `pram` is the first three, `causal-memory` all four.
+The guarantees are therefore most useful in combination: `pram` is the first three, and
+`causal-memory` is all four.
 
-The first two are local: a history has them iff each key alone has. If values repeat, some choice of
-sources must do. All take one pass, O(n).
+The first two are local: they hold for a history iff they hold for each key. If values repeat, some
+reads-from assignment must satisfy the guarantee. Each check of an assignment is one O(n) pass.
 """
 
 from collections.abc import Callable, Sequence
@@ -45,7 +49,7 @@ from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.sources import find_sources
 
 Check = Callable[[Accesses, list[int], Sequence[int]], list[str]]
-"""What is wrong with so many accesses of one key, for one choice of sources."""
+"""Checks one process's accesses to one key under one assignment, and returns the anomaly."""
 
 
 def monotonic_reads(accesses: Accesses, budget: Budget) -> list[str]:
@@ -67,7 +71,7 @@ def writes_follow_reads(accesses: Accesses, budget: Budget) -> list[str]:
 
 
 def _each_session(accesses: Accesses, check: Check, budget: Budget) -> list[str]:
-    """Processes one by one, and of each the keys."""
+    """Run `check` on each process's accesses to each key, and return the first anomaly."""
     sources = accesses.fixed_sources()
     for chain in accesses.processes:
         for positions in accesses.by_key(chain):
@@ -87,7 +91,7 @@ def _each_session(accesses: Accesses, check: Check, budget: Budget) -> list[str]
 
 def _came_back(accesses: Accesses, sources: list[int], positions: Sequence[int]) -> list[str]:
     first: dict[int, int] = {}  # source -> the first read of it
-    last = -1  # the last read of a known source
+    last = -1  # the last read with a known source
     for read in positions:
         if accesses.is_write[read]:
             continue
@@ -107,8 +111,8 @@ def _came_back(accesses: Accesses, sources: list[int], positions: Sequence[int])
 
 
 def _own_write_lost(accesses: Accesses, sources: list[int], positions: Sequence[int]) -> list[str]:
-    own = -1  # its last write
-    last = -1  # its last read of a write of its own
+    own = -1  # the process's last write
+    last = -1  # its last read of one of its own writes
     for i in positions:
         if accesses.is_write[i]:
             own = i
@@ -128,7 +132,8 @@ def _own_write_lost(accesses: Accesses, sources: list[int], positions: Sequence[
                     *("  " + accesses.describe(j) for j in (own, i)),
                 ]
             continue
-        # What it read before that was in the place of `source` is older than `last`, or `last` is.
+        # Comparing with `last` suffices. If an earlier read conflicts with this one, then either
+        # `last` does too, or `last` read `source` and the conflict was already reported.
         if last > source and sources[last] != source:
             shown = sorted([source, sources[last], last, i])
             return [
@@ -141,10 +146,10 @@ def _own_write_lost(accesses: Accesses, sources: list[int], positions: Sequence[
 
 
 def _circle(accesses: Accesses, sources: list[int]) -> list[str]:
-    """Writes that were each made after the one before was read, in a circle."""
+    """Find a cycle of writes, each made after its process had read the previous one."""
     before: dict[int, list[int]] = {}
     for chain in accesses.processes:
-        last = -1  # the last read of a known write
+        last = -1  # the last read with a known source
         for i in chain:
             if not accesses.is_write[i] and sources[i] < 0:
                 continue

@@ -1,15 +1,14 @@
-"""Which write did each read see? Unique if values are, otherwise a search.
+"""Search for a reads-from assignment: the write (the *source*) that each read saw.
 
-Every model here holds if *some* assignment of a write to each read makes it hold. If all values
-that are read were written once there is one assignment. If not, deciding causal consistency is
-NP-complete already (Bouajjani, Enea, Guerraoui, Hamza, POPL 2017), so we search: reads
-get their sources one after the other, the likeliest first, and a partial assignment that is
-already broken is not continued. That is sound, because every check looks for patterns that more
-knowledge never removes; and it is exact, because all assignments that are left out contain a
-broken part. The budget bounds it.
+A model holds if it holds under *some* assignment. If every value that is read was written once,
+there is only one assignment. Otherwise even causal consistency is NP-complete to decide (Bouajjani,
+Enea, Guerraoui, Hamza, POPL 2017), and a backtracking search is needed, bounded by the budget. It
+assigns sources to the reads one at a time, likeliest first, and abandons a partial assignment as
+soon as it shows a violation. This pruning is exact: the checks look for bad patterns that further
+assignments never remove, so every skipped assignment contains a violation.
 
-The likeliest source is the write that was called last before the read returned: systems are mostly
-right. So a history that holds is usually decided by the first full assignment.
+The likeliest source is the last write called before the read returned, because most systems are
+correct most of the time. The first complete assignment therefore usually decides a valid history.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,17 +17,17 @@ from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
 from concur.histories.weaker.budget import Budget
 
 Check = Callable[[Accesses, list[int]], list[str]]
-"""(accesses, source of each read) -> what is wrong, line by line; reads of UNKNOWN are ignored."""
+"""Takes the accesses and each read's source, and returns the anomaly. Ignores UNKNOWN sources."""
 
 
 def find_sources(
     accesses: Accesses, sources: list[int], reads: Sequence[int], check: Check, budget: Budget
 ) -> list[str]:
-    """Empty if some assignment of sources to `reads` passes `check`; else why none does.
+    """Return [] if some assignment of sources to `reads` passes `check`, or else the anomaly.
 
-    `sources` are the `fixed_sources`, of which those of `reads` are filled in. So who asks of many
-    parts of a history shares one list among them, and `check` looks at the reads of its part alone.
-    Raises OutOfBudget.
+    `sources` comes from `fixed_sources`, and the entries for `reads` are filled in place. A caller
+    that checks many parts of a history can share one list, provided that `check` looks only at the
+    reads of its own part. Raises OutOfBudget.
     """
     open_ = [i for i in reads if len(accesses.candidates[i]) > 1]
     wrong = check(accesses, sources)
@@ -67,7 +66,7 @@ def find_sources(
 
 def _likeliest_first(accesses: Accesses, read: int) -> list[int]:
     returned = accesses.operations[read].return_ns
-    assert returned is not None  # a read without an outcome is no access
+    assert returned is not None  # pending reads are omitted from the accesses
 
     def unlikeliness(source: int) -> tuple[int, int]:
         if source == INITIAL:

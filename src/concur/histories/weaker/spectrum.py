@@ -1,9 +1,9 @@
-"""`spectrum`: where a history stands between eventual consistency and linearizability.
+"""Check a history against all consistency models, from eventual consistency to linearizability.
 
-Models are tried from linearizable down only as far as needed: if it holds, so does all below. Else
-the cheap ones are decided from the weakest up, and what a broken one implies is not computed again:
-a history without monotonic reads has no PRAM. Sequential consistency, which may take exponential
-time, comes last and gets what is left of the budget.
+Linearizability is checked first, because it implies all other models. If it fails, the rest are
+checked from the weakest up, skipping any model that implies a violated one: a history that violates
+monotonic reads also violates PRAM. Sequential consistency may take exponential time, so it comes
+last and gets the rest of the budget.
 """
 
 from typing import Literal
@@ -21,9 +21,21 @@ Status = Literal["holds", "broken", "unknown", "not applicable"]
 
 
 class Placement(msgspec.Struct, frozen=True, kw_only=True):
-    """What one model says of the history.
+    """The result for one model in a `Spectrum`.
 
-    `verdict` is None if the status follows from that of another model, `follows_from`.
+    Attributes
+    ----------
+    consistency : str
+        The model's name, with its parameter.
+    status : str
+        "holds", "broken", "unknown" or "not applicable".
+    reason : str
+        A one-line justification of the status.
+    follows_from : str
+        The model from whose result the status was inferred, or "".
+    verdict : Verdict or None
+        The checker's verdict. None if the status was inferred, or the model was skipped as not
+        applicable.
     """
 
     consistency: str
@@ -34,14 +46,24 @@ class Placement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
-    """The placements of a history, weakest model first. `print` it."""
+    """The results of `spectrum`. `str()` gives a table and the witness of the weakest violation.
+
+    Attributes
+    ----------
+    placements : tuple of Placement
+        One result per model, weakest first.
+    operations : int
+        The number of operations in the history.
+    seconds : float
+        The wall-clock time of all checks.
+    """
 
     placements: tuple[Placement, ...]
     operations: int
     seconds: float
 
     def __getitem__(self, consistency: str) -> Placement:
-        """By name; raises KeyError."""
+        """Return a model's result by name, with or without its parameter. Raises KeyError."""
         for placement in self.placements:
             if consistency in (placement.consistency, placement.consistency.partition("=")[0]):
                 return placement
@@ -49,7 +71,7 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def strongest(self) -> list[str]:
-        """The models that hold and that no other one that holds implies."""
+        """The names of the models that hold and are not implied by another model that holds."""
         holding = [parse(p.consistency) for p in self.placements if p.status == "holds"]
         return [
             model.name
@@ -59,16 +81,18 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def first_broken(self) -> Placement | None:
-        """The weakest broken model, with its witness; None if none is broken.
+        """The weakest violated model, with its witness, or None if no model is violated.
 
-        If that follows from another one, which is no stronger, it is the other, which has it."""
+        If that violation was inferred, this is the model from which it follows. That model is no
+        stronger, and it has the witness.
+        """
         broken = next((p for p in self.placements if p.status == "broken"), None)
         while broken is not None and broken.follows_from:
             broken = self[broken.follows_from]
         return broken
 
     def table(self) -> list[str]:
-        """A line for each model, weakest first."""
+        """Return one line per model, weakest first."""
         width = max(len(placement.consistency) for placement in self.placements)
         lines = []
         for placement in self.placements:
@@ -94,9 +118,38 @@ def spectrum(
     steps_max: int = STEPS_MAX,
     consistencies: tuple[str, ...] = tuple(CONSISTENCIES),
 ) -> Spectrum:
-    """Place `history` on the spectrum of `consistencies`, given weakest first.
+    """Check a history against several consistency models.
 
-    Raises BadInput for an unknown name and for operations that are none of the machine's.
+    Parameters
+    ----------
+    history : History
+        The operations to check.
+    machine : Specification
+        The sequential specification, as for `check_consistency`.
+    budget_s : float, default 10.0
+        The limit on wall-clock time for all models together, in seconds.
+    steps_max : int, default 20,000,000
+        The limit on steps for all models together.
+    consistencies : tuple of str, optional
+        The models to check, weakest first. Default: all of `CONSISTENCIES`.
+
+    Returns
+    -------
+    Spectrum
+
+    Raises
+    ------
+    BadInput
+        If a model's name is unknown, or the machine does not support an operation.
+
+    Examples
+    --------
+    >>> from concur.histories import History, model
+    >>> history = History()
+    >>> history.complete(history.invoke(0, "put", "x", 1, time=0), "ok", 1, time=10)
+    >>> history.complete(history.invoke(1, "get", "x", None, time=20), "ok", None, time=30)
+    >>> spectrum(history, model("kv")).strongest
+    ['k-atomic=2', 'bounded-staleness=100ms', 'sequential']
     """
     whole = Budget(budget_s, steps_max)
     task = Task(history, machine)

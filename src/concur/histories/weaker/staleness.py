@@ -1,17 +1,18 @@
-"""Bounded staleness: reads may be stale, but by no more than a given time.
+"""Check bounded staleness: reads may be stale by at most a given time, delta.
 
-Definition (Golab, Li, Shah, "Analyzing consistency properties for fun and profit", PODC 2011, there
-delta-atomicity): the history is linearizable once every read is taken to have begun delta earlier
-than it did. So a read returns what was current at some moment from delta before its call to its
-return. With delta 0 it is linearizability. It is local, and makes sense for any machine.
+Definition (delta-atomicity in Golab, Li, Shah, "Analyzing consistency properties for fun and
+profit", PODC 2011): the history becomes linearizable when every read's call is moved delta earlier.
+A read thus returns a value that was current at some point between delta before its call and its
+return. With delta = 0 this is linearizability. The property is local, and is defined for any
+machine.
 
 Algorithm: move the calls of the reads, and check linearizability.
 
-Traps: the moved read overlaps earlier operations of its own process, so every operation becomes a
-process of its own, and times are refined to ranks first: within one process the order at equal
-times is kept for all that was not moved. Where two processes go on in the same instant (`timeline`)
-both approximations are tried, and if they disagree the whole history is searched at once (or, in
-rare cases, the verdict is "unknown").
+Caveats: a moved read overlaps earlier operations of its own process, so each operation becomes a
+separate process. Times are first refined by rank, which preserves each process's order at equal
+times for the operations that are not moved. If two processes each return and call again in the same
+instant (see `timeline`), both the strict and the loose approximation are checked. If they disagree,
+the whole history is searched at once; in rare cases the verdict is "unknown".
 """
 
 from collections.abc import Sequence
@@ -33,7 +34,7 @@ from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 
 class Moved(Admitted):
-    """Operations at other times, under the event numbers that they had."""
+    """A history whose operations have new times but keep their event numbers."""
 
     __slots__ = ("_moved",)
 
@@ -51,7 +52,7 @@ class Moved(Admitted):
 def bounded_staleness(
     history: History, machine: Specification, delta_ns: int, budget: Budget
 ) -> list[str]:
-    """What is wrong, line by line; empty if no read is staler than `delta_ns`."""
+    """Return the lines that explain a violation, or [] if no read is staler than `delta_ns`."""
     operations = [op for op in history.operations() if not dropped(op)]
     reads = []
     for op in operations:
@@ -76,13 +77,13 @@ def bounded_staleness(
 def _events(
     operations: Sequence[Operation], reads: Sequence[bool], timeline: Timeline, delta_ns: int
 ) -> list[tuple[int, int, int]]:
-    """(time, 1 if it returns, operation), in order; times are finer, so that all differ."""
+    """Return the sorted events as (time, 1 if a return, operation), with times refined by rank."""
     scale = 2 * len(operations) + 1
     events: list[tuple[int, int, int]] = []
     for i, op in enumerate(operations):
         call = op.call_ns * scale + timeline.calls[i]
         if reads[i] and delta_ns:
-            call = (op.call_ns - delta_ns) * scale  # before all that happens in that instant
+            call = (op.call_ns - delta_ns) * scale  # before every other event of that instant
         events.append((call, 0, i))
         if op.return_ns is not None:
             events.append((op.return_ns * scale + timeline.returns[i], 1, i))
@@ -98,7 +99,7 @@ def _check(
     machine: Specification,
     budget: Budget,
 ) -> tuple[Verdict, list[str]]:
-    """The verdict on the operations as moved, and its lines in terms of them as they were."""
+    """Check the moved operations. Return the verdict, and its anomaly with the original times."""
     calls, returns = dict[int, int](), dict[int, int]()
     for time, ends, i in _events(operations, reads, timeline, delta_ns):
         (returns if ends else calls)[i] = time
@@ -131,7 +132,7 @@ def _whole(
     machine: Specification,
     budget: Budget,
 ) -> list[str]:
-    """The exact order at entangled instants, on all keys at once."""
+    """Search all keys at once, with the exact order at entangled instants."""
     kept = [i for i, op in enumerate(operations) if op.type != "info" or not reads[i]]
     commands = [machine.command(op.f, op.key, op.value) for op in operations]
     if any(machine.key(commands[i]) is None and operations[i].key is not None for i in kept):
@@ -141,7 +142,7 @@ def _whole(
         (returns if ends else calls)[i] = rank
     before = {i: a for i, a in timeline.before.items() if not (reads[i] and delta_ns)}
     if any(a in timeline.before and a not in before for a in before.values()):
-        # What comes after a moved read that came after something, all in one instant.
+        # Within one instant, a moved read has both a predecessor and a successor in its process.
         raise Undecided("several processes go on at equal times")
     search = Search(
         machine,
@@ -160,7 +161,7 @@ def _whole(
 
 
 def duration(ns: int) -> str:
-    """A time in the largest unit that leaves it whole, as the names of models write it."""
+    """Format a duration for a model's name, in the largest unit that gives an integer."""
     for unit, size in (("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)):
         if ns % size == 0 and ns:
             return f"{ns // size}{unit}"

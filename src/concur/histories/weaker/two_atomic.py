@@ -1,21 +1,22 @@
-"""2-atomicity of registers with unique values: limited backtracking, from the last write back.
+"""Decide 2-atomicity of registers with unique values, by limited backtracking.
 
-Problem: is there an order within real time in which each read returns the latest write or the one
-before it? (Golab, Hurwitz, Li, "On the k-atomicity-verification problem", ICDCS 2013.)
+A history is 2-atomic if some total order respects real time and lets each read return the latest
+write or the one before it (Golab, Hurwitz, Li, "On the k-atomicity-verification problem", ICDCS
+2013).
 
-Idea (their algorithm LBT): build the order from its end. Some write `w` comes last: one that ended
-before no other write began. All reads that began after `w` ended stand behind `w`, so each saw `w`
-or the one write before it; so those that saw something else must all have seen one write `u`, and
-`u` is the second to last: take `w` with all its reads away, and go on with `u` as last, forced.
-When nothing is forced, an *epoch* ends, and what was taken away are whole writes with all their
-reads. A history without them is 2-atomic if it was with them, and conversely an order of the rest
-followed by that of the epoch is an order of everything: so epochs never have to be undone. Only the
-first write of an epoch is a guess, among those that may come last. O(n c) a guess for c writes at
-once, n at most.
+Algorithm (LBT, from that paper): build the order backwards. The last write `w` must be one that
+precedes no other write in real time. Every read that began after `w` returned follows `w`, so it
+saw either `w` or the write just before. All such reads that did not see `w` must therefore have
+seen the same write `u`, which is forced to be second to last. Remove `w` and its reads, and
+continue with `u` as the last write. An *epoch* ends when no write is forced. It has then removed
+whole writes with all their reads. A 2-atomic history stays 2-atomic without them, and conversely an
+order of the rest followed by the epoch's order is an order of the whole. So a completed epoch is
+never undone, and only the first write of an epoch is a guess. Each guess takes O(n c) for c
+concurrent writes, where c is at most n.
 
-A write returns, at the latest, just before the first read of it does: its effect was there. That
-is assumed throughout (and done first), else a read could end before an operation that precedes it
-in the order began.
+As a first step, each write's return is moved, if necessary, to just before the first return of its
+reads, since it had taken effect by then. Without this, a read could return before the call of an
+operation that precedes it in the order.
 """
 
 from collections.abc import Sequence
@@ -26,7 +27,7 @@ from concur.histories.weaker.budget import Budget
 
 
 def two_atomic(accesses: Accesses, timeline: Timeline, budget: Budget) -> list[str]:
-    """What is wrong, line by line; empty if every key is 2-atomic. Needs unambiguous reads."""
+    """Return the anomaly, or [] if every key is 2-atomic. Each read must have one candidate."""
     for positions in accesses.by_key(range(len(accesses))):
         wrong = _Register(accesses, timeline, positions, budget).decide()
         if wrong:
@@ -35,7 +36,7 @@ def two_atomic(accesses: Accesses, timeline: Timeline, budget: Budget) -> list[s
 
 
 class _Register:
-    """One key. Writes are known by their positions; the initial value is write INITIAL."""
+    """The search for one key. Writes are positions, and INITIAL writes the initial value."""
 
     def __init__(
         self, accesses: Accesses, timeline: Timeline, positions: Sequence[int], budget: Budget
@@ -54,7 +55,7 @@ class _Register:
             self.reads_of.setdefault(write, []).append(read)
             if write != INITIAL and returns[read] < calls[write]:
                 self.early = read
-            # ranks are whole numbers, all different: half a rank earlier is "just before"
+            # Ranks are distinct integers, so half a rank earlier means "just before".
             self.ends[write] = min(self.ends[write], returns[read] - 0.5)
         self.writes = [INITIAL, *(i for i in positions if accesses.is_write[i])]
         self.by_call = sorted(self.writes, key=self.calls.__getitem__)
@@ -89,7 +90,7 @@ class _Register:
             stack.pop()
 
     def _candidates(self) -> list[int]:
-        """Writes that end before no other one begins, the one that ends last first."""
+        """Return the writes that precede no other write in real time, latest return first."""
         found: list[int] = []
         for write in reversed(self.by_call):
             if write in self.gone:
@@ -98,12 +99,14 @@ class _Register:
                 continue
             found.append(write)
             self.budget.spend()
-        # Whoever was called before the first found ended is scanned too: a long write is rare but
-        # may come last.
+        # The scan covers all earlier calls too: a long-running write is rare, but may come last.
         return sorted(found, key=lambda write: -self.ends[write])
 
     def _epoch(self, write: int) -> tuple[list[int], list[str]]:
-        """Take away `write` as the last, and what is forced then; or say why that is impossible."""
+        """Remove `write` as the last write, and then every write that this forces.
+
+        Return the removed accesses, and the reason for failure if there is one.
+        """
         taken: list[int] = []
         top_write, top_read = len(self.by_call) - 1, len(self.reads) - 1
         while True:
@@ -136,7 +139,7 @@ class _Register:
             write = forced
 
     def _latest(self, top: int, write: int) -> int:
-        """Where the write that was called last stands, `write` left out; -1 if there is none."""
+        """Return the index in `by_call` of the last remaining write other than `write`, or -1."""
         while top >= 0 and (self.by_call[top] in self.gone or self.by_call[top] == write):
             top -= 1
         return top

@@ -1,17 +1,18 @@
-"""One process's view: an order of all writes that explains every read of that process.
+"""Decide whether a process has a *view*: an order of all writes that explains its reads.
 
-Causal memory and PRAM both ask, process by process, for a total order of writes and that process's
-reads, in which each read returns the last write before it. They differ in what the order must
-respect: causality, or only the order in which each process wrote.
+Causal memory and PRAM both require, for each process, a total order of the writes and that
+process's reads in which each read returns the last preceding write. Causal memory requires the
+order to respect causality; PRAM, only each process's program order.
 
-Algorithm (Bouajjani, Enea, Guerraoui, Hamza, POPL 2017, the relation HB): start from
-what must be respected, and saturate: if `a` comes before a read of `b` (same key, `a` not `b`),
-then `a` comes before `b`. A view exists iff this never runs in a circle (CyclicHB) and never puts a
-write before a read of the initial value (WriteHBInitRead). That only one rule is needed comes from
-the reads being those of one process, thus already in order.
+Algorithm (the relation HB of Bouajjani, Enea, Guerraoui, Hamza, POPL 2017): start from the order
+that must be respected, and saturate it with one rule. If write `a` precedes a read of a different
+write `b` to the same key, then `a` precedes `b`. A view exists iff this creates no cycle (CyclicHB)
+and puts no write before a read of the initial value (WriteHBInitRead). One rule suffices because
+the reads belong to one process and so are already totally ordered.
 
-Only reads whose clocks grew are looked at again, and each look costs the number of processes that
-write the key. Every inferred edge orders two writes that were not ordered, so it ends.
+A read is examined again only if its clock has advanced, at a cost proportional to the number of
+processes that write its key. Saturation terminates because each inferred edge orders two writes
+that were unordered.
 """
 
 from collections import deque
@@ -23,10 +24,10 @@ from concur.histories.weaker.order import Order
 
 
 def view(order: Order, reads: Sequence[int], budget: Budget) -> list[str]:
-    """Saturate `order` for the process of `reads`; what is wrong, empty if there is a view."""
+    """Saturate `order` for the process of `reads`. Return the anomaly, or [] if it has a view."""
     accesses, sources = order.accesses, order.sources
-    # The last first: what follows from it reaches a few, and the rest of what the earlier ones add
-    # soon meets what knows it already.
+    # Start with the last read. Its edges affect few accesses, and the edges of earlier reads then
+    # soon reach clocks that already include them.
     queue = deque(read for read in reversed(reads) if sources[read] != UNKNOWN)
     queued = dict.fromkeys(queue, True)
     while queue:
