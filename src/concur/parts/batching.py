@@ -1,17 +1,19 @@
-"""How a leader takes in commands: admission, batches, and a bounded pipeline of them.
+"""Admit client commands at a leader, group them into batches, and bound the batches in flight.
 
-Commands wait in a queue until there is a batch and room in the pipeline. With `batch_delay_s` 0 a
-batch is what came in one turn, or while the pipeline was full, so batching costs no latency and
-grows with the load. At `queue_max` new commands are refused.
+Commands wait in a queue until a batch is ready and the pipeline has room. With `batch_delay_s` 0, a
+batch holds the commands that arrived in one turn or while the pipeline was full, so batching adds
+no latency and batches grow with the load. Once `queue_max` commands wait, new ones get
+`Overloaded`.
 
-**Bytes.** A message that is too long for the network would be repeated for ever and never arrive.
-So a command has at most COMMAND_BYTES_MAX, a batch no more than BATCH_BYTES_MAX unless it is a
-single command, and whoever puts several batches into one message counts bytes too. What waits at a
-leader, commands and reads, has no more than WAITING_BYTES_MAX together.
+**Byte limits.** A message that is too large for the network would be retransmitted forever and
+never arrive. A command therefore has at most COMMAND_BYTES_MAX, and a batch of several commands at
+most BATCH_BYTES_MAX. A protocol that puts several batches into one message must count bytes too.
+The commands and reads that wait at a leader have at most WAITING_BYTES_MAX in total.
 
-What is under way goes to disks, on which everything waits, heartbeats too. Much of it at a time
-would keep a leader silent for longer than an election timeout, and the next one would be sent all
-of it again. So after PIPELINE_BYTES_MAX the next batch waits.
+Batches in flight are written to disk, and every message waits for those writes, including
+heartbeats. Too many bytes at once would keep a leader silent for longer than an election timeout,
+and clients would then send the same load to its successor. The next batch therefore waits while
+PIPELINE_BYTES_MAX are in flight.
 """
 
 from typing import TypeVar
@@ -25,49 +27,57 @@ from concur.parts.parameters import BatchedProtocol
 B = TypeVar("B", bound=BatchedProtocol)
 
 COMMAND_BYTES_MAX = 16 << 20
-"""Bytes of a command. No leader takes a larger one, so whoever asks must not send it."""
+"""Maximum size of a command's body. Leaders do not accept larger ones, so callers must check."""
 
 BATCH_BYTES_MAX = 4 << 20
-"""Bytes of a batch of more than one command."""
+"""Maximum size of a batch of more than one command."""
 
 WAITING_BYTES_MAX = 64 << 20
-"""Bytes of the commands and reads that wait at a leader: room for several of the largest."""
+"""Maximum total size of the commands and reads that wait at a leader: several of the largest."""
 
 
 PIPELINE_BYTES_MAX = 4 << 20
-"""Bytes of the batches under way at which no further one is proposed."""
+"""Bytes in flight at which a leader stops proposing batches."""
 
 
 class Batching(Node[B]):
-    """Gathers the commands of clients. A protocol overrides `leads`, `has_room` and `propose`."""
+    """A leader's command queue. The protocol implements `leads`, `has_room` and `propose`.
+
+    `propose` adds the weight of each command to `under_way_bytes`, and the protocol subtracts it
+    when it replies to the client (`Execution.execute_batch` returns the amount).
+    """
 
     leader: str = ""
     queue: tuple[tuple[str, Command], ...] = ()
-    waiting_bytes: int = 0  # of the bodies in it, and of those of reads (concur.parts.reads)
-    under_way_bytes: int = 0  # of the batches proposed for clients that wait for an answer
+    waiting_bytes: int = 0  # bodies of queued commands and pending reads (concur.parts.reads)
+    under_way_bytes: int = 0  # proposed commands whose clients still wait for a reply
     batch_timer: bool = False
 
     def leads(self) -> bool:
-        """Whether this replica takes commands now. If not, clients are told `leader`."""
+        """Return whether this replica accepts commands. If not, clients are sent to `leader`."""
         raise NotImplementedError
 
     def has_room(self) -> bool:
-        """Whether one more batch may be under way, `pipeline_max` and the like considered."""
+        """Return whether another batch may be proposed, given `pipeline_max` and other limits."""
         raise NotImplementedError
 
     def propose(self, clients: tuple[str, ...], batch: tuple[Command, ...]) -> None:
-        """Have `batch` chosen; then execute it and reply to `clients`, one for each command."""
+        """Replicate `batch`. Once it is committed, execute it and reply to `clients`, which holds
+        one address per command.
+        """
         raise NotImplementedError
 
     def is_under_way(self, command: Command) -> bool:
-        """Whether `command` is proposed already, so that its client will be answered."""
+        """Return whether `command` is already proposed, so that its client will get a reply."""
         return False
 
     def is_waiting(self, command: Command) -> bool:
+        """Return whether `command` is queued or in flight."""
         return any(c == command for _, c in self.queue) or self.is_under_way(command)
 
     @on(Request)
     def admit(self, source: str, m: Request) -> None:
+        """Queue a command, unless this replica is not the leader or the command is a retry."""
         command = m.command
         if not self.leads():
             self.send(source, NotLeader(command.session, command.seq, self.leader))
@@ -75,22 +85,25 @@ class Batching(Node[B]):
         session = self.sessions.table.get(command.session)
         if session is not None and session.results and session.results[0][0] >= command.seq:
             for seq, result in session.results:
-                if seq == command.seq:  # a retry of what has been executed: answer at once
+                if seq == command.seq:  # a retry of an executed command: reply immediately
                     self.send(source, Reply(command.session, seq, result))
                     return
         if m.again and self.is_waiting(command):
-            return  # or slow commands would breed copies of themselves, and be slower
+            return  # otherwise retries of a slow command would pile up and slow it further
         if self.has_space(source, command, len(self.queue)):
             self.queue = (*self.queue, (source, command))
             if len(self.queue) >= self.params.batch_max:
                 self.flush()
 
     def has_space(self, client: str, asked: Command | Read, waiting: int) -> bool:
-        """Whether `asked` may wait too, beside as many of its kind; if not, `client` is told."""
+        """Reserve queue space for a request and return True, or reply to `client` and return False.
+
+        `waiting` is the number of queued requests of the same kind (commands or reads).
+        """
         size = len(asked.body)
         if size > COMMAND_BYTES_MAX:
-            # Nobody will ever execute it, but that is more than its client can be told: a word
-            # that asks for patience would bring it back for ever.
+            # No replica will ever execute it, but no reply says so. `Overloaded` would make the
+            # client retry forever, so send the reply that means "outcome unknown".
             self.observe("too_large", size)
             self.send(client, Reply(asked.session, asked.seq, None))
             return False
@@ -121,12 +134,12 @@ class Batching(Node[B]):
         self.flush()
 
     def flush(self) -> None:
-        """Propose what waits, as far as there is room. Call it again when room appears."""
+        """Propose queued commands while the pipeline has room. Call it again when room appears."""
         while self.queue and self.under_way_bytes < PIPELINE_BYTES_MAX and self.has_room():
             self.propose(*self._take_batch())
 
     def _take_batch(self) -> tuple[tuple[str, ...], tuple[Command, ...]]:
-        """As many of those that wait as go into one batch, at least one, and their clients."""
+        """Dequeue one batch of at least one command. Return its clients and its commands."""
         clients, batch, size = [], [], 0
         for client, command in self.queue[: self.params.batch_max]:
             larger = size + command.weight
@@ -141,12 +154,12 @@ class Batching(Node[B]):
         return tuple(clients), tuple(batch)
 
     def send_elsewhere(self) -> None:
-        """Tell the clients of all queued commands to ask another replica."""
+        """Reply `NotLeader` to the clients of all queued commands. Call it on stepping down."""
         for client, command in self.queue:
             self.send(client, NotLeader(command.session, command.seq, self.leader))
             self.waiting_bytes -= len(command.body)
         self.queue = ()
-        self.under_way_bytes = 0  # whoever asked for that was turned away, too
+        self.under_way_bytes = 0  # the protocol redirects the clients of proposed commands
 
     @invariant
     def queues_stay_under_their_limits(self) -> bool:

@@ -1,19 +1,19 @@
-"""The client that protocols with a leader share: a node of its own, which never gives up silently.
+"""The client node for leader-based protocols: sessions, retries, redirects and deadlines.
 
-For each `Invoke` it emits `Complete` exactly once:
+For each `Invoke`, the client emits exactly one `Complete`:
 
-* `Ok(result)` when a replica has answered.
-* `Definite` only if the command was never sent: too many are outstanding, or no session could be
-  opened before the deadline. Once a command has been sent, even a replica's `Overloaded` proves
-  nothing: the network may have doubled the request, and the second copy may be admitted later. It
-  only makes the client wait. A read has no effect, so for a read `Overloaded` is an answer.
-* `Indefinite` after `deadline_s`, or when its session expired, so that nobody can tell whether the
-  command was executed.
+* `Ok(result)` when a replica has replied.
+* `Definite` only if the command was never sent: too many commands are outstanding, or no session
+  could be opened before the deadline. After a command has been sent, even `Overloaded` proves
+  nothing, because the network may have duplicated the request and the copy may be admitted later;
+  the client only backs off. A read has no effect, so `Overloaded` does complete a read.
+* `Indefinite` after `deadline_s`, or when the session has expired. The command may or may not have
+  been executed.
 
-Commands run in a session (`concur.sessions`), which is opened through the log when the first
-one comes, so a command may be sent any number of times, to any replica. Read-only commands bypass
-the log where the protocol has a read path. All state is volatile: a client that restarts is a new
-client, with names that no earlier incarnation used.
+Commands run in a session (`concur.sessions`), which the client opens through the log before its
+first command. A command can therefore be sent any number of times, to any replica. Read-only
+commands bypass the log if the protocol has a read path. All state is volatile: a restarted client
+is a new client, and uses no session name of an earlier incarnation.
 """
 
 from typing import TypeVar
@@ -31,26 +31,34 @@ from concur.sessions import IN_FLIGHT_MAX, opening
 C = TypeVar("C", bound=LogProtocol)
 
 HOPS_MAX = 3
-"""Redirections that are followed at once; the next one waits, so that hints cannot form a loop."""
+"""Consecutive redirects followed immediately. The next one waits, so that hints cannot loop."""
 
 BACK_OFF_MAX = 4
-"""How many times `retry_s` a client waits between two attempts, at the most."""
+"""Longest wait between two attempts, as a multiple of `retry_s`."""
 
 RATE_MAX = 8 * (HOPS_MAX + 1)
-"""Transmissions of one command for each `retry_s` up to its deadline: as many as there is time for
-during an election. So the deadline comes first, unless clocks stand still."""
+"""Maximum transmissions of one command per `retry_s` of its deadline. This is as many as fit during
+an election, so the deadline is reached first unless the clock stands still.
+"""
 
 OVERLOADED = "overloaded"
 DEADLINE_PASSED = "deadline passed"
-"""The errors of requests that a limit ended begin with these words; drivers count them."""
+"""Prefixes of the errors of requests that ran into a limit. Drivers count these errors."""
 
-_OPENING = -1  # the operation by which the client itself opens a session
+_OPENING = -1  # id of the client's own operation that opens a session
 
 
 class Request(Message, frozen=True):
-    """Execute `command`. Answered by Reply, NotLeader or Overloaded with its session and seq.
+    """Client -> replica: execute `command`.
 
-    `again` says that it may have been sent before, so that only then a leader needs to look.
+    The response is a `Reply`, `NotLeader` or `Overloaded` with the command's session and seq.
+
+    Attributes
+    ----------
+    command : Command
+        The command, with its session and sequence number.
+    again : bool
+        True if the command may have been sent before. Only then does a leader look for duplicates.
     """
 
     command: Command
@@ -58,7 +66,9 @@ class Request(Message, frozen=True):
 
 
 class Read(Message, frozen=True):
-    """Answer the read-only `body` from a state that reflects everything completed before now."""
+    """Client -> replica: run the read-only command `body` on a state that reflects every command
+    completed before this request.
+    """
 
     session: SessionName
     seq: int
@@ -66,7 +76,15 @@ class Read(Message, frozen=True):
 
 
 class Reply(Message, frozen=True):
-    """The result; None if the session has expired, so that nobody knows."""
+    """Replica -> client: the result of a command or read.
+
+    Attributes
+    ----------
+    session, seq : str, int
+        The request that this message answers.
+    result : bytes or None
+        The encoded result. None if the outcome is unknown because the session has expired.
+    """
 
     session: str
     seq: int
@@ -74,7 +92,15 @@ class Reply(Message, frozen=True):
 
 
 class NotLeader(Message, frozen=True):
-    """Ask `leader` instead; "" if it is not known."""
+    """Replica -> client: send the request to another replica.
+
+    Attributes
+    ----------
+    session, seq : str, int
+        The request that this message answers.
+    leader : str
+        The leader's address, or "" if the replica does not know it.
+    """
 
     session: str
     seq: int
@@ -82,7 +108,13 @@ class NotLeader(Message, frozen=True):
 
 
 class Overloaded(Message, frozen=True):
-    """A queue is full: ask again later."""
+    """Replica -> client: a queue is full, so retry later.
+
+    Attributes
+    ----------
+    session, seq : str, int
+        The request that this message answers.
+    """
 
     session: str
     seq: int
@@ -91,8 +123,8 @@ class Overloaded(Message, frozen=True):
 class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An `Invoke` that has not completed. `seq` is 0 while it waits for a session.
 
-    `turn` is whom it asked last of its own accord, `to` where hints led from there. `silent` counts
-    the attempts that got no answer at all, `hops` the redirections in a row.
+    `turn` is the replica that the client last chose itself, and `to` is where redirects led from
+    there. `silent` counts the attempts that got no response, and `hops` the consecutive redirects.
     """
 
     op: int
@@ -109,8 +141,11 @@ class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def told_apart(world: Circumstances) -> tuple[str, ...]:
-    """The replicas that clients do not treat alike (`Protocol.interchangeable`): the one that they
-    ask first; or all, if they may lose patience and ask each in turn."""
+    """Return the replicas that clients treat specially, for `Protocol.interchangeable`.
+
+    That is the replica that clients try first, or every replica if a client may time out and try
+    them in order.
+    """
     if not world.asking:
         return ()
     if any(world.rings("retry", client) for client, _ in world.asking):
@@ -119,7 +154,18 @@ def told_apart(world: Circumstances) -> tuple[str, ...]:
 
 
 class Client(Node[C]):
-    """Sends commands to the replica that it believes to lead, and to the others in turn."""
+    """A client that sends commands to the presumed leader, and tries the others in turn.
+
+    Subclass it for your protocol, whose parameters must extend `LogProtocol` (`retry_s`,
+    `deadline_s`). Replicas handle `Request`, and also `Read` unless `reads_bypass_log` returns
+    False.
+
+    Examples
+    --------
+    >>> class MyClient(Client["MyProtocol"]):
+    ...     def reads_bypass_log(self) -> bool:
+    ...         return False  # reads go through the log, like writes
+    """
 
     session: str = ""
     last_seq: int = 0
@@ -129,22 +175,25 @@ class Client(Node[C]):
 
     @property
     def replicas(self) -> tuple[str, ...]:
-        """Whom to ask, in turn. Members may have changed since the start, so spares come last."""
+        """The replicas in the order in which to try them: initial members, then spares, which may
+        have become members since.
+        """
         members = self.config.members
         return (*members, *(r for r in self.config.universe if r not in members))
 
     def reads_bypass_log(self) -> bool:
-        """Whether read-only commands go as `Read`. Protocols override it."""
+        """Return whether read-only commands are sent as `Read`. Protocols may override this."""
         return True
 
     def address(self, to: str) -> str:
-        """Where a request goes that is meant for `to`, "" being whoever leads."""
+        """Return the address for a request meant for `to`, where "" means the presumed leader."""
         return to or self.leader or self.config.members[0]
 
-    # --- asked by the application ----------------------------------------------------------------
+    # --- requests from the application ------------------------------------------------------------
 
     @on(Invoke)
     def invoke(self, op: int, body: bytes) -> None:
+        """Start operation `op` for the encoded command `body`."""
         read = self.reads_bypass_log() and self._read_only(body)
         operations = self.operations
         if operations and self.is_full():
@@ -167,7 +216,7 @@ class Client(Node[C]):
         try:
             return bool(self.machine.read_only(self.machine.recall(body)))
         except BadInput:
-            return False  # the machine's own answer to it is an error, given through the log
+            return False  # send it through the log, where the machine returns an error
 
     def is_full(self) -> bool:
         """Return whether another command would be rejected now.
@@ -184,7 +233,7 @@ class Client(Node[C]):
     def _open_session(self) -> None:
         if all(o.op != _OPENING for o in self.operations):
             until = self.uptime + seconds(self.params.deadline_s)
-            # The incarnation in the name: a late answer to an earlier life opens nothing here.
+            # The name includes the incarnation, so a late reply to an earlier one is ignored.
             self.last_seq += 1
             command = opening(f"{self.id}-{self.incarnation}", self.last_seq)
             self._send(Operation(_OPENING, b"", False, until, command.session, command.seq))
@@ -192,7 +241,10 @@ class Client(Node[C]):
     # --- sending ---------------------------------------------------------------------------------
 
     def _send(self, operation: Operation, to: str = "", silent: int = 0, hops: int = 0) -> None:
-        """Transmit, and wait: longer once all replicas kept silent, never past the deadline."""
+        """Send the request and set its retry timer.
+
+        The wait grows after each full round of timeouts, and never extends past the deadline.
+        """
         to = self.address(to)
         turn = operation.turn if hops else to
         attempts = operation.attempts + 1
@@ -206,7 +258,7 @@ class Client(Node[C]):
             turn, to, attempts, silent, hops,
         )  # fmt: skip
         others = self.operations
-        if others:  # it takes its own place again, if it has one
+        if others:  # on a retry, replace the operation's existing entry
             others = tuple([sent if o.op == op else o for o in others])
         self.operations = others if sent in others else (*others, sent)
         wait = seconds(self.params.retry_s)
@@ -221,13 +273,13 @@ class Client(Node[C]):
 
     @on(Timer("retry"))
     def retry(self, op: int) -> None:
-        """No answer in time: ask another replica, each in turn, until the deadline."""
+        """After a timeout, try the next replica, or give up if the deadline has passed."""
         operation = next((o for o in self.operations if o.op == op), None)
         if operation is None:
             return
         late = self.uptime >= operation.until_ns
         if operation.seq == 0 and op != _OPENING:
-            # Never sent, because no session could be opened: it cannot have happened.
+            # No session could be opened, so the command was never sent and cannot have executed.
             error = f"{DEADLINE_PASSED} before a session could be opened"
             self._finish(operation, Definite(error))
             return
@@ -240,7 +292,7 @@ class Client(Node[C]):
             seen = f"no answer to {operation.attempts} requests"
             self._finish(operation, Indefinite(f"{DEADLINE_PASSED}: {seen}"))
             return
-        # Not the one behind `to`: an old hint would lead back to one that is gone, for ever.
+        # Continue from `turn`, not `to`: a stale hint could lead back to a dead replica forever.
         replicas = self.replicas
         asked = replicas.index(operation.turn) if operation.turn in replicas else -1
         other = replicas[(asked + 1) % len(replicas)]
@@ -248,13 +300,13 @@ class Client(Node[C]):
             self.leader = other
         self._send(operation, to=other, silent=operation.silent + 1)
 
-    # --- answers ---------------------------------------------------------------------------------
+    # --- responses --------------------------------------------------------------------------------
 
     @on(Reply)
     def take_answer(self, source: str, m: Reply) -> None:
         operation = self._find(m.session, m.seq)
         if operation is None:
-            return  # late or doubled
+            return  # late or duplicated
         self.leader = source
         if operation.op == _OPENING:
             self._session_opened(operation, m.result)
@@ -286,7 +338,7 @@ class Client(Node[C]):
         if m.leader in self.replicas and m.leader != source and operation.hops < HOPS_MAX:
             self.leader = m.leader
             self._send(operation, to=m.leader, hops=operation.hops + 1)
-        else:  # an election, probably: it takes a fraction of what a lost message would cost us
+        else:  # probably an election, which takes a fraction of the timeout for a lost message
             self._wait(operation, self.jitter(self.params.retry_s / 8, self.params.retry_s / 4))
 
     @on(Overloaded)
@@ -318,4 +370,4 @@ class Client(Node[C]):
 
     @invariant
     def outstanding_commands_stay_under_their_limit(self) -> bool:
-        return len(self.operations) <= IN_FLIGHT_MAX + 1  # and the opening of a session
+        return len(self.operations) <= IN_FLIGHT_MAX + 1  # plus the one that opens a session

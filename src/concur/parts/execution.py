@@ -1,12 +1,16 @@
-"""Executing what is committed: batch after batch, and not all in one step, if it is much.
+"""Execute committed batches in order, reply to their clients, and take snapshots when due.
 
-A replica that restarts learns from one message that a long log is committed. If it executed all of
-that at once it would say nothing for seconds, and others would look for another leader. So a step
-executes about SLICE_BYTES of commands, and a timer goes on with the rest.
+These parts assume no leader, so the tail of a chain or a leaderless replica can use them too.
 
-What is committed and not executed yet counts as not yet heard of: `committed` says what is executed
-here, and messages, reads, clients, snapshots and changes of members go by it. Protocols have to
-cope with news that come late anyway, so nothing else changes.
+`Slices` also bounds the work of one step. A restarted replica can learn from a single message that
+a long log is committed. Executing it all at once would keep the replica silent for seconds, and its
+peers would start an election. One step therefore executes about SLICE_BYTES of commands, and a
+timer continues with the rest.
+
+An entry that is committed but not yet executed is treated as not yet known to be committed.
+`committed` counts only executed entries, and messages, reads, replies, snapshots and membership
+changes all go by it. Protocols must tolerate late commit notifications anyway, so nothing else
+changes.
 """
 
 from typing import TypeVar
@@ -22,19 +26,26 @@ from concur.parts.transfer import Snapshots
 B = TypeVar("B", bound=BatchedProtocol)
 
 SLICE_BYTES = 32 << 10
-"""Bytes of commands after which a step ends. A gateway's batch of small ones may have three times
-as many, which take 50 ms: less than the shortest election timeout in use."""
+"""Bytes of commands after which a step stops executing. A batch is never split, and a gateway's
+batch of small commands can be three times as large. Executing even that must take less than the
+shortest election timeout in use.
+"""
 
 
 class Execution(Snapshots[B], QuorumReads[B]):
-    """A replica that executes a log of batches, which it may have taken in itself, and takes
-    snapshots of what came of it."""
+    """A replica that executes a log of batches and takes snapshots of the resulting state.
 
-    committed: int = 0  # what is known to be committed, and executed
+    For each committed batch, in order, the protocol calls `execute_batch` and then `end_batch`.
+    """
+
+    committed: int = 0  # index of the last entry that is committed and executed
 
     def execute_batch(self, batch: tuple[Command, ...], clients: tuple[str, ...] = ()) -> None:
-        """Execute what follows `committed`, and count it there. Answer `clients`, one for each
-        command, if it was this replica that they asked, since it leads."""
+        """Execute `batch` as the entry after `committed`, and advance `committed`.
+
+        `clients` holds one address per command if this replica should reply, and is empty
+        otherwise. Return the total weight, in bytes, of the commands that were replied to.
+        """
         self.committed += 1
         answered = 0
         for command in batch:
@@ -46,7 +57,10 @@ class Execution(Snapshots[B], QuorumReads[B]):
                 answered += 1
 
     def end_batch(self, batch: tuple[Command, ...]) -> int:
-        """Take a snapshot, if it is time, when all that `batch` leads to is done. -> its bytes."""
+        """Take a snapshot if one is due, and return the size of `batch` in bytes.
+
+        Call it after all other effects of the entry, such as a membership change, are applied.
+        """
         size = 0
         for command in batch:
             size += command.weight
@@ -58,26 +72,32 @@ class Execution(Snapshots[B], QuorumReads[B]):
 
 
 class Slices(Execution[B]):
-    """Does so a slice at a time. A protocol overrides `execute_next` and `has_executed`."""
+    """Execution in bounded steps. The protocol implements `execute_next` and `has_executed`, and
+    calls `execute_to` when its commit index advances.
+    """
 
-    behind: int = 0  # what else is committed, up to here, if a timer is to go on with it; else 0
+    behind: int = 0  # commit index that the "execute" timer works toward; 0 if it is not set
 
     @property
     def reached(self) -> int:
-        """Up to here this replica has what is committed, executed or not."""
+        """The highest index known to be committed here, whether or not it is executed yet."""
         behind, committed = self.behind, self.committed
         return behind if behind > committed else committed
 
     def execute_next(self) -> int:
-        """Execute the entry after `committed`, as above. Returns its bytes."""
+        """Execute the entry after `committed` with `execute_batch` and `end_batch`, and return its
+        size in bytes.
+        """
         raise NotImplementedError
 
     def has_executed(self) -> None:
-        """More is executed than when the last message came: serve who waited for it."""
+        """Resume the work that waits for execution, after the timer has executed a slice."""
         raise NotImplementedError
 
     def execute_to(self, last: int, later: bool = False) -> None:
-        """Entries up to `last` are committed. With `later` this step executes none of them."""
+        """Execute the committed entries up to `last`: one slice now, or none if `later` is true,
+        and the rest in later steps.
+        """
         if self.behind:
             self.behind = max(self.behind, last)
             return

@@ -1,14 +1,14 @@
-"""Memories are numbered, so that nobody is held to what a lost one said.
+"""Crash vectors: discard the messages that a replica sent before it lost its state.
 
-A replica without a disk that restarts has forgotten what it acknowledged and promised, and what it
-said may still be on its way. `born` is the incarnation in which its memory began, and is never used
-again; `reborn` is what a replica has heard of others' newest memories. Both go with everything that
-may be counted for a quorum, and **whoever counts a quorum counts nothing that was said by a memory
-which one of it knows to be lost**. Why that is enough, and when a replica has recovered, the
-protocols say: `concur.protocols.viewstamped_replication.recovery` has the argument.
+A replica that restarts without its disk has forgotten what it acknowledged and promised, while
+those messages may still be in flight. `born` is the incarnation in which the replica's current
+state was created, and is never reused. `reborn` is the crash vector: the highest `born` that this
+replica has seen for each peer. Both accompany every message that can count toward a quorum, and **a
+quorum must not include a message from an incarnation that any of its members knows to be lost**.
+Each protocol argues why that suffices and defines when a replica has recovered; see
+`concur.protocols.viewstamped_replication` for the full argument.
 
-E. Michael and others, "Recovering Shared Objects Without Stable Storage" (DISC 2017): there,
-`reborn` is a crash vector.
+E. Michael and others, "Recovering Shared Objects Without Stable Storage" (DISC 2017).
 """
 
 from typing import TypeVar
@@ -21,17 +21,19 @@ P = TypeVar("P", bound=Protocol)
 
 
 class Memories(Node[P]):
-    """What a replica knows of its own memory and of others'."""
+    """A replica's own storage incarnation (`born`) and its crash vector (`reborn`)."""
 
     born: int = 0
     reborn: Map[str, int] = Map()
 
     def counts(self, source: str, born: int) -> bool:
-        """Whether what `source` said with its memory `born` still holds (mutant V2: always)."""
+        """Return whether incarnation `born` of `source` is not known to be lost, so that its
+        messages still count (mutant V2: always).
+        """
         return born >= self.reborn.get(source, 0)
 
     def note_rebirths(self, reborn: Map[str, int]) -> None:
-        """What is said of replicas that do not exist is not kept."""
+        """Merge a peer's crash vector into this replica's. Ignore unknown replicas."""
         for replica, born in reborn.items() if len(reborn) else ():
             if born > self.reborn.get(replica, 0) and replica in self.config.universe:
                 self.reborn = self.reborn.put(replica, born)

@@ -1,15 +1,16 @@
-"""Operators: they ask for other members and for another leader, and are answered once it is so.
+"""Admin commands: the operator node, and the messages that change membership or move leadership.
 
-An operator is a node, as clients are. For each `Invoke`, whose body is an encoded `Order`, it emits
-`Complete` exactly once: `Ok` when a replica says `Done`, `Indefinite` after `deadline_s`, or when a
-newer order takes its place, because then nobody will hear what became of the old one. It asks
-whoever it believes to lead, and every other replica in turn.
+An operator is a node, like a client. The body of each `Invoke` is an encoded `Order`, and the
+operator emits exactly one `Complete` for it: `Ok` when a replica replies `Done`, and `Indefinite`
+after `deadline_s` or when a newer order supersedes it, because the outcome is then never learned.
+The operator sends the order to the presumed leader, and then to the other replicas in turn.
 
-Orders say how things shall be, not what to change, so one may be given any number of times. What
-replicas do with them is each protocol's own: a protocol that changes members has
-`Tags(membership=True)`, handles `ChangeMembers` and `TransferLeadership`, both `from_operators`
-alone, and says `observe("members", epoch, members)` at each replica where a configuration is final.
-What a leader takes for so may have been changed by the next one: it gives its `pledge` (`Pledges`).
+An order states the desired end state, not a change, so it is idempotent. Each protocol carries
+orders out in its own way. A protocol that supports membership changes declares
+`Tags(membership=True)`, handles `ChangeMembers` and `TransferLeadership` under `from_operators`,
+and calls `observe("members", epoch, members)` at each replica where a configuration becomes final.
+A deposed leader's view of the membership may be stale, so a leader replies through `pledge`, which
+first confirms that it still leads.
 """
 
 from collections.abc import Callable
@@ -31,8 +32,9 @@ B = TypeVar("B", bound=BatchedProtocol)
 
 
 class Order(msgspec.Struct, frozen=True, array_like=True):
-    """How things shall be: `members` vote and `learners` only follow; or, if there are no members,
-    `leader` leads."""
+    """An admin command. `members` vote and `learners` only replicate. If `members` is empty, the
+    order is to make `leader` the leader.
+    """
 
     members: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
@@ -40,7 +42,7 @@ class Order(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ChangeMembers(Message, frozen=True):
-    """Make `members` those that vote, and `learners` those that follow without a vote."""
+    """Operator -> replica: make `members` the voters and `learners` the non-voting replicas."""
 
     number: int
     members: tuple[str, ...]
@@ -48,20 +50,23 @@ class ChangeMembers(Message, frozen=True):
 
 
 class TransferLeadership(Message, frozen=True):
-    """Let `to`, a member, lead."""
+    """Operator -> replica: make the member `to` the leader."""
 
     number: int
     to: str
 
 
 class Done(Message, frozen=True):
-    """What order `number` asked for is so, and will outlast a change of leader."""
+    """Replica -> operator: order `number` has taken effect and survives a change of leader."""
 
     number: int
 
 
 class Refused(Message, frozen=True):
-    """Not here, or not now, and `why`; perhaps `leader` knows better, "" if nobody is known."""
+    """Replica -> operator: order `number` is rejected here, or for now, for the reason `why`.
+
+    `leader` is a replica to try instead, or "" if none is known.
+    """
 
     number: int
     leader: str
@@ -69,14 +74,14 @@ class Refused(Message, frozen=True):
 
 
 class Operator(Node[L]):
-    """Gives one order at a time."""
+    """The node that submits admin commands, one at a time."""
 
     op: int = 0
     order: Order | None = None
     number: int = 0
     until_ns: int = 0
     to: str = ""
-    turn: str = ""  # whose turn it was, before hints were followed
+    turn: str = ""  # the replica last chosen in rotation, before any redirect
     hinted: bool = False
     refusal: str = ""
 
@@ -90,7 +95,7 @@ class Operator(Node[L]):
         if self.order is not None:
             self._finish("a newer order took its place")
         self.op, self.order, self.refusal = op, order, ""
-        # Numbers of an earlier life are not used again: an old Done answers nothing new.
+        # The number includes the incarnation, so a `Done` for an earlier one never matches.
         self.number = (self.incarnation << 32) + op
         self.until_ns = self.uptime + seconds(self.params.deadline_s)
         self.turn = self.to or self.config.members[0]
@@ -108,7 +113,7 @@ class Operator(Node[L]):
 
     @on(Timer("ask"))
     def ask_again(self) -> None:
-        """No answer in time, or a refusal a while ago: it is the next replica's turn."""
+        """Try the next replica after a timeout, or after the pause that follows a rejection."""
         if self.order is None:
             return
         if self.uptime >= self.until_ns:
@@ -116,7 +121,7 @@ class Operator(Node[L]):
             return
         self.hinted = False
         replicas = self.config.universe
-        # Not the one behind `to`, to which a hint may have led: two hints could make a loop.
+        # Continue from `turn`, not `to`, which may come from a hint: two hints could form a loop.
         at = replicas.index(self.turn) if self.turn in replicas else -1
         self.turn = replicas[(at + 1) % len(replicas)]
         self._ask(self.turn)
@@ -130,7 +135,7 @@ class Operator(Node[L]):
 
     @on(Refused)
     def take_refusal(self, source: str, m: Refused) -> None:
-        """Follow a hint at once, but not two in a row; else wait for a moment, then ask again."""
+        """Follow a leader hint immediately, but not twice in a row. Otherwise pause and retry."""
         if self.order is None or m.number != self.number or source != self.to:
             return
         self.refusal = m.why
@@ -139,7 +144,7 @@ class Operator(Node[L]):
             self.hinted = True
             self._ask(m.leader)
         else:
-            # The timer turns to the next replica; a leader that is busy will be asked again.
+            # The timer moves on to the next replica; a busy leader is tried again in its turn.
             self.set_timer("ask", self.jitter(self.params.retry_s / 8, self.params.retry_s / 4))
 
     def _finish(self, why: str) -> None:
@@ -149,7 +154,7 @@ class Operator(Node[L]):
 
 
 class Pledge(msgspec.Struct, frozen=True, array_like=True):
-    """An order that is fulfilled if this replica still leads: to be told when `round` says so."""
+    """An order that has taken effect if heartbeat `round` confirms that this replica leads."""
 
     operator: str
     number: int
@@ -157,12 +162,14 @@ class Pledge(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Pledges(QuorumReads[B]):
-    """A leader's answers to operators. They are reads of what the members are, or who leads."""
+    """A leader's replies to operators. Each is a linearizable read of the membership or of the
+    leader's identity, so it waits for a heartbeat round like any other read.
+    """
 
     pledges: tuple[Pledge, ...] = ()
 
     def pledge(self, operator: str, number: int) -> None:
-        """It is so, as far as this replica knows: make sure that it still leads, and say `Done`."""
+        """Reply `Done` to an order that has taken effect locally, once leadership is confirmed."""
         self.pledges = (*self.pledges[-1:], Pledge(operator, number, self.round + 1))
         self.begin_round()
 
@@ -185,7 +192,7 @@ class Pledges(QuorumReads[B]):
 def order_body(
     members: tuple[str, ...] = (), learners: tuple[str, ...] = (), leader: str = ""
 ) -> bytes:
-    """What an operator is to be invoked with. Raises BadInput for an order that makes no sense."""
+    """Return the `Invoke` body for an order. Raise BadInput if the order is inconsistent."""
     if bool(members) == bool(leader):
         raise BadInput("order: expected members, or a leader, and not both")
     if len(members) + len(learners) > REPLICAS_MAX:
@@ -196,15 +203,18 @@ def order_body(
 
 
 OPERATOR = Role("operator", Operator, "o", 1, place="client", cost="client")
-"""The role of a protocol whose members can be changed."""
+"""The operator role, for protocols that support membership changes."""
 
 O = TypeVar("O", ChangeMembers, TransferLeadership)  # noqa: E741
 N = TypeVar("N", bound=Node[Any])
 
 
 def from_operators(obey: Callable[[N, str, O], None]) -> Callable[[N, str, O], None]:
-    """For a handler of orders: only operators give any. Whoever may talk to replicas, as every
-    client does, can send one; but who lives at an operator's address has shown who it is."""
+    """Decorate a handler of orders so that it rejects senders that are not operators.
+
+    Any client can send an order to a replica, but a sender with an operator's address has
+    authenticated as that operator.
+    """
 
     @wraps(obey)
     def judge(replica: N, source: str, order: O) -> None:

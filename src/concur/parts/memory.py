@@ -1,30 +1,29 @@
-"""`Memory`: cells that other machines read and write without asking the CPU that they belong to.
+"""One-sided memory, as RDMA offers: cells that peers read and write without the host's CPU.
 
-One-sided access, as network cards with RDMA offer it. A memory stands beside a replica (`Role(...,
-beside="replica", cost="memory")`), shares its crash fate, and answers at the cost of a network card
-even while the replica's CPU is paused. Every request is one step, so it is atomic. The replica on
-the same host reads the cells directly, with `self.peek(memory, address)`.
+A `Memory` is co-located with a replica and crashes with it. It responds at the cost of a network
+card, even while the replica's CPU is paused. Each request is one step, and therefore atomic. The
+replica on the same host reads the cells directly with `self.peek(memory, address)`.
 
     Role("memory", Memory, "m", beside="replica", place="replica", cost="memory", links="stream")
 
-Several cells are read in one step too, as neighbouring ones are. A write with the number UNANSWERED
-gets no answer, as those of a card that are not signalled.
+`ReadCells` reads several cells in one step, as RDMA does for adjacent addresses. A write whose `op`
+is UNANSWERED gets no response, like an unsignalled RDMA write.
 
-**Permissions.** Only the permitted writers may write and compare-and-set; anyone may read. `Permit`
-replaces them, all at once, so that whoever takes the permission on a memory has taken it from
-everybody else: the switch that Mu uses in place of a promise (M. Aguilera, N. Ben-David,
-R. Guerraoui, V. Marathe, A. Xygkis, I. Zablotchi, "Microsecond consensus for microsecond
-applications", OSDI 2020, section 4.1; and "The impact of RDMA on agreement", PODC 2019, for what
-permissions give in theory). Who may change them is `may_permit`, and which cells they are about
-`may_write`; subclasses override them.
+**Permissions.** Any node may read, but only permitted writers may write or compare-and-set.
+`Permit` replaces all writers atomically, so a node that acquires the permission revokes it from all
+others. Mu uses this in place of a Paxos promise (M. Aguilera, N. Ben-David, R. Guerraoui, V.
+Marathe, A. Xygkis, I. Zablotchi, "Microsecond consensus for microsecond applications", OSDI 2020,
+section 4.1; for the theory of permissions, see "The impact of RDMA on agreement", PODC 2019).
+Subclasses override `may_permit` to control who may change the writers, and `may_write` to control
+which cells the permission covers.
 
-**Old requests.** A permission that was lost and taken again does not make requests from before
-valid, and a memory cannot tell those from new ones. So talk to a memory over links of the kind
-"stream", as a network card's reliable connection is: a late request cannot overtake a new one.
+**Stale requests.** Regaining a lost permission must not validate requests sent before it was lost,
+and a memory cannot distinguish those from new ones. Connect to a memory over "stream" links, which
+model an RDMA reliable connection: requests arrive in order.
 
-**What a crash leaves.** `Memory` forgets its cells when its host crashes. `LastingMemory` keeps
-them and the permission, as non-volatile or battery-backed memory does: what it has answered is
-durable, without a disk. Which of the two it is, the role says by naming the class.
+**Crashes.** `Memory` loses its cells when its host crashes. `LastingMemory` keeps its cells and
+writers, like non-volatile or battery-backed memory: every acknowledged write is durable without a
+disk. The role chooses between them by naming the class.
 """
 
 from concur.base import Protocol
@@ -33,27 +32,27 @@ from concur.node import Node, durable, invariant, on
 from concur.values import Map
 
 CELLS_MAX = 1 << 20
-"""Cells of one memory; a write to one more is refused."""
+"""Maximum number of cells in one memory. A write that would add another one fails."""
 
 CELL_BYTES_MAX = 1 << 25
-"""Bytes of one cell, enough for any command; longer values are refused."""
+"""Maximum size of one cell, enough for any command. A write of a longer value fails."""
 
 READ_BYTES_MAX = 1 << 22
-"""Bytes after which the answer to a request for several cells ends."""
+"""Size at which the response to `ReadCells` is truncated."""
 
 UNANSWERED = 0
-"""The number of a write that nobody waits for."""
+"""The `op` of a write that gets no response."""
 
 
 class ReadCell(Message, frozen=True):
-    """What is at `address`? Answered by CellValue."""
+    """Read the cell at `address`. The response is `CellValue`."""
 
     op: int
     address: str
 
 
 class WriteCell(Message, frozen=True):
-    """Put `value` at `address`. Answered by CellWritten."""
+    """Write `value` to `address`. The response is `CellWritten`."""
 
     op: int
     address: str
@@ -61,14 +60,14 @@ class WriteCell(Message, frozen=True):
 
 
 class ReadCells(Message, frozen=True):
-    """What is at these addresses? Answered by CellValues."""
+    """Read the cells at `addresses`. The response is `CellValues`."""
 
     op: int
     addresses: tuple[str, ...]
 
 
 class CasCell(Message, frozen=True):
-    """Put `new` at `address` if it holds `old`, None being an empty cell; see CellSwapped."""
+    """Write `new` to `address` if it holds `old` (None: empty). The response is `CellSwapped`."""
 
     op: int
     address: str
@@ -77,33 +76,35 @@ class CasCell(Message, frozen=True):
 
 
 class Permit(Message, frozen=True):
-    """Let `writers` write, and nobody else. Answered by Permitted."""
+    """Allow only `writers` to write. The response is `Permitted`."""
 
     op: int
     writers: tuple[str, ...]
 
 
 class CellValue(Message, frozen=True):
+    """The contents of a cell, or None if it is empty."""
+
     op: int
     value: bytes | None
 
 
 class CellValues(Message, frozen=True):
-    """What the first of the addresses hold, at least one, and as many as fit into a message."""
+    """The contents of a prefix of the requested cells: as many as fit, and at least one."""
 
     op: int
     values: tuple[bytes | None, ...]
 
 
 class CellWritten(Message, frozen=True):
-    """`done` is False if the writer has no permission, or the memory no room."""
+    """`done` is False if the writer lacks permission or the memory has no room."""
 
     op: int
     done: bool
 
 
 class CellSwapped(Message, frozen=True):
-    """`value` is what the cell held before; `done` says whether it was replaced."""
+    """`value` is the cell's previous contents, and `done` is True if they were replaced."""
 
     op: int
     done: bool
@@ -111,23 +112,26 @@ class CellSwapped(Message, frozen=True):
 
 
 class Permitted(Message, frozen=True):
+    """`done` is True if the writers were replaced."""
+
     op: int
     done: bool
 
 
 class Memory(Node[Protocol]):
-    """Passive: it answers requests, and does nothing of its own."""
+    """A passive node that only responds to requests for its cells."""
 
     cells: Map[str, bytes] = Map()
     writers: tuple[str, ...] = ()
 
     def may_permit(self, source: str, writers: tuple[str, ...]) -> bool:
-        """Whether `source` may hand the permission to `writers`. By default anyone may take it for
-        itself, and nobody for others."""
+        """Return whether `source` may make `writers` the permitted writers. By default a node may
+        acquire the permission for itself only.
+        """
         return writers == (source,)
 
     def may_write(self, source: str, address: str) -> bool:
-        """Whether `source` may change the cell at `address`."""
+        """Return whether `source` may change the cell at `address`."""
         return source in self.writers
 
     @on(ReadCell)
@@ -181,7 +185,7 @@ class Memory(Node[Protocol]):
 
 
 class LastingMemory(Memory):
-    """Outlives a crash of its host, and its process: what it has answered is durable."""
+    """A memory that survives a crash of its host or process: acknowledged writes are durable."""
 
     cells: Map[str, bytes] = durable(Map())
     writers: tuple[str, ...] = durable(())

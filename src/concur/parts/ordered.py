@@ -1,16 +1,14 @@
-"""Ordered unreliable multicast: the network says in which order messages come, and may lose some.
+"""Ordered unreliable multicast: the network orders the messages to a group, but may drop some.
 
-A sequencer, a switch that every message to the group passes, numbers them within its *session*.
-A receiver takes them in order and without repetition, or learns that one was dropped; and it learns
-that a session has ended, because messages of a later one come. It never waits for the sender.
+A sequencer is a switch through which every message to the group passes. It numbers the messages
+within its *session*. A receiver delivers them in order and without duplicates, or learns that one
+was dropped. It learns that a session has ended when messages of a later session arrive, and it
+never waits for the sender.
 
-The session of a sequencer is its incarnation: whoever replaces one begins with another, greater
-number. In J. Li and others, "Just Say NO to Paxos Overhead" (OSDI 2016), the controller of the
-network sees to that: it chooses another switch, tells it its session and routes the group's
-messages there. Here the same node comes back and knows nothing but its incarnation, so a sequencer
-that is down for a while stands for the time which the controller takes.
-
-A protocol overrides `may_take`, `accept`, `session_terminated`, `is_dropped` and `refuse`.
+A sequencer's session number is its incarnation, so a replacement starts with a higher one. In J. Li
+and others, "Just Say NO to Paxos Overhead" (OSDI 2016), the network controller ensures this: it
+chooses another switch, assigns the session number and reroutes the group's messages. Here the same
+node restarts, knowing only its incarnation, and its downtime models the controller's delay.
 """
 
 from typing import TypeVar
@@ -26,17 +24,17 @@ from concur.values import Map
 P = TypeVar("P", bound=LogProtocol)
 
 EARLY_MAX = 4096
-"""Messages that a receiver keeps although some before them are missing."""
+"""Maximum number of out-of-order messages that a receiver buffers."""
 
 EARLY_BYTES_MAX = 1 << 25
-"""Bytes of their commands together: what has no room counts as dropped."""
+"""Maximum total size of their commands. A message that does not fit counts as dropped."""
 
 
 class Stamped(Message, frozen=True):
-    """Sequencer -> group: `command` of `client` is the message `number` of this session.
+    """Sequencer -> group: `client`'s `command` is message `number` of this session.
 
-    Without a client it is a no-op: the group has agreed that it never got that message. `place`
-    says where it stands among those of other sequencers; () where there is only one.
+    A message without a client is a no-op: the group has agreed that it never received that number.
+    `place` orders the message among those of other sequencers, and is () with a single sequencer.
     """
 
     sequencer: int
@@ -48,11 +46,12 @@ class Stamped(Message, frozen=True):
 
 
 def no_op(sequencer: int, session: int, number: int, place: tuple[int, ...] = ()) -> Stamped:
+    """Return the no-op that stands in for a dropped message."""
     return Stamped(sequencer, session, number, "", NOOP, place)
 
 
 class Sequencer(Node[P]):
-    """Stamps and multicasts, at line rate. It keeps one number, and no promise."""
+    """A switch that numbers and multicasts requests at line rate. It has no durable state."""
 
     session: int = 0
     number: int = 0
@@ -69,21 +68,25 @@ class Sequencer(Node[P]):
         self.multicast("replica", self.stamped(source, m.command))
 
     def stamped(self, client: str, command: Command) -> Stamped:
-        """The next message; replicas reply to `client`."""
+        """Return the next numbered message. Replicas will reply to `client`."""
         self.number += 1
         at = self.config.role("sequencer").index(self.id)
         return Stamped(at, self.session, self.number, client, command, self.next_place(at))
 
     def next_place(self, at: int) -> tuple[int, ...]:
+        """Return the `place` of the next message of sequencer number `at`."""
         return ()
 
 
 class Receiver(Node[P]):
-    """`delivered` is the last number taken from each sequencer in the sessions that are `joined`;
-    `heard` are the newest sessions that messages came from, and `early` those that must wait.
+    """A group member that delivers the sequencers' messages in order.
 
-    Only what a sequencer sent may wait, for that stays true. What receivers agree on may not: they
-    may come to agree on something else.
+    The protocol implements `may_take`, `accept`, `session_terminated`, `is_dropped` and `refuse`.
+
+    `joined`, `delivered` and `heard` have one item per sequencer: the session that this receiver is
+    in, the last number delivered in it, and the newest session seen. `early` holds the messages
+    that cannot be delivered yet. Only a sequencer's own messages are buffered, because they never
+    change. A no-op is not buffered, because the receivers may later agree on something else.
     """
 
     joined: tuple[int, ...] = (0,)
@@ -93,26 +96,26 @@ class Receiver(Node[P]):
     early_bytes: int = 0
     floor: int = 0
 
-    # --- what a protocol says --------------------------------------------------------------------
+    # --- hooks ------------------------------------------------------------------------------------
 
     def may_take(self) -> bool:
-        """Whether a message may be delivered now."""
+        """Return whether a message may be delivered now."""
         raise NotImplementedError
 
     def accept(self, m: Stamped) -> None:
-        """`m` is the next message. Calls `count` for it."""
+        """Deliver `m`, the next message, and call `count` for it."""
         raise NotImplementedError
 
     def session_terminated(self) -> None:
-        """SESSION-TERMINATED: there are messages of a later session, `heard`, than `joined`."""
+        """Handle SESSION-TERMINATED: `heard` holds a later session than `joined`."""
         raise NotImplementedError
 
     def is_dropped(self) -> None:
-        """A later message is here; the next one is late, or will never come."""
+        """Handle a gap: a later message has arrived, and the next one is late or dropped."""
         raise NotImplementedError
 
     def refuse(self, m: Stamped) -> None:
-        """There is no room for `m`, which counts as dropped."""
+        """Handle a message that does not fit into the buffer and so counts as dropped."""
         raise NotImplementedError
 
     # --- receiving -------------------------------------------------------------------------------
@@ -124,7 +127,7 @@ class Receiver(Node[P]):
             self.take(m)
 
     def take(self, m: Stamped) -> None:
-        """A message of a sequencer, whoever passed it on."""
+        """Deliver or buffer a sequencer's message, which a peer may have forwarded."""
         at, session = m.sequencer, m.session
         if session < self.heard[at]:
             return
@@ -149,14 +152,15 @@ class Receiver(Node[P]):
         return m.number == self.delivered[m.sequencer] + 1
 
     def count(self, m: Stamped) -> None:
-        """`m` is delivered, or known from elsewhere."""
+        """Record that `m` was delivered, or learned from a peer."""
         at = m.sequencer
         if m.session == self.joined[at] and m.number > self.delivered[at]:
             self.delivered = (*self.delivered[:at], m.number, *self.delivered[at + 1 :])
 
     def keep(self, m: Stamped) -> None:
-        """Have it wait. All wait for the next message of a sequencer, so if there is no room, that
-        gets the place of those whose turn comes last."""
+        """Buffer `m`. If the buffer is full and `m` is the next message of its sequencer, on which
+        all others wait, evict the messages that are furthest from delivery.
+        """
         assert m.client, "a no-op cannot wait"
         key, size = (m.sequencer, m.number), m.command.weight
         if key in self.early:
@@ -171,12 +175,12 @@ class Receiver(Node[P]):
         self.early, self.early_bytes = self.early.put(key, m), self.early_bytes + size
 
     def turn(self, key: tuple[int, int]) -> int:
-        """1 for the next message of a sequencer, 2 for the one after it."""
+        """Return 1 for the next message of a sequencer, 2 for the one after it, and so on."""
         at, number = key
         return number - (self.delivered[at] if self.heard[at] == self.joined[at] else 0)
 
     def drain(self) -> None:
-        """Deliver what waited and may be delivered now; notice what is missing."""
+        """Deliver the buffered messages that are now in order, and report a remaining gap."""
         if not self.early or self.heard != self.joined:
             return
         while self.may_take() and (m := self.following()) is not None:
@@ -186,15 +190,15 @@ class Receiver(Node[P]):
             self.is_dropped()
 
     def misses(self) -> bool:
-        """Whether a message is known to be missing, or late."""
+        """Return whether a message is known to be late or dropped."""
         return bool(self.early)
 
     def following(self) -> Stamped | None:
-        """The message that comes next, if it is here."""
+        """Return the next message if it is in the buffer."""
         return self.early.get((0, self.delivered[0] + 1))
 
     def lacking(self) -> tuple[Stamped, ...]:
-        """No-ops for the messages that are missing before the first that is here."""
+        """Return no-ops for the messages that are missing before the first buffered one."""
         if not self.early or self.heard != self.joined:
             return ()
         first = min(number for _, number in self.early)
@@ -209,7 +213,7 @@ class Receiver(Node[P]):
     # --- sessions --------------------------------------------------------------------------------
 
     def hear(self, sessions: tuple[int, ...]) -> None:
-        """There are these sessions. What came of earlier ones is of no use any more."""
+        """Record that `sessions` exist, and discard buffered messages of earlier sessions."""
         newest = tuple(map(max, self.heard, sessions))
         old = [key for key in self.early if newest[key[0]] != self.heard[key[0]]]
         self.heard = newest
@@ -218,8 +222,9 @@ class Receiver(Node[P]):
     def join_session(
         self, sessions: tuple[int, ...], delivered: tuple[int, ...], floor: int
     ) -> None:
-        """Take messages of `sessions` from here on, those after `delivered`. All that precedes them
-        has a place up to `floor`."""
+        """Continue in `sessions` with the messages after `delivered`. All earlier messages have a
+        `place` of at most `floor`.
+        """
         self.hear(sessions)
         self.joined, self.delivered, self.floor = sessions, delivered, floor
 

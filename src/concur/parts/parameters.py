@@ -1,13 +1,31 @@
-"""Parameters that protocols which replicate a log have in common, under the same names.
+"""Parameters that log-replicating protocols share, with their validation.
 
-Sharing them keeps a comparison fair: the same client patience, batches and snapshots everywhere.
+Common names and defaults keep comparisons fair: every protocol gets the same client timeouts, batch
+sizes and snapshot intervals.
 """
 
 from concur.base import Protocol, parameter
 
 
 class LogProtocol(Protocol):
-    """A protocol that executes a log of commands for clients, with snapshots."""
+    """Base class of protocols that execute a log of client commands and take snapshots.
+
+    Parameters
+    ----------
+    retry_s : float, default 1.0
+        Seconds after which a client tries another replica. The wait grows with repeated timeouts.
+    deadline_s : float, default 10.0
+        Seconds after which a client gives up and reports an unknown outcome.
+    snapshot_every : int, default 1000
+        Commands between two snapshots. The log is compacted after each snapshot.
+    snapshot_every_bytes : int, default 4 MiB
+        Bytes of commands that trigger an earlier snapshot, which bounds replay after a restart.
+    log_bytes_max : int, default 64 MiB
+        Bytes of commands that the log accepts while a snapshot is being saved, and that it keeps
+        afterwards for lagging replicas.
+    chunk_bytes_max : int, default 256 KiB
+        Bytes of a snapshot per message, at most 32 MiB.
+    """
 
     retry_s: float = parameter(
         default=1.0,
@@ -37,7 +55,7 @@ class LogProtocol(Protocol):
 
 
 class BatchedProtocol(LogProtocol):
-    """One in which a leader gathers commands into batches and works on several at a time."""
+    """A `LogProtocol` whose leader groups commands into batches and pipelines them."""
 
     batch_max: int = parameter(
         default=64, at_least=1, doc="commands in a batch; 1 turns batching off"

@@ -1,16 +1,17 @@
-"""Linearizable reads that are not written to the log: a round of heartbeats confirms the leader.
+"""Linearizable reads that bypass the log: a heartbeat round confirms that the leader still leads.
 
-A read must reflect every command that completed before it came, at time t. The leader notes which
-index must be executed by then, sends a heartbeat after t, and answers from its executed prefix when
-that index is reached and a quorum has acknowledged the heartbeat. Who acknowledges says that at
-that moment it had not turned to a later leader. So no later leader had been elected before t, if
-every quorum that elects one meets every quorum that confirms: whatever completed before t went
-through this leader, or through an earlier one whose commands it knows. (Ongaro's dissertation,
-section 6.4, calls it ReadIndex.) One round serves all reads that came before it was sent.
+A read that arrives at time t must reflect every command completed before t. The leader records the
+index that must be executed for that, and sends a heartbeat after t. It serves the read from its
+executed state once it has reached the index and a quorum has acknowledged the heartbeat. An
+acknowledgement shows that its sender had not yet turned to a later leader. If every election quorum
+intersects every confirming quorum, no later leader was elected before t. Every command completed
+before t therefore went through this leader, or through an earlier one whose commands it has. This
+is ReadIndex (Ongaro's dissertation, section 6.4). One round serves all reads that arrived before it
+was sent.
 
-A protocol overrides `read_index`, `executed_index`, `send_round` and `is_read_quorum`, and argues
-for them; calls `hear_round` for each acknowledgement, `serve_reads` when more has been executed,
-`renew_reads` when it begins to lead and `refuse_reads` when it ceases to.
+The protocol implements `read_index`, `executed_index`, `send_round` and `is_read_quorum`, and
+argues their safety. It calls `hear_round` for each acknowledgement, `serve_reads` after executing
+entries, `renew_reads` on becoming leader and `refuse_reads` on stepping down.
 """
 
 from operator import itemgetter
@@ -29,7 +30,7 @@ B = TypeVar("B", bound=BatchedProtocol)
 _round = itemgetter(1)
 
 READ_ROUNDS_MAX = 8
-"""Heartbeat rounds that reads may have under way; more reads share the next one."""
+"""Maximum heartbeat rounds in flight for reads. Further reads share the next round."""
 
 
 class PendingRead(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -44,38 +45,43 @@ class PendingRead(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class QuorumReads(Batching[B]):
-    """A leader's reads. `acked` holds, by replica, the last heartbeat round it acknowledged."""
+    """A leader's pending reads. They share the admission limits of its command queue.
+
+    `round` is the last heartbeat round sent, `confirmed` the last one that a quorum acknowledged,
+    and `acked` the last one that each replica acknowledged.
+    """
 
     round: int = 0
     confirmed: int = 0
     acked: Map[str, int] = Map()
     reads: tuple[PendingRead, ...] = ()
 
-    # --- what a protocol says --------------------------------------------------------------------
+    # --- hooks ------------------------------------------------------------------------------------
 
     def read_index(self) -> int:
-        """What must be executed before a read that comes now may be answered."""
+        """Return the index that must be executed before a read that arrives now is served."""
         raise NotImplementedError
 
     def executed_index(self) -> int:
-        """What is executed here, counted as `read_index` counts."""
+        """Return the last executed index, on the same scale as `read_index`."""
         raise NotImplementedError
 
     def send_round(self) -> None:
-        """Send heartbeats that carry `round` to all the others."""
+        """Send a heartbeat that carries `round` to every other replica."""
         raise NotImplementedError
 
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
-        """Whether these, this one among them, meet every quorum that elects a leader."""
+        """Return whether `replicas`, this one first, intersect every election quorum."""
         raise NotImplementedError
 
     def holds_lease(self) -> bool:
-        """Whether no other leader can have been elected yet, so that no round is needed."""
+        """Return whether no other leader can have been elected yet, so reads need no round."""
         return False
 
     # --- rounds ----------------------------------------------------------------------------------
 
     def begin_round(self) -> None:
+        """Send the next heartbeat round."""
         self.round += 1
         self.send_round()
         if self.is_read_quorum((self.id,)):
@@ -83,13 +89,13 @@ class QuorumReads(Batching[B]):
             self.serve_reads()
 
     def hear_round(self, source: str, round: int) -> None:
-        """`source` acknowledges a heartbeat of this leader."""
+        """Record that `source` acknowledged this leader's heartbeat `round`."""
         if round <= self.acked.get(source, 0):
             return
         self.acked = acked = self.acked.put(source, round)
         if round <= self.confirmed:
             return
-        # The newest round that a quorum has acknowledged, or a later one.
+        # Find the newest round such that a quorum has acknowledged it or a later one.
         replicas: tuple[str, ...] = (self.id,)
         for replica, reached in sorted(acked.items(), key=_round, reverse=True):
             if reached <= self.confirmed:
@@ -122,12 +128,12 @@ class QuorumReads(Batching[B]):
     def end_turn(self) -> None:
         super().end_turn()
         waiting = self.reads and self.reads[-1].round > self.round and self.leads()
-        # One round for all reads of this turn. With many under way, the next heartbeat does.
+        # One round serves all reads of this turn. With many in flight, wait for a heartbeat.
         if waiting and self.round - self.confirmed < READ_ROUNDS_MAX:
             self.begin_round()
 
     def serve_reads(self) -> None:
-        """Answer, in order, what may be answered by now."""
+        """Serve, in order, the reads whose round is confirmed and whose index is executed."""
         reads, served = self.reads, 0
         executed = self.executed_index() if reads else 0
         for read in reads:
@@ -140,7 +146,7 @@ class QuorumReads(Batching[B]):
             self.reads = reads[served:]
 
     def renew_reads(self) -> None:
-        """This replica begins to lead: what it was asked waits for a round of the new reign."""
+        """On becoming leader, make the pending reads wait for a round of the new term."""
         self.acked = Map()
         index = self.read_index()
         self.reads = tuple(
@@ -148,7 +154,7 @@ class QuorumReads(Batching[B]):
         )
 
     def refuse_reads(self) -> None:
-        """It does not lead any more: send the clients elsewhere."""
+        """On stepping down, reply `NotLeader` to all pending reads."""
         for read in self.reads:
             self.send(read.client, NotLeader(read.session, read.seq, self.leader))
             self.waiting_bytes -= len(read.body)

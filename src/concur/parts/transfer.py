@@ -1,16 +1,17 @@
-"""Snapshots: taken every so often, and fetched from another replica by one that lags too far.
+"""Take snapshots periodically, and transfer them to replicas that lag behind the compacted log.
 
-A transfer is driven by its receiver, one chunk of `chunk_bytes_max` at a time. A snapshot's
-encoding is canonical, so replicas that took one at the same place in the log hold the same bytes,
-and a transfer can go on with another source where the first one stopped. What arrives is checked by
-a digest and decoded against its declared type; a bad one is thrown away and asked for elsewhere.
+The receiver drives a transfer, one chunk of `chunk_bytes_max` at a time. The encoding is canonical,
+so replicas that took a snapshot at the same log position hold the same bytes, and an interrupted
+transfer can resume from another source. The receiver verifies a digest and decodes the snapshot
+against its declared type. It discards a bad snapshot and asks another replica.
 
-Encoding a large one takes long, and a step must not. A driver that saves snapshots in this encoding
-may give parts of it (`Node.bind`); then none is encoded here. To take one over does take long, for
-one who lags anyway.
+Encoding a large snapshot takes longer than a step should. A driver that saves snapshots in this
+encoding can supply byte ranges of the saved file (`Node.bind`), so that the sender encodes nothing.
+Installing a snapshot is still slow, but only delays a replica that already lags.
 
-An operator may want one at once: to begin an upgrade with a short log, or to have a recent file to
-copy. The process of the replica then hands it `TakeSnapshot`, in the replica's own name.
+An operator may want a snapshot immediately, to start an upgrade with a short log or to copy a
+recent file. The replica's process then delivers `TakeSnapshot` with the replica's own address as
+source.
 """
 
 from collections.abc import Iterable
@@ -31,24 +32,28 @@ from concur.sessions import Sessions
 L = TypeVar("L", bound=LogProtocol)
 
 SNAPSHOT_BYTES_MAX = (1 << 32) - 1
-"""A peer that announces a larger snapshot is not believed, and a larger one is not sent: what is
-longer has no place in MessagePack."""
+"""Maximum size of a snapshot, which is MessagePack's limit. A larger one is neither sent nor
+accepted.
+"""
 
 UNASKED_MAX = 64
-"""Newer snapshots saved since anybody asked for a chunk, after which what is kept encoded is
-forgotten. Not by the clock: only who needs to should look at it."""
+"""The cached encoding of a snapshot is dropped after this many newer snapshots are saved without a
+request for a chunk. Counting saves avoids reading the clock.
+"""
 
 SILENT_MAX = 2
-"""Requests for a chunk that one source leaves unanswered before another one is asked."""
+"""Chunk requests that are repeated to an unresponsive source before another one is tried."""
 
 
 class TakeSnapshot(Message, frozen=True):
-    """Save what has been executed, whatever `snapshot_every` says. A replica hears it from itself:
-    from the process that it runs in, and from no other (`executed_mark` says what comes of it)."""
+    """Save a snapshot now, regardless of `snapshot_every`, if `executed_mark` allows one.
+
+    A replica accepts this message only from its own address, that is, from its own process.
+    """
 
 
 class FetchSnapshot(Message, frozen=True):
-    """Send the chunk at `offset` of the snapshot at `index` and `mark`; of the newest at 0."""
+    """Request the chunk at `offset` of the snapshot at `index` and `mark` (index 0: newest)."""
 
     index: int
     mark: Mark
@@ -56,7 +61,7 @@ class FetchSnapshot(Message, frozen=True):
 
 
 class SnapshotChunk(Message, frozen=True):
-    """Bytes `offset` and on of a snapshot of `total` bytes with that digest."""
+    """The bytes from `offset` of a snapshot that has `total` bytes and the given digest."""
 
     index: int
     mark: Mark
@@ -67,8 +72,11 @@ class SnapshotChunk(Message, frozen=True):
 
 
 class Outgoing(msgspec.Struct, frozen=True, array_like=True):
-    """A snapshot, encoded for receivers, and how many were saved since one asked for it. `total` is
-    0 if it is larger than they accept, and `data` empty if the driver has it."""
+    """A snapshot encoded for sending.
+
+    `total` is 0 if it is too large to send, and `data` is empty if the driver supplies the bytes.
+    `unasked` counts the snapshots saved since the last request for this one.
+    """
 
     index: int
     mark: Mark
@@ -79,7 +87,7 @@ class Outgoing(msgspec.Struct, frozen=True, array_like=True):
 
 
 def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
-    """What travels, and what is saved: the same bytes on every replica that took it there."""
+    """Return the encoding for transfer and storage, identical on all replicas at that position."""
     held = snapshot.machine
     with resting():
         state = None if held is None else machine.snapshot(machine.release(held))
@@ -87,7 +95,7 @@ def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
 
 
 def decode_snapshot(data: bytes, machine: Any) -> Snapshot:
-    """Raises BadInput if `data` is none, and whatever the machine does of a state it refuses."""
+    """Decode a snapshot. Raise BadInput if `data` is malformed; `machine.restore` may raise too."""
     kind = tuple[int, Mark, bytes | None, Sessions, tuple[str, ...]]
     with resting():
         index, mark, state, sessions, members = decode(data, kind)
@@ -96,7 +104,10 @@ def decode_snapshot(data: bytes, machine: Any) -> Snapshot:
 
 
 class Incoming(msgspec.Struct, frozen=True, array_like=True):
-    """A transfer under way: which snapshot (`total` 0 while not known), and what has arrived."""
+    """A transfer in progress: the snapshot (`total` is 0 until known) and the chunks received.
+
+    `silent` counts the unanswered requests to `source`, and `sources` the replicas tried.
+    """
 
     source: str
     index: int = 0
@@ -115,47 +126,55 @@ class Incoming(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Snapshots(Node[L]):
-    """A protocol overrides `is_ahead`, `take_over`, `cut_log` and `executed_mark`, and calls
-    `take_snapshot` when it is time and `fetch_snapshot` when it must. If its members change it
-    overrides `membership` and `check_snapshot`, too.
+    """A replica that takes, sends and installs snapshots.
 
-    `saved` is the newest snapshot that is durable; `saving` are those on their way, oldest first,
-    and `postponed` is the newest of those that were taken meanwhile.
+    The protocol implements `is_ahead`, `take_over` and `cut_log`, and overrides `executed_mark`. It
+    calls `take_snapshot` when `is_time` returns True, and `fetch_snapshot` when it needs entries
+    that were compacted. If its membership can change, it also overrides `membership` and
+    `check_snapshot`.
+
+    `saved` is the newest durable snapshot, `saving` holds those being written, oldest first, and
+    `postponed` is the newest one taken while another was being written.
     """
 
     saved: Snapshot | None = None
     saving: tuple[Snapshot, ...] = ()
     postponed: Snapshot | None = None
-    unsaved_bytes: int = 0  # of the commands that were executed since one was taken,
-    uncut_bytes: int = 0  # and since that which was saved last, or is being saved
+    unsaved_bytes: int = 0  # of commands executed since the last snapshot was taken
+    uncut_bytes: int = 0  # of commands executed since the last snapshot whose save began
     outgoing: Outgoing | None = None
     incoming: Incoming | None = None
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
-        """Whether a snapshot there has something that this replica has not executed."""
+        """Return whether a snapshot at `index` and `mark` has commands not yet executed here."""
         raise NotImplementedError
 
     def take_over(self, snapshot: Snapshot) -> None:
-        """A fetched snapshot has been installed and is being saved: adapt to it."""
+        """Update the protocol's state after a fetched snapshot is installed. It is not durable
+        yet.
+        """
         raise NotImplementedError
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        """`snapshot` is durable: what it covers may be forgotten."""
+        """Compact the log: `snapshot` is durable, so the entries that it covers may be dropped."""
         raise NotImplementedError
 
     def membership(self) -> tuple[str, ...]:
-        """Who belongs to the system, as a snapshot is to say it (20)."""
+        """Return the membership to record in a snapshot (docs/contract.md, rule 20)."""
         return self.config.members
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        """Raise if a fetched one says what `membership` and `executed_mark` never do. Its digest
-        proves only that it came as it was sent, and `take_over` believes it."""
+        """Raise if a fetched snapshot has a mark or membership that this protocol never produces.
+
+        The digest proves only that the snapshot arrived intact, and `take_over` trusts it.
+        """
         if (snapshot.mark[1], snapshot.members) != ("", self.config.members):
             raise BadInput(f"snapshot of {snapshot.members}, expected {self.config.members}")
 
     def executed_mark(self) -> Mark | None:
-        """The mark of a snapshot of what is executed now; None while none can be taken, because
-        what is executed here is not what the rest of the replica's state goes with."""
+        """Return the mark for a snapshot of the executed state, or None if none can be taken now
+        because that state does not match the rest of the replica's state.
+        """
         return None
 
     def round_trip_max_s(self) -> float:
@@ -163,14 +182,17 @@ class Snapshots(Node[L]):
         return 0.0
 
     def snapshot_sources(self) -> tuple[str, ...]:
-        """Replicas that may hold a snapshot."""
+        """Return the replicas that may hold a snapshot."""
         return tuple(r for r in self.config.universe if r != self.id)
 
-    # --- taking them -----------------------------------------------------------------------------
+    # --- taking snapshots -------------------------------------------------------------------------
 
     def is_time(self, index: int, before: int, size: int) -> bool:
-        """Whether to take one after `size` bytes of commands, which stand at `index` of the log,
-        when `before` had been executed. The log alone decides, so that replicas take the same."""
+        """Account for `size` bytes of commands at log position `index`, and return whether a
+        snapshot is due. `before` is the number of commands executed before them.
+
+        The result depends only on the log, so all replicas take the same snapshots.
+        """
         every = self.params.snapshot_every
         self.unsaved_bytes += size
         self.uncut_bytes += size
@@ -184,13 +206,15 @@ class Snapshots(Node[L]):
         return True
 
     def keeps_up(self) -> bool:
-        """Whether snapshots are saved as fast as the log grows. If not, a leader takes no more
-        commands for a while."""
+        """Return whether snapshots are saved as fast as the log grows. If not, a leader pauses
+        proposing.
+        """
         return not self.saving or self.uncut_bytes < self.params.log_bytes_max
 
     def kept(self, entries_max: int, newest_first: Iterable[tuple[Command, ...]]) -> int:
-        """How many entries that a snapshot covers to keep, for replicas that lag a little: so many,
-        and no more than `log_bytes_max` of them."""
+        """Return how many of the entries covered by a snapshot to keep for lagging replicas: at
+        most `entries_max` entries and `log_bytes_max` bytes.
+        """
         left, count = self.params.log_bytes_max, 0
         for commands in islice(newest_first, entries_max):
             for command in commands:
@@ -202,8 +226,11 @@ class Snapshots(Node[L]):
 
     @on(TakeSnapshot)
     def take_snapshot_now(self, source: str, m: TakeSnapshot) -> None:
-        """At a place that others do not take one at, which costs a transfer that goes on with
-        another source its beginning, and nothing else."""
+        """Take a snapshot on request.
+
+        Other replicas have none at this position. The only cost is that a transfer which switches
+        sources restarts from the beginning.
+        """
         mark = self.executed_mark()
         newest = self.postponed or (self.saving[-1] if self.saving else self.saved)
         if source != self.id or mark is None or not self.executed:
@@ -212,20 +239,20 @@ class Snapshots(Node[L]):
             self.take_snapshot(mark)
 
     def take_snapshot(self, mark: Mark) -> None:
-        """Save what has been executed; after the save that is under way, if there is one."""
+        """Save a snapshot of the executed state, after any save that is in progress."""
         self.keep_snapshot(self.capture(mark, self.membership()))
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
-        """Save one that was captured, now or earlier."""
+        """Save a snapshot that was captured now or earlier."""
         if self.saving:
-            self.postponed = snapshot  # not forgotten: a log that is full waits for it
+            self.postponed = snapshot  # must not be dropped: a full log waits for it
         else:
             self._save(snapshot)
 
     def _save(self, snapshot: Snapshot) -> None:
         self.saving = (*self.saving, snapshot)
         self.postponed = None
-        self.uncut_bytes = self.unsaved_bytes  # it is the newest that was taken
+        self.uncut_bytes = self.unsaved_bytes  # this is the newest snapshot taken
         self.save_snapshot(snapshot)
 
     @on(SnapshotSaved)
@@ -237,24 +264,24 @@ class Snapshots(Node[L]):
                 self.cut_log(snapshot)
                 break
         out = self.outgoing
-        if out is not None:  # it may be as large as all that is replicated
+        if out is not None:  # the cached encoding can be as large as the whole state
             newer = msgspec.structs.replace(out, unasked=out.unasked + 1)
             self.outgoing = newer if newer.unasked <= UNASKED_MAX else None
         if self.postponed is not None and not self.saving:
             self._save(self.postponed)
 
     def load_saved(self, snapshot: Snapshot | None) -> None:
-        """At `Start`: begin from what the disk holds."""
+        """On `Start`, install the snapshot from disk, if there is one."""
         if snapshot is not None:
             self.install(snapshot)
             self.saved = snapshot
 
-    # --- sending them ----------------------------------------------------------------------------
+    # --- sending snapshots ------------------------------------------------------------------------
 
     @on(FetchSnapshot)
     def send_chunk(self, source: str, m: FetchSnapshot) -> None:
         if source not in self.config.universe:
-            return  # it costs too much for anybody to ask
+            return  # too expensive to serve to unknown senders
         out = self.outgoing
         offset = m.offset
         if out is None or (out.index, out.mark) != (m.index, m.mark):
@@ -264,7 +291,7 @@ class Snapshots(Node[L]):
             if out is None or (out.index, out.mark) != (saved.index, saved.mark):
                 out = self.outgoing = self._begin_sending(saved)
             if (out.index, out.mark) != (m.index, m.mark):
-                offset = 0  # not what was asked for, but all there is
+                offset = 0  # the requested snapshot is gone: start on the current one
         if out.unasked:
             self.outgoing = msgspec.structs.replace(out, unasked=0)
         if not 0 <= offset < out.total:
@@ -274,7 +301,7 @@ class Snapshots(Node[L]):
         if not out.data:
             part = self._part(out.index, offset, size)
             if part is None or part[:2] != (out.total, out.digest):
-                self.outgoing = None  # it is there no more: the next request finds another
+                self.outgoing = None  # the driver no longer has it; the next request starts anew
                 return
             chunk = part[2]
         self.send(source, SnapshotChunk(out.index, out.mark, out.total, out.digest, offset, chunk))
@@ -296,10 +323,10 @@ class Snapshots(Node[L]):
         return None if parts is None else parts(self._path, index, offset, size)
 
     def offer_snapshot(self, to: str) -> None:
-        """The first chunk, to one who asked for what has been cut away; it will ask for more."""
+        """Send the first chunk to a replica that needs compacted entries. It requests the rest."""
         self.send_chunk(to, FetchSnapshot(0, (0, ""), 0))
 
-    # --- receiving them --------------------------------------------------------------------------
+    # --- receiving snapshots ----------------------------------------------------------------------
 
     def fetch_snapshot(self, source: str) -> None:
         """Ask `source` for its newest snapshot, unless a transfer from a live source is active."""
@@ -330,7 +357,9 @@ class Snapshots(Node[L]):
 
     @on(Timer("transfer"))
     def transfer_stalled(self) -> None:
-        """Ask again; after a while, another replica, which may hold the same snapshot."""
+        """Repeat the request. After several timeouts, try another replica, which may hold the same
+        snapshot.
+        """
         incoming = self.incoming
         if incoming is None:
             return
@@ -366,7 +395,7 @@ class Snapshots(Node[L]):
         elif incoming.source != source:
             self._prefer(source)
             return
-        if not incoming.same(m):  # another snapshot than before: begin with its first chunk
+        if not incoming.same(m):  # a different snapshot: restart from its first chunk
             incoming = Incoming(
                 source, m.index, m.mark, m.total, m.digest, sources=incoming.sources
             )
@@ -375,7 +404,7 @@ class Snapshots(Node[L]):
                 incoming, parts=(*incoming.parts, m.data), offset=m.offset + len(m.data), silent=0
             )
         elif incoming is self.incoming:
-            return  # doubled or late; the next one has been asked for
+            return  # duplicated or late; the next chunk is already requested
         self.incoming = incoming
         if incoming.offset < incoming.total:
             self._ask()
@@ -392,10 +421,11 @@ class Snapshots(Node[L]):
                 raise BadInput(f"snapshot {incoming.index} holds another, {snapshot.index}")
             if not self.executed <= snapshot.index <= COUNT_MAX >= snapshot.mark[0]:
                 raise BadInput(f"snapshot {incoming.index} at {snapshot.mark[0]} cannot be")
-            if snapshot.machine is None and self.machine is not None:  # a state only of some
+            # None is a valid state only for some machines
+            if snapshot.machine is None and self.machine is not None:
                 self.machine.restore(self.machine.snapshot(self.machine.release(None)))
             self.check_snapshot(snapshot)
-        except Exception:  # a machine is the user's: it may raise anything on bad bytes
+        except Exception:  # the machine is user code and may raise anything on bad bytes
             self.observe("snapshot_refused", incoming.index, incoming.source)
             self.incoming = Incoming(incoming.source, sources=incoming.sources)
             self._turn_to_another(self.incoming)
