@@ -6,7 +6,7 @@ from tests.mutants.base import SAFETY, Mutant
 
 
 class TakesTheFirst(HydraReplica):
-    def following(self) -> Stamped | None:
+    def next_buffered(self) -> Stamped | None:
         return self.waits_for()[0]
 
 

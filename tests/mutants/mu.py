@@ -58,7 +58,7 @@ class AnyEntry(Mu):
 
 
 class HasASayAtOnce(Replica):
-    def lose_memory(self) -> None:
+    def mark_state_lost(self) -> None:
         self.observe("recovered", self.born)
 
 

@@ -64,7 +64,7 @@ class P7(MultiPaxos):
 
 
 class VotesAtOnce(Replica):
-    def lose_memory(self, incarnation: int) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         self.born = 0
         self.observe("recovered", 0)
 

@@ -102,7 +102,7 @@ class N3Sync(NOPaxos):
 class BelievesTheLeader(NOPaxosClient):
     def count(self, source: str, m: RequestReply) -> None:
         if m.result is not None:
-            self.take_answer(source, Reply(m.session, m.seq, m.result))
+            self.handle_reply(source, Reply(m.session, m.seq, m.result))
 
 
 class N3Quorum(NOPaxos):
@@ -116,7 +116,7 @@ class N3Quorum(NOPaxos):
 
 
 class TrustsTheForgetful(Replica):
-    def counts(self, source: str, born: int) -> bool:
+    def is_latest_incarnation(self, source: str, born: int) -> bool:
         return True
 
 

@@ -133,7 +133,7 @@ class SendsBeforeSync(Raft):
 
 
 class KeepsItsName(Replica):
-    def lose_memory(self, incarnation: int) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         self.born = 0
         self.observe("recovered", 0)
 
@@ -172,7 +172,7 @@ class CountsAnyAnswer(Replica):
     @on(Appended)
     def take_answer(self, source: str, m: Appended) -> None:
         if self.role == LEADER and source in self.servers and m.term > self.term:
-            self.hear_round(m.name, self.round)
+            self.record_round_ack(m.name, self.round)
         else:
             super().take_answer(source, m)
 

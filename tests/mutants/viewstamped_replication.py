@@ -56,7 +56,7 @@ class V1View(ViewstampedReplication):
 
 
 class TrustsTheForgetful(Replica):
-    def counts(self, source: str, born: int) -> bool:
+    def is_latest_incarnation(self, source: str, born: int) -> bool:
         return True
 
 
@@ -68,7 +68,7 @@ class V2(ViewstampedReplication):
 
 
 class RecoversAtOnce(Replica):
-    def lose_memory(self, incarnation: int) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         self.born, self.status = 0, "normal"
         self.observe("recovered", 0)
 

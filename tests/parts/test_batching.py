@@ -170,4 +170,4 @@ def test_what_is_under_way_is_bounded_in_bytes(kind: Any, monkeypatch: pytest.Mo
     table.run(1)
     assert len(table.answers) == 8 + 8 * 3, "the others followed"
     for replica in ("r1", "r2", "r3"):
-        assert table.nodes[replica].under_way_bytes == 0  # type: ignore[attr-defined]
+        assert table.nodes[replica].in_flight_bytes == 0  # type: ignore[attr-defined]

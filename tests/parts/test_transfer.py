@@ -276,7 +276,7 @@ def test_what_nobody_asks_for_any_more_is_forgotten(monkeypatch: pytest.MonkeyPa
         table.settle(cut=apart("r3"))
     assert table.nodes["r1"].outgoing is not None
     table.hand(("r3", "r1", FetchSnapshot(20, (20, ""), 0)))  # a slow one
-    assert table.nodes["r1"].outgoing.unasked == 0
+    assert table.nodes["r1"].outgoing.idle_saves == 0
     for number in range(31):
         table.ask(_put(number))
         table.settle(cut=apart("r3"))

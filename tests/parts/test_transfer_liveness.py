@@ -4,7 +4,7 @@ import pytest
 
 from concur.faults.catalogue import Crash
 from concur.faults.schedule import Schedule
-from concur.parts.transfer import SILENT_MAX, FetchSnapshot, SnapshotChunk
+from concur.parts.transfer import TIMEOUTS_MAX, FetchSnapshot, SnapshotChunk
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
@@ -32,7 +32,7 @@ def test_a_replica_that_offers_a_snapshot_replaces_a_silent_source():
     other = ("r2", *offer[1:])
     table.hand(other)
     assert not table.take(FetchSnapshot, to="r2"), "the first source still has time to answer"
-    for _ in range(SILENT_MAX):
+    for _ in range(TIMEOUTS_MAX):
         table.ring("r3", "transfer")
     table.hand(other)
     (request,) = table.take(FetchSnapshot, to="r2")

@@ -239,7 +239,7 @@ class SequencedClient(Client["Sequenced"]):
         voters = self.stored[key].get(slot, Set())
         if slot and len(voters) >= enough:
             self.stored, self.results = self.stored.discard(key), self.results.discard(key)
-            self.take_answer(self.config.members[0], Reply(m.session, m.seq, result))
+            self.handle_reply(self.config.members[0], Reply(m.session, m.seq, result))
 
 
 class Sequenced(LogProtocol):

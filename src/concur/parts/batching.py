@@ -43,14 +43,14 @@ PIPELINE_BYTES_MAX = 4 << 20
 class Batching(Node[B]):
     """A leader's command queue. The protocol implements `leads`, `has_room` and `propose`.
 
-    `propose` adds the weight of each command to `under_way_bytes`, and the protocol subtracts it
+    `propose` adds the weight of each command to `in_flight_bytes`, and the protocol subtracts it
     when it replies to the client (`Execution.execute_batch` returns the amount).
     """
 
     leader: str = ""
     queue: tuple[tuple[str, Command], ...] = ()
     waiting_bytes: int = 0  # bodies of queued commands and pending reads (concur.parts.reads)
-    under_way_bytes: int = 0  # proposed commands whose clients still wait for a reply
+    in_flight_bytes: int = 0  # proposed commands whose clients still wait for a reply
     batch_timer: bool = False
 
     def leads(self) -> bool:
@@ -90,26 +90,26 @@ class Batching(Node[B]):
                     return
         if m.again and self.is_waiting(command):
             return  # otherwise retries of a slow command would pile up and slow it further
-        if self.has_space(source, command, len(self.queue)):
+        if self.reserve_space(source, command, len(self.queue)):
             self.queue = (*self.queue, (source, command))
             if len(self.queue) >= self.params.batch_max:
                 self.flush()
 
-    def has_space(self, client: str, asked: Command | Read, waiting: int) -> bool:
+    def reserve_space(self, client: str, request: Command | Read, waiting: int) -> bool:
         """Reserve queue space for a request and return True, or reply to `client` and return False.
 
         `waiting` is the number of queued requests of the same kind (commands or reads).
         """
-        size = len(asked.body)
+        size = len(request.body)
         if size > COMMAND_BYTES_MAX:
             # No replica will ever execute it, but no reply says so. `Overloaded` would make the
             # client retry forever, so send the reply that means "outcome unknown".
             self.observe("too_large", size)
-            self.send(client, Reply(asked.session, asked.seq, None))
+            self.send(client, Reply(request.session, request.seq, None))
             return False
         if waiting >= self.params.queue_max or self.waiting_bytes + size > WAITING_BYTES_MAX:
             self.observe("overloaded")
-            self.send(client, Overloaded(asked.session, asked.seq))
+            self.send(client, Overloaded(request.session, request.seq))
             return False
         self.waiting_bytes += size
         return True
@@ -129,13 +129,13 @@ class Batching(Node[B]):
             self.flush()
 
     @on(Timer("batch"))
-    def batch_waited(self) -> None:
+    def on_batch_timeout(self) -> None:
         self.batch_timer = False
         self.flush()
 
     def flush(self) -> None:
         """Propose queued commands while the pipeline has room. Call it again when room appears."""
-        while self.queue and self.under_way_bytes < PIPELINE_BYTES_MAX and self.has_room():
+        while self.queue and self.in_flight_bytes < PIPELINE_BYTES_MAX and self.has_room():
             self.propose(*self._take_batch())
 
     def _take_batch(self) -> tuple[tuple[str, ...], tuple[Command, ...]]:
@@ -150,19 +150,19 @@ class Batching(Node[B]):
             size = larger
             self.waiting_bytes -= len(command.body)
         self.queue = self.queue[len(batch) :]
-        self.under_way_bytes += size
+        self.in_flight_bytes += size
         return tuple(clients), tuple(batch)
 
-    def send_elsewhere(self) -> None:
+    def redirect_queued(self) -> None:
         """Reply `NotLeader` to the clients of all queued commands. Call it on stepping down."""
         for client, command in self.queue:
             self.send(client, NotLeader(command.session, command.seq, self.leader))
             self.waiting_bytes -= len(command.body)
         self.queue = ()
-        self.under_way_bytes = 0  # the protocol redirects the clients of proposed commands
+        self.in_flight_bytes = 0  # the protocol redirects the clients of proposed commands
 
     @invariant
     def queues_stay_under_their_limits(self) -> bool:
         within = len(self.queue) <= self.params.queue_max
-        within &= self.under_way_bytes >= 0
+        within &= self.in_flight_bytes >= 0
         return within and 0 <= self.waiting_bytes <= WAITING_BYTES_MAX

@@ -123,8 +123,8 @@ class Overloaded(Message, frozen=True):
 class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An `Invoke` that has not completed. `seq` is 0 while it waits for a session.
 
-    `turn` is the replica that the client last chose itself, and `to` is where redirects led from
-    there. `silent` counts the attempts that got no response, and `hops` the consecutive redirects.
+    `last_chosen` is the replica that the client last chose itself, and `to` is where redirects led from
+    there. `timeouts` counts the attempts that got no response, and `hops` the consecutive redirects.
     """
 
     op: int
@@ -133,14 +133,14 @@ class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
     until_ns: int
     session: str = ""
     seq: int = 0
-    turn: str = ""
+    last_chosen: str = ""
     to: str = ""
     attempts: int = 0
-    silent: int = 0
+    timeouts: int = 0
     hops: int = 0
 
 
-def told_apart(world: Circumstances) -> tuple[str, ...]:
+def asymmetric_replicas(world: Circumstances) -> tuple[str, ...]:
     """Return the replicas that clients treat specially, for `Protocol.interchangeable`.
 
     That is the replica that clients try first, or every replica if a client may time out and try
@@ -225,9 +225,9 @@ class Client(Node[C]):
         be used only while every command still outstanding stays inside that window.
         """
         oldest = self.last_seq + 1 - IN_FLIGHT_MAX
-        asked = [o for o in self.operations if o.op != _OPENING]
-        return len(asked) >= IN_FLIGHT_MAX or any(
-            not o.read and o.session == self.session and 0 < o.seq <= oldest for o in asked
+        outstanding = [o for o in self.operations if o.op != _OPENING]
+        return len(outstanding) >= IN_FLIGHT_MAX or any(
+            not o.read and o.session == self.session and 0 < o.seq <= oldest for o in outstanding
         )
 
     def _open_session(self) -> None:
@@ -240,13 +240,13 @@ class Client(Node[C]):
 
     # --- sending ---------------------------------------------------------------------------------
 
-    def _send(self, operation: Operation, to: str = "", silent: int = 0, hops: int = 0) -> None:
+    def _send(self, operation: Operation, to: str = "", timeouts: int = 0, hops: int = 0) -> None:
         """Send the request and set its retry timer.
 
         The wait grows after each full round of timeouts, and never extends past the deadline.
         """
         to = self.address(to)
-        turn = operation.turn if hops else to
+        last_chosen = operation.last_chosen if hops else to
         attempts = operation.attempts + 1
         op, body, session, seq = operation.op, operation.body, operation.session, operation.seq
         if operation.read:
@@ -255,15 +255,15 @@ class Client(Node[C]):
             self.send(to, Request(Command(session, seq, body), attempts > 1))
         sent = Operation(
             op, body, operation.read, operation.until_ns, session, seq,
-            turn, to, attempts, silent, hops,
+            last_chosen, to, attempts, timeouts, hops,
         )  # fmt: skip
         others = self.operations
         if others:  # on a retry, replace the operation's existing entry
             others = tuple([sent if o.op == op else o for o in others])
         self.operations = others if sent in others else (*others, sent)
         wait = seconds(self.params.retry_s)
-        if silent:
-            wait_s = self.params.retry_s * min(1 << silent // len(self.replicas), BACK_OFF_MAX)
+        if timeouts:
+            wait_s = self.params.retry_s * min(1 << timeouts // len(self.replicas), BACK_OFF_MAX)
             wait = self.jitter(wait_s * 0.75, wait_s)
         self._wait(operation, wait)
 
@@ -292,18 +292,18 @@ class Client(Node[C]):
             seen = f"no answer to {operation.attempts} requests"
             self._finish(operation, Indefinite(f"{DEADLINE_PASSED}: {seen}"))
             return
-        # Continue from `turn`, not `to`: a stale hint could lead back to a dead replica forever.
+        # Continue from `last_chosen`, not `to`: a stale hint could lead back to a dead replica forever.
         replicas = self.replicas
-        asked = replicas.index(operation.turn) if operation.turn in replicas else -1
-        other = replicas[(asked + 1) % len(replicas)]
+        at = replicas.index(operation.last_chosen) if operation.last_chosen in replicas else -1
+        other = replicas[(at + 1) % len(replicas)]
         if self.leader == operation.to:
             self.leader = other
-        self._send(operation, to=other, silent=operation.silent + 1)
+        self._send(operation, to=other, timeouts=operation.timeouts + 1)
 
     # --- responses --------------------------------------------------------------------------------
 
     @on(Reply)
-    def take_answer(self, source: str, m: Reply) -> None:
+    def handle_reply(self, source: str, m: Reply) -> None:
         operation = self._find(m.session, m.seq)
         if operation is None:
             return  # late or duplicated
@@ -331,7 +331,7 @@ class Client(Node[C]):
                 self._send(msgspec.structs.replace(waiting, session=name, seq=self.last_seq))
 
     @on(NotLeader)
-    def follow_hint(self, source: str, m: NotLeader) -> None:
+    def handle_not_leader(self, source: str, m: NotLeader) -> None:
         operation = self._find(m.session, m.seq)
         if operation is None or operation.to != source:
             return
@@ -342,7 +342,7 @@ class Client(Node[C]):
             self._wait(operation, self.jitter(self.params.retry_s / 8, self.params.retry_s / 4))
 
     @on(Overloaded)
-    def hold_back(self, source: str, m: Overloaded) -> None:
+    def handle_overloaded(self, source: str, m: Overloaded) -> None:
         operation = self._find(m.session, m.seq)
         if operation is None or operation.to != source:
             return

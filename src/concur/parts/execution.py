@@ -2,7 +2,7 @@
 
 These parts assume no leader, so the tail of a chain or a leaderless replica can use them too.
 
-`Slices` also bounds the work of one step. A restarted replica can learn from a single message that
+`SlicedExecution` also bounds the work of one step. A restarted replica can learn from a single message that
 a long log is committed. Executing it all at once would keep the replica silent for seconds, and its
 peers would start an election. One step therefore executes about SLICE_BYTES of commands, and a
 timer continues with the rest.
@@ -53,7 +53,7 @@ class Execution(Snapshots[B], QuorumReads[B]):
             self.decide(self.executed, command)
             if clients:
                 self.send(clients[answered], Reply(command.session, command.seq, result))
-                self.under_way_bytes -= command.weight
+                self.in_flight_bytes -= command.weight
                 answered += 1
 
     def end_batch(self, batch: tuple[Command, ...]) -> int:
@@ -64,25 +64,27 @@ class Execution(Snapshots[B], QuorumReads[B]):
         size = 0
         for command in batch:
             size += command.weight
-        if self.is_time(self.committed, self.executed - len(batch), size):
+        if self.snapshot_due(self.committed, self.executed - len(batch), size):
             mark = self.executed_mark()
             if mark is not None:
                 self.take_snapshot(mark)
         return size
 
 
-class Slices(Execution[B]):
-    """Execution in bounded steps. The protocol implements `execute_next` and `has_executed`, and
+class SlicedExecution(Execution[B]):
+    """Execution in bounded steps. The protocol implements `execute_next` and `on_slice_executed`, and
     calls `execute_to` when its commit index advances.
     """
 
-    behind: int = 0  # commit index that the "execute" timer works toward; 0 if it is not set
+    execute_target: int = (
+        0  # commit index that the "execute" timer works toward; 0 if it is not set
+    )
 
     @property
-    def reached(self) -> int:
+    def commit_index(self) -> int:
         """The highest index known to be committed here, whether or not it is executed yet."""
-        behind, committed = self.behind, self.committed
-        return behind if behind > committed else committed
+        execute_target, committed = self.execute_target, self.committed
+        return execute_target if execute_target > committed else committed
 
     def execute_next(self) -> int:
         """Execute the entry after `committed` with `execute_batch` and `end_batch`, and return its
@@ -90,7 +92,7 @@ class Slices(Execution[B]):
         """
         raise NotImplementedError
 
-    def has_executed(self) -> None:
+    def on_slice_executed(self) -> None:
         """Resume the work that waits for execution, after the timer has executed a slice."""
         raise NotImplementedError
 
@@ -98,18 +100,18 @@ class Slices(Execution[B]):
         """Execute the committed entries up to `last`: one slice now, or none if `later` is true,
         and the rest in later steps.
         """
-        if self.behind:
-            self.behind = max(self.behind, last)
+        if self.execute_target:
+            self.execute_target = max(self.execute_target, last)
             return
         left = 0 if later else SLICE_BYTES
         while self.committed < last and left > 0:
             left -= self.execute_next()
         if self.committed < last:
-            self.behind = max(self.behind, last)
+            self.execute_target = max(self.execute_target, last)
             self.set_timer("execute", 0)
 
     @on(Timer("execute"))
-    def go_on(self) -> None:
-        last, self.behind = self.behind, 0
+    def on_execute_timeout(self) -> None:
+        last, self.execute_target = self.execute_target, 0
         self.execute_to(last)
-        self.has_executed()
+        self.on_slice_executed()

@@ -20,19 +20,19 @@ from concur.values import Map
 P = TypeVar("P", bound=Protocol)
 
 
-class Memories(Node[P]):
+class Incarnations(Node[P]):
     """A replica's own storage incarnation (`born`) and its crash vector (`reborn`)."""
 
     born: int = 0
     reborn: Map[str, int] = Map()
 
-    def counts(self, source: str, born: int) -> bool:
+    def is_latest_incarnation(self, source: str, born: int) -> bool:
         """Return whether incarnation `born` of `source` is not known to be lost, so that its
         messages still count (mutant V2: always).
         """
         return born >= self.reborn.get(source, 0)
 
-    def note_rebirths(self, reborn: Map[str, int]) -> None:
+    def merge_crash_vector(self, reborn: Map[str, int]) -> None:
         """Merge a peer's crash vector into this replica's. Ignore unknown replicas."""
         for replica, born in reborn.items() if len(reborn) else ():
             if born > self.reborn.get(replica, 0) and replica in self.config.universe:

@@ -9,7 +9,7 @@ An order states the desired end state, not a change, so it is idempotent. Each p
 orders out in its own way. A protocol that supports membership changes declares
 `Tags(membership=True)`, handles `ChangeMembers` and `TransferLeadership` under `from_operators`,
 and calls `observe("members", epoch, members)` at each replica where a configuration becomes final.
-A deposed leader's view of the membership may be stale, so a leader replies through `pledge`, which
+A deposed leader's view of the membership may be stale, so a leader replies through `acknowledge_order`, which
 first confirms that it still leads.
 """
 
@@ -81,12 +81,12 @@ class Operator(Node[L]):
     number: int = 0
     until_ns: int = 0
     to: str = ""
-    turn: str = ""  # the replica last chosen in rotation, before any redirect
-    hinted: bool = False
-    refusal: str = ""
+    last_chosen: str = ""  # the replica last chosen in rotation, before any redirect
+    redirected: bool = False
+    rejection: str = ""
 
     @on(Invoke)
-    def give_order(self, op: int, body: bytes) -> None:
+    def submit(self, op: int, body: bytes) -> None:
         try:
             order = decode(body, Order)
         except BadInput as error:
@@ -94,14 +94,14 @@ class Operator(Node[L]):
             return
         if self.order is not None:
             self._finish("a newer order took its place")
-        self.op, self.order, self.refusal = op, order, ""
+        self.op, self.order, self.rejection = op, order, ""
         # The number includes the incarnation, so a `Done` for an earlier one never matches.
         self.number = (self.incarnation << 32) + op
         self.until_ns = self.uptime + seconds(self.params.deadline_s)
-        self.turn = self.to or self.config.members[0]
-        self._ask(self.turn)
+        self.last_chosen = self.to or self.config.members[0]
+        self._send_order(self.last_chosen)
 
-    def _ask(self, to: str) -> None:
+    def _send_order(self, to: str) -> None:
         order = self.order
         assert order is not None
         self.to = to
@@ -112,37 +112,37 @@ class Operator(Node[L]):
         self.set_timer("ask", seconds(self.params.retry_s))
 
     @on(Timer("ask"))
-    def ask_again(self) -> None:
+    def on_retry_timeout(self) -> None:
         """Try the next replica after a timeout, or after the pause that follows a rejection."""
         if self.order is None:
             return
         if self.uptime >= self.until_ns:
-            self._finish(f"deadline passed: {self.refusal or 'no answer'}")
+            self._finish(f"deadline passed: {self.rejection or 'no answer'}")
             return
-        self.hinted = False
+        self.redirected = False
         replicas = self.config.universe
-        # Continue from `turn`, not `to`, which may come from a hint: two hints could form a loop.
-        at = replicas.index(self.turn) if self.turn in replicas else -1
-        self.turn = replicas[(at + 1) % len(replicas)]
-        self._ask(self.turn)
+        # Continue from `last_chosen`, not `to`, which may come from a hint: two hints could form a loop.
+        at = replicas.index(self.last_chosen) if self.last_chosen in replicas else -1
+        self.last_chosen = replicas[(at + 1) % len(replicas)]
+        self._send_order(self.last_chosen)
 
     @on(Done)
-    def be_told(self, source: str, m: Done) -> None:
+    def handle_done(self, source: str, m: Done) -> None:
         if self.order is not None and m.number == self.number:
             self.order = None
             self.cancel_timer("ask")
             self.complete(self.op, Ok(b""))
 
     @on(Refused)
-    def take_refusal(self, source: str, m: Refused) -> None:
+    def handle_refused(self, source: str, m: Refused) -> None:
         """Follow a leader hint immediately, but not twice in a row. Otherwise pause and retry."""
         if self.order is None or m.number != self.number or source != self.to:
             return
-        self.refusal = m.why
+        self.rejection = m.why
         other = m.leader in self.config.universe and m.leader != source
-        if other and not self.hinted:
-            self.hinted = True
-            self._ask(m.leader)
+        if other and not self.redirected:
+            self.redirected = True
+            self._send_order(m.leader)
         else:
             # The timer moves on to the next replica; a busy leader is tried again in its turn.
             self.set_timer("ask", self.jitter(self.params.retry_s / 8, self.params.retry_s / 4))
@@ -153,7 +153,7 @@ class Operator(Node[L]):
         self.complete(self.op, Indefinite(why))
 
 
-class Pledge(msgspec.Struct, frozen=True, array_like=True):
+class PendingOrder(msgspec.Struct, frozen=True, array_like=True):
     """An order that has taken effect if heartbeat `round` confirms that this replica leads."""
 
     operator: str
@@ -161,32 +161,35 @@ class Pledge(msgspec.Struct, frozen=True, array_like=True):
     round: int
 
 
-class Pledges(QuorumReads[B]):
+class OrderReplies(QuorumReads[B]):
     """A leader's replies to operators. Each is a linearizable read of the membership or of the
     leader's identity, so it waits for a heartbeat round like any other read.
     """
 
-    pledges: tuple[Pledge, ...] = ()
+    pending_orders: tuple[PendingOrder, ...] = ()
 
-    def pledge(self, operator: str, number: int) -> None:
+    def acknowledge_order(self, operator: str, number: int) -> None:
         """Reply `Done` to an order that has taken effect locally, once leadership is confirmed."""
-        self.pledges = (*self.pledges[-1:], Pledge(operator, number, self.round + 1))
+        self.pending_orders = (
+            *self.pending_orders[-1:],
+            PendingOrder(operator, number, self.round + 1),
+        )
         self.begin_round()
 
     def serve_reads(self) -> None:
         super().serve_reads()
-        if self.pledges:
-            for pledge in self.pledges:
-                if pledge.round <= self.confirmed:
-                    self.send(pledge.operator, Done(pledge.number))
-            self.pledges = tuple(p for p in self.pledges if p.round > self.confirmed)
+        if self.pending_orders:
+            for pending in self.pending_orders:
+                if pending.round <= self.confirmed:
+                    self.send(pending.operator, Done(pending.number))
+            self.pending_orders = tuple(p for p in self.pending_orders if p.round > self.confirmed)
 
-    def refuse_reads(self) -> None:
-        super().refuse_reads()
-        for pledge in self.pledges:
+    def reject_reads(self) -> None:
+        super().reject_reads()
+        for pending in self.pending_orders:
             why = "it does not lead any more"
-            self.send(pledge.operator, Refused(pledge.number, self.leader, why))
-        self.pledges = ()
+            self.send(pending.operator, Refused(pending.number, self.leader, why))
+        self.pending_orders = ()
 
 
 def order_body(
@@ -209,19 +212,19 @@ O = TypeVar("O", ChangeMembers, TransferLeadership)  # noqa: E741
 N = TypeVar("N", bound=Node[Any])
 
 
-def from_operators(obey: Callable[[N, str, O], None]) -> Callable[[N, str, O], None]:
+def from_operators(handler: Callable[[N, str, O], None]) -> Callable[[N, str, O], None]:
     """Decorate a handler of orders so that it rejects senders that are not operators.
 
     Any client can send an order to a replica, but a sender with an operator's address has
     authenticated as that operator.
     """
 
-    @wraps(obey)
-    def judge(replica: N, source: str, order: O) -> None:
+    @wraps(handler)
+    def guarded(replica: N, source: str, order: O) -> None:
         if source in replica.config.role(OPERATOR.name):
-            obey(replica, source, order)
+            handler(replica, source, order)
         else:
             replica.observe("order_refused", source)
             replica.send(source, Refused(order.number, "", f"{source} is no operator"))
 
-    return judge
+    return guarded

@@ -139,7 +139,7 @@ class Memory(Node[Protocol]):
         self.send(source, CellValue(m.op, self.cells.get(m.address)))
 
     @on(ReadCells)
-    def read_several(self, source: str, m: ReadCells) -> None:
+    def read_many(self, source: str, m: ReadCells) -> None:
         values: list[bytes | None] = []
         left = READ_BYTES_MAX
         for address in m.addresses:

@@ -103,7 +103,7 @@ class Receiver(Node[P]):
         raise NotImplementedError
 
     def accept(self, m: Stamped) -> None:
-        """Deliver `m`, the next message, and call `count` for it."""
+        """Deliver `m`, the next message, and call `mark_delivered` for it."""
         raise NotImplementedError
 
     def session_terminated(self) -> None:
@@ -121,43 +121,43 @@ class Receiver(Node[P]):
     # --- receiving -------------------------------------------------------------------------------
 
     @on(Stamped)
-    def receive(self, source: str, m: Stamped) -> None:
+    def handle_stamped(self, source: str, m: Stamped) -> None:
         sequencers = self.config.role("sequencer")
         if 0 <= m.sequencer < len(sequencers) and source == sequencers[m.sequencer]:
-            self.take(m)
+            self.process_stamped(m)
 
-    def take(self, m: Stamped) -> None:
+    def process_stamped(self, m: Stamped) -> None:
         """Deliver or buffer a sequencer's message, which a peer may have forwarded."""
         at, session = m.sequencer, m.session
         if session < self.heard[at]:
             return
         if session > self.heard[at]:
-            self.hear((*self.heard[:at], session, *self.heard[at + 1 :]))
+            self.note_sessions((*self.heard[:at], session, *self.heard[at + 1 :]))
         if session == self.joined[at]:
             if m.number <= self.delivered[at]:
                 return
             if not self.early and self.is_next(m) and self.may_take():
                 self.accept(m)
                 return
-        self.keep(m)
+        self.buffer_message(m)
         if self.heard != self.joined:
             self.session_terminated()
         elif self.may_take():
-            if self.following() is not None:
+            if self.next_buffered() is not None:
                 self.drain()
-            elif self.misses():
+            elif self.has_gap():
                 self.is_dropped()
 
     def is_next(self, m: Stamped) -> bool:
         return m.number == self.delivered[m.sequencer] + 1
 
-    def count(self, m: Stamped) -> None:
+    def mark_delivered(self, m: Stamped) -> None:
         """Record that `m` was delivered, or learned from a peer."""
         at = m.sequencer
         if m.session == self.joined[at] and m.number > self.delivered[at]:
             self.delivered = (*self.delivered[:at], m.number, *self.delivered[at + 1 :])
 
-    def keep(self, m: Stamped) -> None:
+    def buffer_message(self, m: Stamped) -> None:
         """Buffer `m`. If the buffer is full and `m` is the next message of its sequencer, on which
         all others wait, evict the messages that are furthest from delivery.
         """
@@ -166,7 +166,7 @@ class Receiver(Node[P]):
         if key in self.early:
             return
         while len(self.early) >= EARLY_MAX or self.early_bytes + size > EARLY_BYTES_MAX:
-            last = key if self.turn(key) > 1 else max((key, *self.early), key=self.turn)
+            last = key if self.distance(key) > 1 else max((key, *self.early), key=self.distance)
             if last == key:
                 self.refuse(m)
                 return
@@ -174,7 +174,7 @@ class Receiver(Node[P]):
             self.forget([last])
         self.early, self.early_bytes = self.early.put(key, m), self.early_bytes + size
 
-    def turn(self, key: tuple[int, int]) -> int:
+    def distance(self, key: tuple[int, int]) -> int:
         """Return 1 for the next message of a sequencer, 2 for the one after it, and so on."""
         at, number = key
         return number - (self.delivered[at] if self.heard[at] == self.joined[at] else 0)
@@ -183,21 +183,21 @@ class Receiver(Node[P]):
         """Deliver the buffered messages that are now in order, and report a remaining gap."""
         if not self.early or self.heard != self.joined:
             return
-        while self.may_take() and (m := self.following()) is not None:
+        while self.may_take() and (m := self.next_buffered()) is not None:
             self.accept(m)
         self.forget([key for key in self.early if key[1] <= self.delivered[key[0]]])
-        if self.misses() and self.may_take():
+        if self.has_gap() and self.may_take():
             self.is_dropped()
 
-    def misses(self) -> bool:
+    def has_gap(self) -> bool:
         """Return whether a message is known to be late or dropped."""
         return bool(self.early)
 
-    def following(self) -> Stamped | None:
+    def next_buffered(self) -> Stamped | None:
         """Return the next message if it is in the buffer."""
         return self.early.get((0, self.delivered[0] + 1))
 
-    def lacking(self) -> tuple[Stamped, ...]:
+    def no_ops_for_gap(self) -> tuple[Stamped, ...]:
         """Return no-ops for the messages that are missing before the first buffered one."""
         if not self.early or self.heard != self.joined:
             return ()
@@ -212,7 +212,7 @@ class Receiver(Node[P]):
 
     # --- sessions --------------------------------------------------------------------------------
 
-    def hear(self, sessions: tuple[int, ...]) -> None:
+    def note_sessions(self, sessions: tuple[int, ...]) -> None:
         """Record that `sessions` exist, and discard buffered messages of earlier sessions."""
         newest = tuple(map(max, self.heard, sessions))
         old = [key for key in self.early if newest[key[0]] != self.heard[key[0]]]
@@ -225,7 +225,7 @@ class Receiver(Node[P]):
         """Continue in `sessions` with the messages after `delivered`. All earlier messages have a
         `place` of at most `floor`.
         """
-        self.hear(sessions)
+        self.note_sessions(sessions)
         self.joined, self.delivered, self.floor = sessions, delivered, floor
 
     @invariant

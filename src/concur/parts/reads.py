@@ -10,8 +10,8 @@ is ReadIndex (Ongaro's dissertation, section 6.4). One round serves all reads th
 was sent.
 
 The protocol implements `read_index`, `executed_index`, `send_round` and `is_read_quorum`, and
-argues their safety. It calls `hear_round` for each acknowledgement, `serve_reads` after executing
-entries, `renew_reads` on becoming leader and `refuse_reads` on stepping down.
+argues their safety. It calls `record_round_ack` for each acknowledgement, `serve_reads` after executing
+entries, `renew_reads` on becoming leader and `reject_reads` on stepping down.
 """
 
 from operator import itemgetter
@@ -88,7 +88,7 @@ class QuorumReads(Batching[B]):
             self.confirmed = self.round
             self.serve_reads()
 
-    def hear_round(self, source: str, round: int) -> None:
+    def record_round_ack(self, source: str, round: int) -> None:
         """Record that `source` acknowledged this leader's heartbeat `round`."""
         if round <= self.acked.get(source, 0):
             return
@@ -112,7 +112,7 @@ class QuorumReads(Batching[B]):
     def read(self, source: str, m: Read) -> None:
         if not self.leads():
             self.send(source, NotLeader(m.session, m.seq, self.leader))
-        elif self.has_space(source, m, len(self.reads)):
+        elif self.reserve_space(source, m, len(self.reads)):
             leased = self.holds_lease()
             round = self.confirmed if leased else self.round + 1
             pending = PendingRead(source, m.session, m.seq, m.body, round, self.read_index())
@@ -153,7 +153,7 @@ class QuorumReads(Batching[B]):
             msgspec.structs.replace(read, round=self.round + 1, index=index) for read in self.reads
         )
 
-    def refuse_reads(self) -> None:
+    def reject_reads(self) -> None:
         """On stepping down, reply `NotLeader` to all pending reads."""
         for read in self.reads:
             self.send(read.client, NotLeader(read.session, read.seq, self.leader))

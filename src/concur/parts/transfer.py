@@ -36,12 +36,12 @@ SNAPSHOT_BYTES_MAX = (1 << 32) - 1
 accepted.
 """
 
-UNASKED_MAX = 64
+IDLE_SAVES_MAX = 64
 """The cached encoding of a snapshot is dropped after this many newer snapshots are saved without a
 request for a chunk. Counting saves avoids reading the clock.
 """
 
-SILENT_MAX = 2
+TIMEOUTS_MAX = 2
 """Chunk requests that are repeated to an unresponsive source before another one is tried."""
 
 
@@ -75,7 +75,7 @@ class Outgoing(msgspec.Struct, frozen=True, array_like=True):
     """A snapshot encoded for sending.
 
     `total` is 0 if it is too large to send, and `data` is empty if the driver supplies the bytes.
-    `unasked` counts the snapshots saved since the last request for this one.
+    `idle_saves` counts the snapshots saved since the last request for this one.
     """
 
     index: int
@@ -83,7 +83,7 @@ class Outgoing(msgspec.Struct, frozen=True, array_like=True):
     total: int
     digest: bytes
     data: bytes = b""
-    unasked: int = 0
+    idle_saves: int = 0
 
 
 def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
@@ -106,7 +106,7 @@ def decode_snapshot(data: bytes, machine: Any) -> Snapshot:
 class Incoming(msgspec.Struct, frozen=True, array_like=True):
     """A transfer in progress: the snapshot (`total` is 0 until known) and the chunks received.
 
-    `silent` counts the unanswered requests to `source`, and `sources` the replicas tried.
+    `timeouts` counts the unanswered requests to `source`, and `sources` the replicas tried.
     """
 
     source: str
@@ -116,10 +116,10 @@ class Incoming(msgspec.Struct, frozen=True, array_like=True):
     digest: bytes = b""
     parts: tuple[bytes, ...] = ()
     offset: int = 0
-    silent: int = 0
+    timeouts: int = 0
     sources: int = 1
 
-    def same(self, m: SnapshotChunk) -> bool:
+    def matches(self, m: SnapshotChunk) -> bool:
         return (self.index, self.mark, self.total, self.digest) == (
             m.index, m.mark, m.total, m.digest,
         )  # fmt: skip
@@ -129,7 +129,7 @@ class Snapshots(Node[L]):
     """A replica that takes, sends and installs snapshots.
 
     The protocol implements `is_ahead`, `take_over` and `cut_log`, and overrides `executed_mark`. It
-    calls `take_snapshot` when `is_time` returns True, and `fetch_snapshot` when it needs entries
+    calls `take_snapshot` when `snapshot_due` returns True, and `fetch_snapshot` when it needs entries
     that were compacted. If its membership can change, it also overrides `membership` and
     `check_snapshot`.
 
@@ -187,7 +187,7 @@ class Snapshots(Node[L]):
 
     # --- taking snapshots -------------------------------------------------------------------------
 
-    def is_time(self, index: int, before: int, size: int) -> bool:
+    def snapshot_due(self, index: int, before: int, size: int) -> bool:
         """Account for `size` bytes of commands at log position `index`, and return whether a
         snapshot is due. `before` is the number of commands executed before them.
 
@@ -211,7 +211,7 @@ class Snapshots(Node[L]):
         """
         return not self.saving or self.uncut_bytes < self.params.log_bytes_max
 
-    def kept(self, entries_max: int, newest_first: Iterable[tuple[Command, ...]]) -> int:
+    def entries_to_keep(self, entries_max: int, newest_first: Iterable[tuple[Command, ...]]) -> int:
         """Return how many of the entries covered by a snapshot to keep for lagging replicas: at
         most `entries_max` entries and `log_bytes_max` bytes.
         """
@@ -225,7 +225,7 @@ class Snapshots(Node[L]):
         return count
 
     @on(TakeSnapshot)
-    def take_snapshot_now(self, source: str, m: TakeSnapshot) -> None:
+    def handle_take_snapshot(self, source: str, m: TakeSnapshot) -> None:
         """Take a snapshot on request.
 
         Other replicas have none at this position. The only cost is that a transfer which switches
@@ -265,8 +265,8 @@ class Snapshots(Node[L]):
                 break
         out = self.outgoing
         if out is not None:  # the cached encoding can be as large as the whole state
-            newer = msgspec.structs.replace(out, unasked=out.unasked + 1)
-            self.outgoing = newer if newer.unasked <= UNASKED_MAX else None
+            newer = msgspec.structs.replace(out, idle_saves=out.idle_saves + 1)
+            self.outgoing = newer if newer.idle_saves <= IDLE_SAVES_MAX else None
         if self.postponed is not None and not self.saving:
             self._save(self.postponed)
 
@@ -292,8 +292,8 @@ class Snapshots(Node[L]):
                 out = self.outgoing = self._begin_sending(saved)
             if (out.index, out.mark) != (m.index, m.mark):
                 offset = 0  # the requested snapshot is gone: start on the current one
-        if out.unasked:
-            self.outgoing = msgspec.structs.replace(out, unasked=0)
+        if out.idle_saves:
+            self.outgoing = msgspec.structs.replace(out, idle_saves=0)
         if not 0 <= offset < out.total:
             return
         size = self.params.chunk_bytes_max
@@ -332,7 +332,7 @@ class Snapshots(Node[L]):
         """Ask `source` for its newest snapshot, unless a transfer from a live source is active."""
         if self.incoming is None:
             self.incoming = Incoming(source)
-            self._ask()
+            self._request_chunk()
         else:
             self._prefer(source)
 
@@ -342,21 +342,21 @@ class Snapshots(Node[L]):
         The next replica in turn may be down or have no snapshot, and each costs several timeouts.
         """
         incoming = self.incoming
-        if incoming is not None and incoming.source != source and incoming.silent >= SILENT_MAX:
-            self.incoming = msgspec.structs.replace(incoming, source=source, silent=0)
-            self._ask()
+        if incoming is not None and incoming.source != source and incoming.timeouts >= TIMEOUTS_MAX:
+            self.incoming = msgspec.structs.replace(incoming, source=source, timeouts=0)
+            self._request_chunk()
 
-    def _ask(self) -> None:
+    def _request_chunk(self) -> None:
         incoming = self.incoming
         assert incoming is not None
         self.send(incoming.source, FetchSnapshot(incoming.index, incoming.mark, incoming.offset))
         # A source must get a whole round trip before it is replaced, however short `retry_s` is:
         # its answer is ignored afterwards, so the transfer would never end.
-        wait_s = max(self.params.retry_s, self.round_trip_max_s() / (SILENT_MAX + 1))
+        wait_s = max(self.params.retry_s, self.round_trip_max_s() / (TIMEOUTS_MAX + 1))
         self.set_timer("transfer", seconds(wait_s))
 
     @on(Timer("transfer"))
-    def transfer_stalled(self) -> None:
+    def on_transfer_timeout(self) -> None:
         """Repeat the request. After several timeouts, try another replica, which may hold the same
         snapshot.
         """
@@ -368,21 +368,24 @@ class Snapshots(Node[L]):
         if gone or not others or incoming.sources > len(others):
             self.incoming = None
             return
-        if incoming.silent < SILENT_MAX:
-            self.incoming = msgspec.structs.replace(incoming, silent=incoming.silent + 1)
+        if incoming.timeouts < TIMEOUTS_MAX:
+            self.incoming = msgspec.structs.replace(incoming, timeouts=incoming.timeouts + 1)
         else:
-            self._turn_to_another(incoming)
-        self._ask()
+            self._switch_source(incoming)
+        self._request_chunk()
 
-    def _turn_to_another(self, incoming: Incoming) -> None:
+    def _switch_source(self, incoming: Incoming) -> None:
         others = self.snapshot_sources()
         at = others.index(incoming.source) if incoming.source in others else -1
         self.incoming = msgspec.structs.replace(
-            incoming, source=others[(at + 1) % len(others)], silent=0, sources=incoming.sources + 1
+            incoming,
+            source=others[(at + 1) % len(others)],
+            timeouts=0,
+            sources=incoming.sources + 1,
         )
 
     @on(SnapshotChunk)
-    def take_chunk(self, source: str, m: SnapshotChunk) -> None:
+    def handle_snapshot_chunk(self, source: str, m: SnapshotChunk) -> None:
         if m.total > SNAPSHOT_BYTES_MAX and source in self.config.universe:
             self.observe("snapshot_refused", m.index, source)
         if not 0 < m.total <= SNAPSHOT_BYTES_MAX or not m.data or m.offset < 0:
@@ -395,19 +398,19 @@ class Snapshots(Node[L]):
         elif incoming.source != source:
             self._prefer(source)
             return
-        if not incoming.same(m):  # a different snapshot: restart from its first chunk
+        if not incoming.matches(m):  # a different snapshot: restart from its first chunk
             incoming = Incoming(
                 source, m.index, m.mark, m.total, m.digest, sources=incoming.sources
             )
         if m.offset == incoming.offset and m.offset + len(m.data) <= m.total:
             incoming = msgspec.structs.replace(
-                incoming, parts=(*incoming.parts, m.data), offset=m.offset + len(m.data), silent=0
+                incoming, parts=(*incoming.parts, m.data), offset=m.offset + len(m.data), timeouts=0
             )
         elif incoming is self.incoming:
             return  # duplicated or late; the next chunk is already requested
         self.incoming = incoming
         if incoming.offset < incoming.total:
-            self._ask()
+            self._request_chunk()
         else:
             self._finish_transfer(incoming)
 
@@ -428,8 +431,8 @@ class Snapshots(Node[L]):
         except Exception:  # the machine is user code and may raise anything on bad bytes
             self.observe("snapshot_refused", incoming.index, incoming.source)
             self.incoming = Incoming(incoming.source, sources=incoming.sources)
-            self._turn_to_another(self.incoming)
-            self._ask()
+            self._switch_source(self.incoming)
+            self._request_chunk()
             return
         self.incoming = None
         self.cancel_timer("transfer")

@@ -169,9 +169,9 @@ class HydraReplica(Replica):
         self.quiet = (Quiet(),) * len(self.config.role("sequencer"))
         super().start(event)
 
-    def hear(self, sessions: tuple[int, ...]) -> None:
+    def note_sessions(self, sessions: tuple[int, ...]) -> None:
         before = self.heard
-        super().hear(sessions)
+        super().note_sessions(sessions)
         if len(before) == len(self.quiet):
             self.quiet = tuple(
                 known if old == new else Quiet()
@@ -184,17 +184,17 @@ class HydraReplica(Replica):
             newest = Quiet(max(number, known.number), max(clock, known.clock))
             self.quiet = (*self.quiet[:at], newest, *self.quiet[at + 1 :])
 
-    def take(self, m: Stamped) -> None:
+    def process_stamped(self, m: Stamped) -> None:
         at, session = m.sequencer, m.session
         if session < self.heard[at]:
             self.refuse_session(at)
             return
         if session > self.heard[at]:
-            self.hear((*self.heard[:at], session, *self.heard[at + 1 :]))
+            self.note_sessions((*self.heard[:at], session, *self.heard[at + 1 :]))
         if len(m.place) > 3:  # from a log of a view that put it off (`settled`); this one may not
             m = msgspec.structs.replace(m, place=(m.place[-1], *m.place[1:3]))
         self.note(at, m.number, m.place[0])
-        super().take(m)
+        super().process_stamped(m)
         self.watch()
 
     @on(Flush, paper="flush messages")
@@ -206,13 +206,13 @@ class HydraReplica(Replica):
             self.refuse_session(at)
             return
         if m.session > self.heard[at]:
-            self.hear((*self.heard[:at], m.session, *self.heard[at + 1 :]))
+            self.note_sessions((*self.heard[:at], m.session, *self.heard[at + 1 :]))
         self.note(at, m.number, m.clock)
         if self.heard != self.joined:
             self.session_terminated()
         elif self.may_take():
             self.drain()
-            if self.misses():
+            if self.has_gap():
                 self.is_dropped()
             self.watch()
 
@@ -246,11 +246,11 @@ class HydraReplica(Replica):
                     return first, at
         return first, -1
 
-    def following(self) -> Stamped | None:
+    def next_buffered(self) -> Stamped | None:
         first, earlier = self.waits_for()
         return first if earlier < 0 else None
 
-    def misses(self) -> bool:
+    def has_gap(self) -> bool:
         return any(
             session % 2 == 0
             and self.quiet[at].number > self.delivered[at]
@@ -258,7 +258,7 @@ class HydraReplica(Replica):
             for at, session in enumerate(self.joined)
         )
 
-    def lacking(self) -> tuple[Stamped, ...]:
+    def no_ops_for_gap(self) -> tuple[Stamped, ...]:
         """Of one sequencer; their place is right behind what is logged."""
         if self.heard != self.joined:
             return ()
@@ -380,7 +380,7 @@ class HydraReplica(Replica):
         asked = blocked.asked if same else 0
         if 2 * asked * self._hydra.flush_s >= self._hydra.silence_s and self.joined == self.heard:
             self.observe("sequencer_left_out", at)
-            self.hear((*self.heard[:at], self.heard[at] + 1, *self.heard[at + 1 :]))
+            self.note_sessions((*self.heard[:at], self.heard[at] + 1, *self.heard[at + 1 :]))
             self.session_terminated()
             return
         self.send(self.config.role("sequencer")[at], KeepUp(first.place[0]))

@@ -121,14 +121,14 @@ class Switch(Sequencer["MRTOM"]):
 class MRTOMReplica(Replica):
     """A replica of NOPaxos that replies again to what it gets again: its reply may be lost."""
 
-    def take(self, m: Stamped) -> None:
+    def process_stamped(self, m: Stamped) -> None:
         at = m.sequencer
         if m.session == self.joined[at] and m.number <= self.delivered[at] and self.may_take():
             slot = self.log.last_index - self.delivered[at] + m.number
             if slot in self.log and self.log[slot] == m:
                 self.reply_again(slot, m)
         else:
-            super().take(m)
+            super().process_stamped(m)
 
     def reply_again(self, slot: int, m: Stamped) -> None:
         if not self.leads():

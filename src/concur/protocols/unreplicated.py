@@ -61,7 +61,7 @@ class Server(Snapshots["Unreplicated"]):
     def learn(self, command: Command) -> bytes | None:
         result = self.execute(command)
         self.decide(self.executed, command)
-        if self.is_time(self.executed, self.executed - 1, command.weight):
+        if self.snapshot_due(self.executed, self.executed - 1, command.weight):
             self.take_snapshot((0, ""))
         return result
 

@@ -243,7 +243,7 @@ def test_members_that_are_so_already_are_confirmed_by_a_round() -> None:
     assert not table.find(Done)
     table.ring("r1", "heartbeat")
     table.settle(cut=lambda source, to: to == "o1")
-    assert state(table, "r1").pledges == ()
+    assert state(table, "r1").pending_orders == ()
     table.run(3)
     assert state(table, "r1").epoch == 0
 

@@ -165,7 +165,7 @@ class JITClient(Client["JITPaxos"]):
             took = self.uptime - known.since
             self.usual_ns = took if not self.usual_ns else (7 * self.usual_ns + took) // 8
             self.wary = 0
-            self.take_answer(source, Reply(m.session, m.seq, known.result))
+            self.handle_reply(source, Reply(m.session, m.seq, known.result))
             self.leader = quorum[0]
 
     def learn_time(self, known: Try, clock: int) -> None:

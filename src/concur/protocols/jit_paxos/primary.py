@@ -142,7 +142,7 @@ class Primary(Backup):
             super().admit(source, m)
         else:
             if index not in self.waiting:
-                self.under_way_bytes += m.command.weight
+                self.in_flight_bytes += m.command.weight
             self.waiting = self.waiting.put(index, (source,))
             self.hurry = True
 

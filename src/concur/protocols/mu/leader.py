@@ -100,8 +100,8 @@ class Leader(Candidate):
         # Who has not given its permission yet need not take it from others any more.
         silent = tuple([m for r, m in self.memories.items() if r not in self.granted])
         self.broadcast(silent, WriteCell(UNANSWERED, ask_cell(self.id), encode(0)))
-        self.send_elsewhere()
-        self.refuse_reads()
+        self.redirect_queued()
+        self.reject_reads()
         self.rest()
 
     # --- the accept phase ------------------------------------------------------------------------
@@ -160,7 +160,7 @@ class Leader(Candidate):
             else:
                 self.heard = self.heard.add(replica)
                 if m.op < CLAIM:
-                    self.hear_round(replica, CLAIM - m.op)
+                    self.record_round_ack(replica, CLAIM - m.op)
                 else:
                     self.count_holder(replica, m.op)
 

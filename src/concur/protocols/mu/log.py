@@ -124,7 +124,7 @@ class Replayer(Execution["Mu"]):
         """Keep some of what the snapshot covers, for those that lag a little."""
         last = min(snapshot.mark[0], self.committed)
         covered = (self.log[slot] for slot in range(last, self.log.base.index, -1))
-        upto = last - self.kept(self.params.lag_max, covered)
+        upto = last - self.entries_to_keep(self.params.lag_max, covered)
         if upto > self.log.base.index:
             self.log = self.log.compact(upto, (upto, ""))
             self.observe("log_cut", upto)

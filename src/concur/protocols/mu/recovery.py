@@ -60,9 +60,9 @@ class Replica(Leader):
         first = event.kind == "new" and self.id == self.config.members[0]
         self.set_timer("look", 0 if first else seconds(self.params.look_s[-1]))
         if event.kind != "new":
-            self.lose_memory()
+            self.mark_state_lost()
 
-    def lose_memory(self) -> None:
+    def mark_state_lost(self) -> None:
         self.recovering = True
         self.observe("recovering", self.born)
         self.set_timer("rejoin", seconds(self.params.look_s[0]))  # connections come first
@@ -70,7 +70,7 @@ class Replica(Leader):
     # --- the replica without a memory ------------------------------------------------------------
 
     @on(Timer("rejoin"))
-    def ask_to_rejoin(self) -> None:
+    def request_rejoin(self) -> None:
         if self.recovering:
             others = tuple(r for r in self.config.members if r != self.id)
             self.broadcast(others, Rejoin(self.born))

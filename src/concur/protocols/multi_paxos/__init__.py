@@ -57,7 +57,7 @@ from typing import ClassVar
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.errors import BadInput
 from concur.node import Node
-from concur.parts.client import Client, told_apart
+from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.parameters import BatchedProtocol
 from concur.protocols.multi_paxos.recovery import Replica
 from concur.quorums import QuorumSystem, flexible
@@ -142,7 +142,7 @@ class MultiPaxos(BatchedProtocol):
         members = world.config.members
         if any(world.rings("transfer", member) for member in members):
             return (world.config.role("client"),)
-        apart = told_apart(world)
+        apart = asymmetric_replicas(world)
         passive = (m for m in members if m not in apart and not world.rings("election", m))
         return tuple(passive), world.config.role("client")
 

@@ -4,7 +4,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from concur.node import durable, invariant, on
-from concur.parts.execution import Slices
+from concur.parts.execution import SlicedExecution
 from concur.protocols.multi_paxos.messages import (
     NO_BALLOT,
     Accept,
@@ -34,7 +34,7 @@ MESSAGE_BYTES_MAX = 1 << 20
 """Bytes of commands after which one of them ends."""
 
 
-class Acceptor(Slices["MultiPaxos"]):
+class Acceptor(SlicedExecution["MultiPaxos"]):
     """What an acceptor remembers, and the two questions that it answers."""
 
     # Must survive a crash: whoever counted a promise or a vote relies on it for ever.
@@ -66,7 +66,7 @@ class Acceptor(Slices["MultiPaxos"]):
             self.send(source, Nack(self.promised))
             return
         self.promised = m.ballot
-        self.note_rebirths(m.reborn)
+        self.merge_crash_vector(m.reborn)
         self.step_aside(m.ballot)
         # In parts, if there is much. The votes below m.ballot cannot change between two parts, for
         # the promise is given before the first: parts add up to one honest answer.
@@ -144,7 +144,7 @@ class Acceptor(Slices["MultiPaxos"]):
     def hear(self, ballot: Ballot, committed: int) -> None:
         raise NotImplementedError
 
-    def note_rebirths(self, reborn: Map[str, int]) -> None:
+    def merge_crash_vector(self, reborn: Map[str, int]) -> None:
         raise NotImplementedError
 
     @invariant

@@ -61,7 +61,7 @@ class Learner(Acceptor):
         the slot is asked for instead. Votes up to `reached` may come to be of later ballots, which
         can only be for the same value.
         """
-        last = self.reached
+        last = self.commit_index
         while last < committed:
             vote = self.votes.get(last + 1)
             if vote is None or not (vote.ballot == ballot or vote.chosen):
@@ -83,8 +83,8 @@ class Learner(Acceptor):
         self.execute_batch(value, self.who_asked(slot))
         return self.end_batch(value)
 
-    def has_executed(self) -> None:
-        if self.catching_up and not self.behind:
+    def on_slice_executed(self) -> None:
+        if self.catching_up and not self.execute_target:
             self.catch_up()
         self.progressed()
 
@@ -93,11 +93,11 @@ class Learner(Acceptor):
     @on(Timer("catch-up"))
     def catch_up(self) -> None:
         """Ask the leader for what is missing, again and again while something is."""
-        if self.reached >= self.known or self.phase != FOLLOWING:
+        if self.commit_index >= self.known or self.phase != FOLLOWING:
             self.catching_up = False
             return
         source = self.leader if self.leader in self.others else self.choose(self.others)
-        self.send(source, LearnRequest(self.reached + 1))
+        self.send(source, LearnRequest(self.commit_index + 1))
         self.set_timer("catch-up", seconds(self.params.resend_s))
 
     @on(LearnRequest)
@@ -121,7 +121,7 @@ class Learner(Acceptor):
 
     @on(Learn, paper="PMS 2.3")
     def learn(self, source: str, m: Learn) -> None:
-        first = self.reached + 1
+        first = self.commit_index + 1
         skip = first - m.slot
         if self.phase != FOLLOWING or source not in self.config.members:
             return  # a leader learns from nobody: `hear` relies on it
@@ -140,7 +140,7 @@ class Learner(Acceptor):
         self.observe("caught_up", len(values))
         if last < self.known:
             self.catching_up = True
-            if not self.behind:  # else more is asked for when this is executed
+            if not self.execute_target:  # else more is asked for when this is executed
                 self.send(source, LearnRequest(last + 1))
             self.set_timer("catch-up", seconds(self.params.resend_s))
         self.progressed()
@@ -167,7 +167,7 @@ class Learner(Acceptor):
         """Forget votes that the saved snapshot covers, but for some that laggards may ask for."""
         last = snapshot.mark[0]
         covered = (self.votes[slot].value for slot in range(last, self.compacted, -1))
-        upto = last - self.kept(self.params.lag_max, covered)
+        upto = last - self.entries_to_keep(self.params.lag_max, covered)
         self.votes = self.votes.without([slot for slot in self.votes if slot <= upto])
         self.compacted = max(self.compacted, upto)
         self.observe("log_cut", upto)

@@ -110,7 +110,7 @@ class Proposer(Learner):
         self.failures += 1
         self.phase, self.leader = CAMPAIGNING, ""
         self.ballot = self.next_ballot()
-        self.asked_from = self.reached + 1
+        self.asked_from = self.commit_index + 1
         self.vouched = self.reborn
         self.promises, self.inherited = Map(), Map()
         self.observe("campaign", self.ballot)
@@ -139,8 +139,8 @@ class Proposer(Learner):
     def count_promise(self, source: str, m: Promise) -> None:
         if source not in self.config.members:
             return
-        self.note_rebirths(m.reborn)
-        self.note_rebirths(Map({source: m.born}))
+        self.merge_crash_vector(m.reborn)
+        self.merge_crash_vector(Map({source: m.born}))
         if m.ballot != self.ballot or self.phase == FOLLOWING:
             return
         if any(born > m.reborn.get(replica, 0) for replica, born in self.vouched.items()):
@@ -183,8 +183,8 @@ class Proposer(Learner):
         self.cancel_timer("prepare")
         self.observe("leader", self.ballot)
         slots = self.inherited.keys()
-        self.top = max(slots[-1] if slots else 0, self.reached)
-        self.next_slot = self.reached + 1
+        self.top = max(slots[-1] if slots else 0, self.commit_index)
+        self.next_slot = self.commit_index + 1
         self.proposals = Map()
         self.resend_mark = 0
         # Whoever promised is alive.
@@ -218,8 +218,8 @@ class Proposer(Learner):
         self.promises, self.inherited, self.asked_from = Map(), Map(), 0
         self.leader = self.following[1] if self.following > self.ballot else ""
         self.cancel_timer("prepare")
-        self.send_elsewhere()
-        self.refuse_reads()
+        self.redirect_queued()
+        self.reject_reads()
         self.wait_for_leader()
 
     def _stop_leading(self) -> None:
@@ -228,7 +228,7 @@ class Proposer(Learner):
         for proposal in self.proposals.values():
             for client, command in zip(proposal.clients, proposal.value, strict=False):
                 self.send(client, NotLeader(command.session, command.seq, ""))
-        self.proposals, self.under_way_bytes = Map(), 0
+        self.proposals, self.in_flight_bytes = Map(), 0
         # Nothing is left of how it led: equal situations are equal states.
         self.top, self.next_slot, self.heard, self.heard_before = 0, 1, Set(), Set()
 
@@ -288,13 +288,13 @@ class Proposer(Learner):
         self.proposals = self.proposals.put(
             m.slot, Proposal(proposal.value, proposal.clients, acks, chosen)
         )
-        if chosen and m.slot == self.reached + 1:
+        if chosen and m.slot == self.commit_index + 1:
             self.advance()
-            self.has_executed()
+            self.on_slice_executed()
 
     def advance(self) -> None:
         """Execute what is chosen, up to the first slot that is not."""
-        last = self.reached
+        last = self.commit_index
         while (proposal := self.proposals.get(last + 1)) and proposal.chosen:
             last += 1
         if last > self.known:
@@ -309,9 +309,9 @@ class Proposer(Learner):
         self.proposals = self.proposals.remove(slot)
         return proposal.clients
 
-    def has_executed(self) -> None:
+    def on_slice_executed(self) -> None:
         if self.phase != LEADING:
-            super().has_executed()
+            super().on_slice_executed()
             return
         if self.next_slot <= self.top:
             self.propose_inherited()
@@ -347,7 +347,7 @@ class Proposer(Learner):
         if m.ballot != self.ballot or self.phase != LEADING or source not in self.config.members:
             return
         self.heard = self.heard.add(source)
-        self.hear_round(source, m.round)
+        self.record_round_ack(source, m.round)
 
     @on(Timer("quorum"))
     def check_quorum(self) -> None:

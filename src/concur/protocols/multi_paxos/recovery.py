@@ -82,16 +82,16 @@ class Replica(Proposer):
             self.born = 0
         elif event.kind == "wiped" or self.born == UNBORN:
             # A restart that finds nothing written may follow a wipe whose first record was lost.
-            self.lose_memory(event.incarnation)
+            self.mark_state_lost(event.incarnation)
         if self.recovering:
             self.observe("recovering", self.born)
-            self.ask_to_rejoin()
+            self.request_rejoin()
         elif event.kind == "new" and self.id == self.config.members[0]:
             self.set_timer("election", 0)  # somebody has to be the first
         else:
             self.wait_for_leader()
 
-    def lose_memory(self, incarnation: int) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         """From here on this is another acceptor, which must be welcomed before it votes."""
         self.born = incarnation
         self.recovering = True
@@ -99,7 +99,7 @@ class Replica(Proposer):
     # --- the wiped replica -----------------------------------------------------------------------
 
     @on(Timer("rejoin"))
-    def ask_to_rejoin(self) -> None:
+    def request_rejoin(self) -> None:
         if self.recovering:
             self.broadcast(self.others, Rejoin(self.born))
             self.set_timer("rejoin", seconds(self.params.resend_s))
@@ -107,7 +107,7 @@ class Replica(Proposer):
     @on(Welcome)
     def be_welcomed(self, source: str, m: Welcome) -> None:
         if self.recovering and m.born == self.born and source in self.config.members:
-            self.note_rebirths(m.reborn)
+            self.merge_crash_vector(m.reborn)
             if m.ballot > self.welcome:
                 self.welcome, self.welcome_slot = m.ballot, m.slot
             self.known = max(self.known, m.slot)
@@ -130,7 +130,7 @@ class Replica(Proposer):
 
     # --- everybody else --------------------------------------------------------------------------
 
-    def note_rebirths(self, reborn: Map[str, int]) -> None:
+    def merge_crash_vector(self, reborn: Map[str, int]) -> None:
         for replica, born in reborn.items() if len(reborn) else ():
             if born > self.reborn.get(replica, 0):
                 self.reborn = self.reborn.put(replica, born)
@@ -139,7 +139,7 @@ class Replica(Proposer):
     def readmit(self, source: str, m: Rejoin) -> None:
         if source not in self.config.members or self.recovering:
             return
-        self.note_rebirths(Map({source: m.born}))
+        self.merge_crash_vector(Map({source: m.born}))
         if self.phase != LEADING or self.reborn.get(source, 0) != m.born:
             return
         n, quorums = len(self.config.members), self.quorums

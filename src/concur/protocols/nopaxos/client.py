@@ -32,9 +32,9 @@ class NOPaxosClient(Client["NOPaxos"]):
         self.replies = self.replies.put(key, replies)
         said = committed(replies, m, members)
         if said is not None:
-            self.take_answer(source, Reply(*key, said.result))
+            self.handle_reply(source, Reply(*key, said.result))
 
-    def hold_back(self, source: str, m: Overloaded) -> None:
+    def handle_overloaded(self, source: str, m: Overloaded) -> None:
         """The leader says so, who was not asked directly."""
         operation = self._find(m.session, m.seq)
         if operation is not None:

@@ -92,7 +92,7 @@ class Normal(State):
 
     def is_missing(self) -> bool:
         return self.status == NORMAL and bool(
-            self.misses() or self.gap or self.sync or self.log.last_index < self.wanted
+            self.has_gap() or self.gap or self.sync or self.log.last_index < self.wanted
         )
 
     @on(Timer("drop"), paper="DROP-NOTIFICATION")
@@ -117,7 +117,7 @@ class Normal(State):
         elif self.gap is not None:
             self.broadcast(self.others, self.gap)
         elif self.has_room():
-            no_ops = self.lacking()
+            no_ops = self.no_ops_for_gap()
             if self.asked > 1 and no_ops:
                 self.agree_on_gap(no_ops)
             else:
@@ -162,7 +162,7 @@ class Normal(State):
         elif self.leads():
             for entry in m.entries:  # as if it came from the sequencer: it is the same message
                 if entry.client:
-                    self.take(entry)
+                    self.process_stamped(entry)
         elif source == self.leader_of(self.view) and m.after >= self.log.base.index:
             self.adopt(m.after, m.entries)
 

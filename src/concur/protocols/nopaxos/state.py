@@ -17,7 +17,7 @@ from concur.effects import Snapshot
 from concur.logs import Base, Log, Mark
 from concur.node import invariant
 from concur.parts.client import Overloaded
-from concur.parts.incarnations import Memories
+from concur.parts.incarnations import Incarnations
 from concur.parts.ordered import Receiver, Stamped
 from concur.parts.transfer import Snapshots
 from concur.protocols.nopaxos.messages import RequestReply, StartView, View
@@ -32,7 +32,7 @@ UNSYNCED_BYTES_MAX = 1 << 25
 """Bytes of commands behind `synced`. They fit into one message, which a view change sends."""
 
 
-class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Memories["NOPaxos"]):
+class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]):
     """The replica's state in the paper, and those of its parts that only grow."""
 
     status: str = NORMAL
@@ -73,7 +73,7 @@ class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Memories["NOPaxos"]):
     def append(self, m: Stamped) -> None:
         """The next slot is filled: tell the client, and execute it at the leader."""
         self.log = self.log.append(m)
-        self.count(m)
+        self.mark_delivered(m)
         self.unsynced_bytes += m.command.weight
         self.reply(self.log.last_index, m, self.execute(m.command) if self.leads() else None)
 
@@ -108,7 +108,7 @@ class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Memories["NOPaxos"]):
         self.weigh()
         for slot, m in enumerate(entries, after + 1):
             if slot > after + len(here) or m != here[slot - after - 1]:
-                self.count(m)
+                self.mark_delivered(m)
                 if self.status == NORMAL:
                     self.reply(slot, m)
 
@@ -132,7 +132,7 @@ class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Memories["NOPaxos"]):
             command = self.log[self.synced].command
             self.execute(command)
             self.decide(self.synced, command)
-            if self.is_time(self.synced, before, command.weight):
+            if self.snapshot_due(self.synced, before, command.weight):
                 self.take_snapshot(self.mark(self.synced))
         self.weigh()
 
@@ -177,7 +177,7 @@ class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Memories["NOPaxos"]):
         """Keep some of what it covers, for those that lag a little."""
         last = min(snapshot.index, self.synced)
         covered = ((self.log[at].command,) for at in range(last, self.log.base.index, -1))
-        upto = last - self.kept(self.params.lag_max, covered)
+        upto = last - self.entries_to_keep(self.params.lag_max, covered)
         if upto > self.log.base.index:
             self.log = self.log.compact(upto, self.mark(upto))
 

@@ -78,7 +78,7 @@ class ViewChanges(Normal):
         self.roll_back()
         self.forget_view()
         self.status, self.view = VIEW_CHANGE, view
-        self.hear(view.sessions)
+        self.note_sessions(view.sessions)
         self.candidates, self.arriving = Map(), None
         self.failures += 1
         self.observe("campaign", view)
@@ -137,7 +137,7 @@ class ViewChanges(Normal):
     def count_vote(self, source: str, m: ViewChange) -> None:
         if source not in self.config.members or self.status == RECOVERING:
             return
-        self.note_rebirths(m.reborn.put(source, m.born))
+        self.merge_crash_vector(m.reborn.put(source, m.born))
         self.meet(source, m.view)
         if self.view != m.view or self.leader_of(m.view) != self.id:
             return
@@ -148,7 +148,9 @@ class ViewChanges(Normal):
             self.choose_log()
 
     def choose_log(self) -> None:
-        counted = {r: c for r, c in self.candidates.items() if self.counts(r, c.born)}
+        counted = {
+            r: c for r, c in self.candidates.items() if self.is_latest_incarnation(r, c.born)
+        }
         if self.id not in counted or not self.is_quorum(tuple(counted)):
             return
         newest = max(c.last_normal for c in counted.values())
@@ -222,7 +224,7 @@ class ViewChanges(Normal):
         self.agreed = self.log.last_index
         for entry in own:  # what else this replica has got, it need not get again
             if entry.client:
-                self.take(entry)
+                self.process_stamped(entry)
         if self.leads():
             self.broadcast(self.others, m)
             self.synchronize()

@@ -105,7 +105,7 @@ from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.node import Node
-from concur.parts.client import Client, told_apart
+from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
 from concur.parts.parameters import BatchedProtocol
 from concur.protocols.raft.recovery import Replica
@@ -192,7 +192,7 @@ class Raft(BatchedProtocol):
         members = world.config.members
         if world.orders or any(world.rings("transfer", member) for member in members):
             return (clients,)
-        apart = told_apart(world)
+        apart = asymmetric_replicas(world)
         return tuple(member for member in members if member not in apart), clients
 
     def tells_time(self, role: Role, world: Circumstances) -> bool:

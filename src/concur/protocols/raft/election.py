@@ -73,7 +73,7 @@ class Elector(Logged):
         assert term > self.term
         self.term, self.voted_for = term, ""
         self.leader = ""
-        committed = max(self.committed, self.behind)
+        committed = max(self.committed, self.execute_target)
         self.matched = self.log.base.index if self.installing else committed
         self.forget_early()
 

@@ -9,7 +9,7 @@ from concur.logs import Base, Log, Mark
 from concur.messages import Count, decode, encode
 from concur.node import durable, invariant
 from concur.parts.client import NotLeader
-from concur.parts.execution import Slices
+from concur.parts.execution import SlicedExecution
 from concur.protocols.raft.messages import Configuration, Entry, Name
 from concur.values import Map
 
@@ -26,7 +26,7 @@ EMPTY_MAX = 1024
 nothing is committed any more, and what is not committed cannot be cut."""
 
 
-class Logged(Slices["Raft"]):
+class Logged(SlicedExecution["Raft"]):
     """A log, and the machine that executes it."""
 
     # Figure 2, persistent state. A step's changes are one record, so `term` and `voted_for`, or a
@@ -85,7 +85,9 @@ class Logged(Slices["Raft"]):
 
     def cut_suffix(self, last: int) -> None:
         """Forget entries after `last`, and the configurations that were among them."""
-        assert last >= self.reached, f"what is committed, up to {self.reached}, was to be cut"
+        assert last >= self.commit_index, (
+            f"what is committed, up to {self.commit_index}, was to be cut"
+        )
         self.log = self.log.truncate(last)
         if self.configurations[-1][0] > last:
             self.observe("configuration_overwritten", self.configurations[-1][0])
@@ -118,8 +120,8 @@ class Logged(Slices["Raft"]):
             for client, command in zip(clients, self.log[index].commands, strict=True):
                 self.send(client, NotLeader(command.session, command.seq, self.leader))
         self.waiting = Map()
-        self.send_elsewhere()
-        self.refuse_reads()
+        self.redirect_queued()
+        self.reject_reads()
 
     # --- snapshots (section 7) -------------------------------------------------------------------
 
@@ -176,7 +178,7 @@ class Logged(Slices["Raft"]):
         log = self.log
         if self.holds(index, term):
             covered = (log[at].commands for at in range(index, log.base.index, -1))
-            last = index - self.kept(self.params.lag_max, covered)
+            last = index - self.entries_to_keep(self.params.lag_max, covered)
             if last > log.base.index:
                 self.log = log.compact(last, (self.term_at(last), ""))
                 self.observe("log_cut", last)

@@ -50,7 +50,7 @@ from concur.node import on, seconds
 from concur.parts.membership import (
     ChangeMembers,
     Done,
-    Pledges,
+    OrderReplies,
     Refused,
     TransferLeadership,
     from_operators,
@@ -101,7 +101,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True):
     number: int
 
 
-class Changer(Reader, Pledges["Raft"]):
+class Changer(Reader, OrderReplies["Raft"]):
     """A leader that changes members, and its place."""
 
     change: Change | None = None
@@ -264,7 +264,7 @@ class Changer(Reader, Pledges["Raft"]):
             self.change = None
             self.cancel_timer("change")
             if stays:
-                self.pledge(change.operator, change.number)
+                self.acknowledge_order(change.operator, change.number)
             else:  # it leaves with this, and has just seen it committed
                 self.send(change.operator, Done(change.number))
         if not stays:
@@ -327,7 +327,7 @@ class Changer(Reader, Pledges["Raft"]):
             self.refuse(source, m.number, "it does not lead")
         elif m.to == self.id:
             if self.committed >= self.first:
-                self.pledge(source, m.number)
+                self.acknowledge_order(source, m.number)
             else:
                 self.refuse(source, m.number, "it leads, but has committed nothing yet")
         elif name not in now.voters or self.progress_of(name) is None:

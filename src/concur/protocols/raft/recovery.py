@@ -65,7 +65,7 @@ class Replica(Changer):
         if event.kind == "new":
             self.born = 0
         elif event.kind == "wiped" or self.born == UNBORN:
-            self.lose_memory(event.incarnation)
+            self.mark_state_lost(event.incarnation)
         self.name = name_of(self.id, self.born)
         self.configurations = self.configurations_after(event.snapshot)
         if event.snapshot is not None:
@@ -77,13 +77,13 @@ class Replica(Changer):
             self.quiet_until = seconds(self.params.election_timeout_s[0])
         if self.recovering:
             self.observe("recovering", self.born)
-            self.ask_to_rejoin()
+            self.request_rejoin()
         elif event.kind == "new" and self.id == self.config.members[0]:
             self.set_timer("election", 0)  # somebody has to be the first
         else:
             self.wait_for_leader()
 
-    def lose_memory(self, incarnation: int) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         """From here on this is another server at the same address (mutant: the same one)."""
         self.born = incarnation
         self.recovering = True
@@ -91,7 +91,7 @@ class Replica(Changer):
     # --- the wiped server ------------------------------------------------------------------------
 
     @on(Timer("rejoin"))
-    def ask_to_rejoin(self) -> None:
+    def request_rejoin(self) -> None:
         if self.recovering:
             others = tuple(r for r in self.config.universe if r != self.id)
             self.broadcast(others, Rejoin(self.name))

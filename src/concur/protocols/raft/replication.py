@@ -268,7 +268,7 @@ class Replicator(Follower):
             self.meet_stranger(source, m.name)
             return
         if m.round:
-            self.hear_round(m.name, m.round)
+            self.record_round_ack(m.name, m.round)
         old = p
         p = self.advance(p, m.index) if m.success else self.retreat(p, m)
         if 0 < p.beat <= m.round and p.match < p.due and p.state != SNAPSHOT:
@@ -310,9 +310,9 @@ class Replicator(Follower):
         index = self.agreed()
         if index > self.committed and self.may_commit(index):
             self.execute_to(index)
-            self.has_executed()
+            self.on_slice_executed()
 
-    def has_executed(self) -> None:
+    def on_slice_executed(self) -> None:
         if self.role == LEADER:
             if self.reads:
                 self.serve_reads()

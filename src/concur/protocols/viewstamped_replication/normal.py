@@ -117,7 +117,7 @@ class Normal(StateTransfer):
         elif source in self.configuration.members:
             self.acknowledge(source, m.op_number)  # a PrepareOk may have been lost
             if self.leads() and m.epoch == self.epoch:  # not if that ended the epoch
-                self.hear_round(source, m.round)
+                self.record_round_ack(source, m.round)
 
     @on(Timer("quorum"))
     def check_quorum(self) -> None:
@@ -159,8 +159,8 @@ class Normal(StateTransfer):
         self.let_clients_go()
 
     def let_clients_go(self) -> None:
-        self.send_elsewhere()
-        self.refuse_reads()
+        self.redirect_queued()
+        self.reject_reads()
 
     # --- backups ---------------------------------------------------------------------------------
 

@@ -45,7 +45,7 @@ from concur.node import Node, durable, on, seconds
 from concur.parts.membership import (
     ChangeMembers,
     Done,
-    Pledges,
+    OrderReplies,
     Refused,
     TransferLeadership,
     from_operators,
@@ -73,7 +73,7 @@ from concur.values import Map, Set
 if TYPE_CHECKING:
     from concur.protocols.viewstamped_replication import ViewstampedReplication  # noqa: F401
 
-SILENT_MAX = 4
+TIMEOUTS_MAX = 4
 """Times that a newcomer may leave a WarmUp unanswered before the change is given up."""
 
 
@@ -97,7 +97,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True):
     view: int
 
 
-class Replica(Recoverer, Pledges["ViewstampedReplication"]):
+class Replica(Recoverer, OrderReplies["ViewstampedReplication"]):
     """All that a replica of Viewstamped Replication is; it keeps nothing on disk."""
 
     change: Change | None = None
@@ -126,7 +126,7 @@ class Replica(Recoverer, Pledges["ViewstampedReplication"]):
             self.refuse(source, m.number, "another change is under way")
         elif set(members) == set(self.configuration.members):
             self.give_up_change("a newer order took its place")
-            self.pledge(source, m.number)
+            self.acknowledge_order(source, m.number)
         elif self.change is not None and set(self.change.members) == set(members):
             self.change = msgspec.structs.replace(self.change, operator=source, number=m.number)
         elif self.change is not None and self.change.operator != source:
@@ -170,7 +170,7 @@ class Replica(Recoverer, Pledges["ViewstampedReplication"]):
             if change.warm.get(newcomer, UNBORN) < self.reborn.get(newcomer, 0):
                 silent = silent.put(newcomer, silent.get(newcomer, 0) + 1)
                 self.send(newcomer, WarmUp(self.change_number, change.goal))
-        lost = [newcomer for newcomer, times in silent.items() if times > SILENT_MAX]
+        lost = [newcomer for newcomer, times in silent.items() if times > TIMEOUTS_MAX]
         if lost:
             self.give_up_change(f"{', '.join(lost)} did not answer")
         else:
@@ -191,7 +191,7 @@ class Replica(Recoverer, Pledges["ViewstampedReplication"]):
             return
         if source not in self.newcomers():
             return
-        self.note_rebirths(Map({source: m.born}))
+        self.merge_crash_vector(Map({source: m.born}))
         change = msgspec.structs.replace(change, silent=change.silent.discard(source))
         if m.op_number >= change.goal and m.born >= self.reborn.get(source, 0):
             change = msgspec.structs.replace(change, warm=change.warm.put(source, m.born))
@@ -330,7 +330,7 @@ class Replica(Recoverer, Pledges["ViewstampedReplication"]):
             return
         self.change = None
         if self.leads() and set(change.members) == set(self.configuration.members):
-            self.pledge(change.operator, change.number)
+            self.acknowledge_order(change.operator, change.number)
         else:
             self.refuse(change.operator, change.number, "another epoch has begun")
 
@@ -348,7 +348,7 @@ class Replica(Recoverer, Pledges["ViewstampedReplication"]):
         if not self.leads():
             self.refuse(source, m.number, "it does not lead")
         elif m.to == self.id:
-            self.pledge(source, m.number)
+            self.acknowledge_order(source, m.number)
         elif m.to not in members:
             self.refuse(source, m.number, f"{m.to} is no member")
         elif self.change is not None or self.ending:

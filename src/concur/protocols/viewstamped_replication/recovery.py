@@ -117,7 +117,7 @@ class Recoverer(ViewChange):
             # A restart that finds nothing may follow a wipe whose first record was lost. Without a
             # disk every restart does.
             self.configuration = initial
-            self.lose_memory(event.incarnation)
+            self.mark_state_lost(event.incarnation)
         if event.snapshot is not None:
             self.committed = event.snapshot.mark[0]
             self.installed = self.committed
@@ -130,7 +130,7 @@ class Recoverer(ViewChange):
             self.round = self.confirmed = event.incarnation << 32
         self.resume()
 
-    def lose_memory(self, incarnation: int) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         """From here on this is another memory, which vouches for nothing yet."""
         self.born, self.status = incarnation, RECOVERING
 
@@ -169,10 +169,10 @@ class Recoverer(ViewChange):
             return
         if source not in self.config.universe:
             return
-        self.note_rebirths(m.reborn)
-        self.note_rebirths(Map({source: m.born}))
+        self.merge_crash_vector(m.reborn)
+        self.merge_crash_vector(Map({source: m.born}))
         self.responses = self.responses.put(source, m)
-        counted = {r: c for r, c in self.responses.items() if self.counts(r, c.born)}
+        counted = {r: c for r, c in self.responses.items() if self.is_latest_incarnation(r, c.born)}
         newest = max((c.configuration for c in counted.values()), key=_epoch, default=None)
         if newest is None:
             return
@@ -246,7 +246,7 @@ class Recoverer(ViewChange):
         """Only in a normal status: in a view change nobody knows yet what will be."""
         if source not in self.config.universe:
             return
-        self.note_rebirths(Map({source: m.born}))
+        self.merge_crash_vector(Map({source: m.born}))
         if self.status == NORMAL:
             self.send(
                 source,

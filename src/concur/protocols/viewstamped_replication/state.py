@@ -7,8 +7,8 @@ from concur.errors import BadInput
 from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import decode, encode
 from concur.node import invariant
-from concur.parts.execution import Slices
-from concur.parts.incarnations import Memories
+from concur.parts.execution import SlicedExecution
+from concur.parts.incarnations import Incarnations
 from concur.protocols.viewstamped_replication.messages import (
     UNBORN,
     Configuration,
@@ -31,7 +31,7 @@ MESSAGE_BYTES_MAX = 1 << 20
 NOBODY = Configuration(0, 0, (), ())
 
 
-class State(Slices["ViewstampedReplication"], Memories["ViewstampedReplication"]):
+class State(SlicedExecution["ViewstampedReplication"], Incarnations["ViewstampedReplication"]):
     """The fields that others rely on, and those that follow from them.
 
     Whether the first group is on disk is the only difference between the two protocols of this
@@ -116,7 +116,7 @@ class State(Slices["ViewstampedReplication"], Memories["ViewstampedReplication"]
         """Execute entries of this replica's log, which are known to be committed up to `upto`."""
         self.execute_to(min(upto, self.log.last_index))
 
-    def has_executed(self) -> None:
+    def on_slice_executed(self) -> None:
         if not self.leads():
             self.progress()
         elif self.reads:
@@ -172,7 +172,7 @@ class State(Slices["ViewstampedReplication"], Memories["ViewstampedReplication"]
             return  # an older one: the one that was fetched since follows, and the log is to wait
         last = min(index, self.committed)
         covered = (self.log[at].commands for at in range(last, self.log.base.index, -1))
-        upto = last - self.kept(self.params.lag_max, covered)
+        upto = last - self.entries_to_keep(self.params.lag_max, covered)
         if upto > self.log.base.index:
             self.log = self.log.compact(upto, (upto, ""))
             self.observe("log_cut", upto)

@@ -148,15 +148,17 @@ class ViewChange(Normal):
     def count_candidate(self, source: str, m: DoViewChange) -> None:
         if source not in self.config.universe:
             return
-        self.note_rebirths(m.reborn)
-        self.note_rebirths(Map({source: m.born}))
+        self.merge_crash_vector(m.reborn)
+        self.merge_crash_vector(Map({source: m.born}))
         if not self.joins(source, m.epoch, m.view) or self.primary != self.id or self.begun:
             return
         self.count_ready(source)
         if self.best:
             return  # chosen once, for good
         self.candidates = self.candidates.put(source, m)
-        counted = [(r, c) for r, c in self.candidates.items() if self.counts(r, c.born)]
+        counted = [
+            (r, c) for r, c in self.candidates.items() if self.is_latest_incarnation(r, c.born)
+        ]
         replicas = tuple(r for r, _ in counted)
         if self.id in replicas and self.is_quorum(replicas):
             self.best, chosen = max(counted, key=lambda pair: self.rank(pair[1]))
