@@ -58,7 +58,7 @@ class AnyEntry(Mu):
 
 
 class HasASayAtOnce(Replica):
-    def mark_state_lost(self) -> None:
+    def mark_state_lost(self, incarnation: int) -> None:
         self.observe("recovered", self.born)
 
 

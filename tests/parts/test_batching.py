@@ -1,4 +1,4 @@
-"""Batches, counted in bytes: messages are bounded, and what is too large is told so."""
+"""Byte limits of batches, queues and pipelines, and the reply to an oversized command."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ def _small(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "MESSAGE_BYTES_MAX", MESSAGE)
 
 
-def led(kind: Any) -> Table:
+def with_leader(kind: Any) -> Table:
     """r1 leads, and works on one batch at a time."""
     table = Table(kind(pipeline_max=1), 3, clients=8)
     table.run(0)
@@ -48,7 +48,7 @@ def waiting(table: Table, size: int) -> None:
 @pytest.mark.parametrize("kind", PROTOCOLS)
 @pytest.mark.parametrize("size", [10, 700, 1900, 2500])
 def test_no_message_is_longer_than_a_batch_or_one_command(kind: Any, size: int) -> None:
-    table = led(kind)
+    table = with_leader(kind)
     waiting(table, size)
     longest = 0
     for _ in range(200):
@@ -60,8 +60,8 @@ def test_no_message_is_longer_than_a_batch_or_one_command(kind: Any, size: int) 
 
 
 @pytest.mark.parametrize("kind", PROTOCOLS)
-def test_who_was_away_catches_up_by_messages_that_are_bounded(kind: Any) -> None:
-    table = led(kind)
+def test_a_lagging_replica_catches_up_by_bounded_messages(kind: Any) -> None:
+    table = with_leader(kind)
     for key in range(30):
         table.ask(Put(f"k{key}", "x" * 700))
         table.settle(cut=apart("r3"))
@@ -104,7 +104,7 @@ def test_a_promise_of_long_votes_comes_in_parts() -> None:
 
 @pytest.mark.parametrize("kind", PROTOCOLS)
 def test_a_command_that_is_too_large_is_answered_and_not_taken(kind: Any) -> None:
-    table = led(kind)
+    table = with_leader(kind)
     body = KV.encode(Put("k", "x" * COMMAND))
     node = table.nodes["r1"]
     effects = node.step(Deliver("c1", Request(Command("s", 9, body))), table.inputs)
@@ -115,14 +115,14 @@ def test_a_command_that_is_too_large_is_answered_and_not_taken(kind: Any) -> Non
 
 @pytest.mark.parametrize("kind", PROTOCOLS)
 def test_a_read_that_is_too_large_is_answered_and_not_taken(kind: Any) -> None:
-    node, inputs = led(kind).nodes["r1"], led(kind).inputs
+    node, inputs = with_leader(kind).nodes["r1"], with_leader(kind).inputs
     effects = node.step(Deliver("c1", Read("s", 9, bytes(COMMAND + 1))), inputs)
     assert [e.message for e in effects if isinstance(e, Send)] == [Reply("s", 9, None)]
     assert not node.reads
 
 
 @pytest.mark.parametrize("message", [Request(Command("s" * 257, 1, b"")), Read("s" * 257, 1, b"")])
-def test_a_long_name_is_refused_before_any_step(message: Any) -> None:
+def test_a_long_session_name_is_rejected_before_any_step(message: Any) -> None:
     """Every replica would write it down with every command; and with one of 64 MiB no message
     would ever arrive, however small the body is."""
     codec = Table(Raft(), 3).codec
@@ -131,11 +131,9 @@ def test_a_long_name_is_refused_before_any_step(message: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", PROTOCOLS)
-def test_what_waits_at_a_leader_is_bounded_in_bytes(
-    kind: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_leaders_queues_are_bounded_in_bytes(kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batching, "WAITING_BYTES_MAX", 10_000)
-    table = led(kind)
+    table = with_leader(kind)
     node: Any = table.nodes["r1"]
 
     def ask(message: Any) -> None:
@@ -157,7 +155,7 @@ def test_what_waits_at_a_leader_is_bounded_in_bytes(
 
 
 @pytest.mark.parametrize("kind", PROTOCOLS)
-def test_what_is_under_way_is_bounded_in_bytes(kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batches_in_flight_are_bounded_in_bytes(kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Disks write it while everybody waits for a word of the leader."""
     monkeypatch.setattr(batching, "PIPELINE_BYTES_MAX", 5000)
     table = Table(kind(), 3, clients=8)

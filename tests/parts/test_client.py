@@ -1,4 +1,4 @@
-"""The shared client: exactly one answer for each command, and an honest one."""
+"""The shared client completes each command exactly once, and is definite only when it can be."""
 
 import pytest
 
@@ -57,7 +57,7 @@ def test_a_session_is_opened_before_the_first_command() -> None:
     with_session()
 
 
-def test_late_and_doubled_replies_complete_nothing_twice() -> None:
+def test_late_and_duplicated_replies_complete_nothing_twice() -> None:
     table = with_session()
     table.ask(Put("x", 2))
     reply = Reply("c1.s", sent(table).command.seq, encode(None))
@@ -88,7 +88,7 @@ def test_a_hint_is_followed_at_once_but_not_round_and_round() -> None:
     assert 0 < followed <= 3
 
 
-def test_an_old_hint_at_a_replica_that_is_gone_keeps_nobody_from_being_asked() -> None:
+def test_a_stale_hint_to_a_dead_replica_does_not_stop_the_rotation() -> None:
     """r1 is gone, and r2, a member no longer, goes on naming it."""
     table = with_session()
     op = table.ask(Put("x", 2))
@@ -127,7 +127,7 @@ def test_a_command_that_was_never_sent_certainly_did_not_happen() -> None:
     assert isinstance(table.answers["c1", op], Definite)
 
 
-def test_too_many_commands_at_a_time_are_refused_definitely() -> None:
+def test_too_many_outstanding_commands_are_rejected_definitely() -> None:
     table = with_session()
     ops = [table.ask(Put("x", n)) for n in range(IN_FLIGHT_MAX + 1)]
     assert isinstance(table.answers["c1", ops[-1]], Definite)
@@ -179,7 +179,7 @@ def test_an_overloaded_replica_makes_a_command_wait() -> None:
     assert sent(table).command == request.command
 
 
-def test_a_refused_read_has_no_effect_and_so_a_definite_answer() -> None:
+def test_a_rejected_read_fails_definitely() -> None:
     table = alone()
     op = table.ask(Get("x"))
     (wire,) = table.take(Read)
@@ -201,7 +201,7 @@ def test_reads_use_the_log_if_the_protocol_says_so() -> None:
     assert not table.find(Read)
 
 
-def test_a_client_that_restarts_uses_no_name_of_its_earlier_life() -> None:
+def test_a_restarted_client_reuses_no_session_name() -> None:
     table = alone()
     table.ask(Put("x", 1))
     table.ask(Get("x"))
@@ -216,7 +216,7 @@ def test_a_client_that_restarts_uses_no_name_of_its_earlier_life() -> None:
 
 
 @pytest.mark.parametrize("doubled", [Request, Reply])
-def test_a_doubled_message_has_one_effect(doubled: type) -> None:
+def test_a_duplicated_message_has_one_effect(doubled: type) -> None:
     table = Table(MultiPaxos(), 3)
     table.run(0)
     table.write("")

@@ -1,4 +1,4 @@
-"""A long log is executed in slices, and nobody who waits for the rest is told too early."""
+"""A long log is executed in slices, and reads wait until all of it is executed."""
 
 from typing import Any
 

@@ -43,7 +43,7 @@ def test_large_commands_are_saved_and_forgotten_early(kind: type[Protocol]) -> N
     assert max(map(log_bytes, nodes)) < 25_000
 
 
-def test_who_saves_too_slowly_takes_no_more_commands_until_it_has() -> None:
+def test_a_leader_pauses_until_a_slow_snapshot_is_saved() -> None:
     table = Table(Raft(snapshot_every_bytes=10_000, log_bytes_max=10_000), 3)
     table.run(0)
     table.auto_save = False

@@ -1,4 +1,4 @@
-"""Operators: whom they ask, how long, and what they say about it."""
+"""The operator node: redirects, deadlines, error messages and authorization."""
 
 from typing import ClassVar
 
@@ -23,7 +23,7 @@ from concur.protocols import all_protocols
 from tests.protocols.harness import Table
 
 
-class Clerk(Node["Office"]):
+class StubReplica(Node["StubProtocol"]):
     """Does what it is told if it is the last of all; else it sends operators on."""
 
     members: tuple[str, ...] = ()
@@ -43,21 +43,21 @@ class Clerk(Node["Office"]):
         self.send(source, Refused(m.number, "", "nobody leads here"))
 
 
-class Office(LogProtocol):
+class StubProtocol(LogProtocol):
     name = "office"
     summary = "Answers operators."
     tags = Tags(membership=True)
     hints: ClassVar[bool] = True
 
     def roles(self) -> tuple[Role, ...]:
-        return (Role("replica", Clerk, "r"), OPERATOR)
+        return (Role("replica", StubReplica, "r"), OPERATOR)
 
 
-class Shy(Office):
+class NoHints(StubProtocol):
     hints = False
 
 
-def cluster(protocol: Office) -> Cluster:
+def cluster(protocol: StubProtocol) -> Cluster:
     made = Cluster(protocol, replicas=3, spares=2)
     made.start()
     return made
@@ -68,25 +68,25 @@ def settle(made: Cluster, op: int = 1) -> None:
 
 
 def test_spares_are_replicas_but_no_members() -> None:
-    made = cluster(Office())
+    made = cluster(StubProtocol())
     assert made.config.members == ("r1", "r2", "r3")
     assert made.config.universe == ("r1", "r2", "r3", "r4", "r5")
     assert made.clients == ()
 
 
-@pytest.mark.parametrize("protocol", [Office(), Shy()], ids=["with hints", "without"])
-def test_an_order_finds_who_can_carry_it_out(protocol: Office) -> None:
+@pytest.mark.parametrize("protocol", [StubProtocol(), NoHints()], ids=["with hints", "without"])
+def test_an_order_reaches_the_leader(protocol: StubProtocol) -> None:
     made = cluster(protocol)
     made.invoke("o1", 1, order_body(members=("r1", "r2", "r5")))
     settle(made)
     assert made.outcomes["o1", 1] == Ok(b"")
     chief = made.seats["r5"].node
-    assert isinstance(chief, Clerk)
+    assert isinstance(chief, StubReplica)
     assert chief.members == ("r1", "r2", "r5")
 
 
-def test_an_order_that_nobody_carries_out_ends_at_its_deadline_and_says_why() -> None:
-    made = cluster(Office(deadline_s=3.0))
+def test_a_rejected_order_ends_at_its_deadline_with_the_reason() -> None:
+    made = cluster(StubProtocol(deadline_s=3.0))
     made.invoke("o1", 1, order_body(leader="r2"))
     settle(made)
     assert made.outcomes["o1", 1] == Indefinite("deadline passed: nobody leads here")
@@ -94,7 +94,7 @@ def test_an_order_that_nobody_carries_out_ends_at_its_deadline_and_says_why() ->
 
 
 def test_a_newer_order_takes_the_place_of_an_older_one() -> None:
-    made = cluster(Office())
+    made = cluster(StubProtocol())
     made.invoke("o1", 1, order_body(leader="r2"))
     made.invoke("o1", 2, order_body(members=("r1",)))
     assert made.outcomes["o1", 1] == Indefinite("a newer order took its place")
@@ -104,7 +104,7 @@ def test_a_newer_order_takes_the_place_of_an_older_one() -> None:
 
 @pytest.mark.parametrize("incarnation", [1, (1 << 32) - 1])  # seconds, in a real cluster
 def test_numbers_of_orders_fit_into_a_message(incarnation: int) -> None:
-    made = Cluster(Office(), replicas=3, spares=2)
+    made = Cluster(StubProtocol(), replicas=3, spares=2)
     made.seats["o1"].incarnation = incarnation - 1
     made.start()
     made.invoke("o1", 1, order_body(members=("r1", "r2")))
@@ -115,13 +115,13 @@ def test_numbers_of_orders_fit_into_a_message(incarnation: int) -> None:
     assert made.outcomes["o1", 1] == Ok(b"")
 
 
-def test_what_is_no_order_is_refused_for_good() -> None:
-    made = cluster(Office())
+def test_a_malformed_order_fails_definitely() -> None:
+    made = cluster(StubProtocol())
     made.invoke("o1", 1, b"\xc1")
     assert isinstance(made.outcomes["o1", 1], Definite)
 
 
-def test_orders_that_make_no_sense_are_refused_when_they_are_made() -> None:
+def test_inconsistent_orders_are_rejected_when_encoded() -> None:
     for wrong in (
         {},
         {"members": ("r1",), "leader": "r1"},
@@ -138,7 +138,7 @@ CHANGING = [kind for kind in all_protocols() if kind.tags.membership and not kin
 
 @pytest.mark.parametrize("kind", CHANGING, ids=lambda kind: kind.name)
 @pytest.mark.parametrize("order", [ChangeMembers(7, ("r1",), ()), TransferLeadership(7, "r2")])
-def test_nobody_but_an_operator_gives_orders(
+def test_only_operators_may_give_orders(
     kind: type[Protocol], order: ChangeMembers | TransferLeadership
 ) -> None:
     """A client can reach replicas, too: that must not be enough to take their cluster apart."""

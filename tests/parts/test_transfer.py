@@ -94,7 +94,7 @@ def test_a_transfer_goes_on_with_another_source() -> None:
     assert table.saw("snapshot_installed", "r3")
 
 
-def test_doubled_and_reordered_chunks_do_no_harm() -> None:
+def test_duplicated_and_reordered_chunks_do_no_harm() -> None:
     table = lagging()
     seen = []
     while table.find(SnapshotChunk):
@@ -155,14 +155,14 @@ def test_a_snapshot_that_cannot_be_read_is_fetched_elsewhere(
     assert installed(table)
 
 
-def test_a_chunk_from_a_stranger_is_ignored() -> None:
+def test_a_chunk_from_an_unknown_peer_is_ignored() -> None:
     table = lagging()
     (wire,) = table.take(SnapshotChunk)
     table.step("r3", Deliver("r9", wire[2]))
     assert table.nodes["r3"].incoming is None  # type: ignore[attr-defined]
 
 
-def test_a_transfer_that_nobody_serves_is_given_up() -> None:
+def test_a_transfer_without_a_source_is_abandoned() -> None:
     table = lagging()
     table.deliver(SnapshotChunk)
     for node in ("r1", "r2"):
@@ -201,7 +201,7 @@ def test_a_snapshot_that_is_due_while_another_is_saved_follows_it() -> None:
 # --- a snapshot that somebody asks for ------------------------------------------------------------
 
 
-def told(node: Any, source: str = "") -> list[Snapshot]:
+def request_snapshot(node: Any, source: str = "") -> list[Snapshot]:
     """The snapshots that a node begins to save when it is told to take one."""
     node.deliver(source or node.id, TakeSnapshot())
     return list(node.saving)
@@ -239,25 +239,25 @@ def test_a_replica_saves_what_it_has_executed_when_its_process_tells_it(
     assert kind.tags.durable is (seat.node.executed >= 3)  # type: ignore[union-attr]
 
 
-def test_nobody_else_may_tell_a_replica_to_take_a_snapshot() -> None:
+def test_only_its_own_process_may_request_a_snapshot() -> None:
     table = lagging()
-    assert told(table.nodes["r2"], "r1") == []
-    assert len(told(table.nodes["r2"])) == 1
+    assert request_snapshot(table.nodes["r2"], "r1") == []
+    assert len(request_snapshot(table.nodes["r2"])) == 1
 
 
 def test_while_one_is_saved_the_next_one_waits() -> None:
     table = lagging()
     node: Any = table.nodes["r1"]
-    first = told(node)
-    assert told(node) == first
+    first = request_snapshot(node)
+    assert request_snapshot(node) == first
     assert node.postponed is None  # nothing has been executed since
     table.ask(_put(99))
     table.settle()
-    assert told(node) == first
+    assert request_snapshot(node) == first
     assert node.postponed.index == node.executed > first[0].index
 
 
-def test_strangers_are_not_sent_a_snapshot() -> None:
+def test_unknown_peers_are_not_sent_a_snapshot() -> None:
     table = lagging()
     table.take()
     node = table.nodes["r1"]
@@ -267,8 +267,8 @@ def test_strangers_are_not_sent_a_snapshot() -> None:
     assert node.outgoing is None
 
 
-def test_what_nobody_asks_for_any_more_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transfer, "UNASKED_MAX", 2)
+def test_an_idle_encoded_snapshot_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transfer, "IDLE_SAVES_MAX", 2)
     table = lagging()
     assert table.nodes["r1"].outgoing is not None
     for number in range(19):
@@ -283,7 +283,7 @@ def test_what_nobody_asks_for_any_more_is_forgotten(monkeypatch: pytest.MonkeyPa
     assert table.nodes["r1"].outgoing is None
 
 
-def test_a_snapshot_that_is_too_large_is_said_to_be(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_oversized_snapshot_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transfer, "SNAPSHOT_BYTES_MAX", 100)
     table = lagging()
     assert table.saw("snapshot_too_large", "r1")
@@ -311,7 +311,7 @@ def test_a_snapshot_that_is_too_large_is_said_to_be(monkeypatch: pytest.MonkeyPa
     ids=str,
 )
 @pytest.mark.parametrize("kind", [MultiPaxos, Raft, ViewstampedReplication])
-def test_a_snapshot_that_cannot_be_is_refused_whoever_sends_it(
+def test_an_impossible_snapshot_is_rejected_from_any_sender(
     kind: type[Protocol], wrong: dict[str, Any]
 ) -> None:
     """It is in good order for the codec, and its digest is right: another replica has a bug."""

@@ -1,7 +1,27 @@
-"""What protocols share: the client, admission and batching, the session table, snapshot transfer.
+"""Building blocks that protocols share.
 
-A part is a `Node` to inherit from, with fields, handlers and messages of its own, and a few methods
-that the protocol overrides. A role is put together from the parts that it needs:
+A part is a `Node` subclass with its own fields, handlers and messages. Its abstract methods are the
+hooks that a protocol must implement. A replica lists the parts that it needs as base classes:
 
-    class Replica(Snapshots["Raft"], Serving["Raft"]): ...
+    class Tail(Execution["Chain"]): ...
+    class Replica(SlicedExecution["Raft"], LeaderLiveness["Raft"], Rejoining["Raft"]): ...
+
+| module | part | provides | builds on |
+| --- | --- | --- | --- |
+| `client` | `Client` | sessions, retries, redirects, deadlines | |
+| `transfer` | `Snapshots` | taking, sending and installing snapshots | |
+| `execution` | `Execution` | executing batches and replying | `Snapshots` |
+| | `SlicedExecution` | the same in bounded steps | `Execution` |
+| `batching` | `Batching` | a leader's queue, batches and pipeline | |
+| `reads` | `QuorumReads` | linearizable reads without the log | `Batching` |
+| `leader_liveness` | `LeaderLiveness` | heartbeats and CheckQuorum | `QuorumReads` |
+| `membership` | `Operator` | submitting admin commands | |
+| | `OrderReplies` | a leader's replies to them | `QuorumReads` |
+| `rejoin` | `Rejoining` | asking to rejoin after a lost disk | |
+| `incarnations` | `Incarnations` | crash vectors | |
+| `ordered` | `Sequencer`, `Receiver` | ordered unreliable multicast | |
+| `memory` | `Memory` | one-sided memory with permissions | |
+
+`reorder` has an immutable buffer for out-of-order messages, and `parameters` the shared parameters.
+Parts supply mechanics only. Each safety rule stays in its protocol.
 """

@@ -16,6 +16,7 @@ and clients would then send the same load to its successor. The next batch there
 PIPELINE_BYTES_MAX are in flight.
 """
 
+from abc import abstractmethod
 from typing import TypeVar
 
 from concur.effects import Timer, TurnEnd
@@ -43,7 +44,7 @@ PIPELINE_BYTES_MAX = 4 << 20
 class Batching(Node[B]):
     """A leader's command queue. The protocol implements `leads`, `has_room` and `propose`.
 
-    `propose` adds the weight of each command to `in_flight_bytes`, and the protocol subtracts it
+    `flush` adds the weight of each command to `in_flight_bytes`, and the protocol subtracts it
     when it replies to the client (`Execution.execute_batch` returns the amount).
     """
 
@@ -53,19 +54,19 @@ class Batching(Node[B]):
     in_flight_bytes: int = 0  # proposed commands whose clients still wait for a reply
     batch_timer: bool = False
 
+    @abstractmethod
     def leads(self) -> bool:
         """Return whether this replica accepts commands. If not, clients are sent to `leader`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def has_room(self) -> bool:
         """Return whether another batch may be proposed, given `pipeline_max` and other limits."""
-        raise NotImplementedError
 
+    @abstractmethod
     def propose(self, clients: tuple[str, ...], batch: tuple[Command, ...]) -> None:
         """Replicate `batch`. Once it is committed, execute it and reply to `clients`, which holds
         one address per command.
         """
-        raise NotImplementedError
 
     def is_under_way(self, command: Command) -> bool:
         """Return whether `command` is already proposed, so that its client will get a reply."""
@@ -160,6 +161,8 @@ class Batching(Node[B]):
             self.waiting_bytes -= len(command.body)
         self.queue = ()
         self.in_flight_bytes = 0  # the protocol redirects the clients of proposed commands
+
+    send_elsewhere = redirect_queued  # the released name
 
     @invariant
     def queues_stay_under_their_limits(self) -> bool:

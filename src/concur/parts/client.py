@@ -123,8 +123,9 @@ class Overloaded(Message, frozen=True):
 class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An `Invoke` that has not completed. `seq` is 0 while it waits for a session.
 
-    `last_chosen` is the replica that the client last chose itself, and `to` is where redirects led from
-    there. `timeouts` counts the attempts that got no response, and `hops` the consecutive redirects.
+    `last_chosen` is the replica that the client last chose itself, and `to` is where redirects led
+    from there. `timeouts` counts the attempts that got no response, and `hops` the consecutive
+    redirects.
     """
 
     op: int
@@ -292,7 +293,7 @@ class Client(Node[C]):
             seen = f"no answer to {operation.attempts} requests"
             self._finish(operation, Indefinite(f"{DEADLINE_PASSED}: {seen}"))
             return
-        # Continue from `last_chosen`, not `to`: a stale hint could lead back to a dead replica forever.
+        # Not the successor of `to`: a stale hint could lead back to a dead replica forever.
         replicas = self.replicas
         at = replicas.index(operation.last_chosen) if operation.last_chosen in replicas else -1
         other = replicas[(at + 1) % len(replicas)]
@@ -316,6 +317,10 @@ class Client(Node[C]):
             if m.session == self.session:
                 self.session = ""
             self._finish(operation, Indefinite("the session expired"))
+
+    def take_answer(self, source: str, m: Reply) -> None:
+        """Call `handle_reply`; this is its released name."""
+        self.handle_reply(source, m)
 
     def _session_opened(self, operation: Operation, result: bytes | None) -> None:
         try:
@@ -347,7 +352,7 @@ class Client(Node[C]):
         if operation is None or operation.to != source:
             return
         if operation.read:
-            self._finish(operation, Definite(f"{OVERLOADED}: the replica refused the read"))
+            self._finish(operation, Definite(f"{OVERLOADED}: the replica rejected the read"))
         else:
             self._wait(operation, self.jitter(self.params.retry_s / 2, self.params.retry_s))
 

@@ -2,10 +2,10 @@
 
 These parts assume no leader, so the tail of a chain or a leaderless replica can use them too.
 
-`SlicedExecution` also bounds the work of one step. A restarted replica can learn from a single message that
-a long log is committed. Executing it all at once would keep the replica silent for seconds, and its
-peers would start an election. One step therefore executes about SLICE_BYTES of commands, and a
-timer continues with the rest.
+`SlicedExecution` also bounds the work of one step. A restarted replica can learn from a single
+message that a long log is committed. Executing it all at once would keep the replica silent for
+seconds, and its peers would start an election. One step therefore executes about SLICE_BYTES of
+commands, and a timer continues with the rest.
 
 An entry that is committed but not yet executed is treated as not yet known to be committed.
 `committed` counts only executed entries, and messages, reads, replies, snapshots and membership
@@ -13,17 +13,17 @@ changes all go by it. Protocols must tolerate late commit notifications anyway, 
 changes.
 """
 
+from abc import abstractmethod
 from typing import TypeVar
 
 from concur.effects import Timer
 from concur.messages import Command
 from concur.node import on
 from concur.parts.client import Reply
-from concur.parts.parameters import BatchedProtocol
-from concur.parts.reads import QuorumReads
+from concur.parts.parameters import LogProtocol
 from concur.parts.transfer import Snapshots
 
-B = TypeVar("B", bound=BatchedProtocol)
+L = TypeVar("L", bound=LogProtocol)
 
 SLICE_BYTES = 32 << 10
 """Bytes of commands after which a step stops executing. A batch is never split, and a gateway's
@@ -32,7 +32,7 @@ shortest election timeout in use.
 """
 
 
-class Execution(Snapshots[B], QuorumReads[B]):
+class Execution(Snapshots[L]):
     """A replica that executes a log of batches and takes snapshots of the resulting state.
 
     For each committed batch, in order, the protocol calls `execute_batch` and then `end_batch`.
@@ -40,21 +40,22 @@ class Execution(Snapshots[B], QuorumReads[B]):
 
     committed: int = 0  # index of the last entry that is committed and executed
 
-    def execute_batch(self, batch: tuple[Command, ...], clients: tuple[str, ...] = ()) -> None:
+    def execute_batch(self, batch: tuple[Command, ...], clients: tuple[str, ...] = ()) -> int:
         """Execute `batch` as the entry after `committed`, and advance `committed`.
 
         `clients` holds one address per command if this replica should reply, and is empty
         otherwise. Return the total weight, in bytes, of the commands that were replied to.
         """
         self.committed += 1
-        answered = 0
+        replied = size = 0
         for command in batch:
             result = self.execute(command)
             self.decide(self.executed, command)
             if clients:
-                self.send(clients[answered], Reply(command.session, command.seq, result))
-                self.in_flight_bytes -= command.weight
-                answered += 1
+                self.send(clients[replied], Reply(command.session, command.seq, result))
+                size += command.weight
+                replied += 1
+        return size
 
     def end_batch(self, batch: tuple[Command, ...]) -> int:
         """Take a snapshot if one is due, and return the size of `batch` in bytes.
@@ -71,14 +72,12 @@ class Execution(Snapshots[B], QuorumReads[B]):
         return size
 
 
-class SlicedExecution(Execution[B]):
-    """Execution in bounded steps. The protocol implements `execute_next` and `on_slice_executed`, and
-    calls `execute_to` when its commit index advances.
+class SlicedExecution(Execution[L]):
+    """Execution in bounded steps. The protocol implements `execute_next` and `on_slice_executed`,
+    and calls `execute_to` when its commit index advances.
     """
 
-    execute_target: int = (
-        0  # commit index that the "execute" timer works toward; 0 if it is not set
-    )
+    execute_target: int = 0  # index that the "execute" timer works toward; 0 if it is not set
 
     @property
     def commit_index(self) -> int:
@@ -86,15 +85,15 @@ class SlicedExecution(Execution[B]):
         execute_target, committed = self.execute_target, self.committed
         return execute_target if execute_target > committed else committed
 
+    @abstractmethod
     def execute_next(self) -> int:
         """Execute the entry after `committed` with `execute_batch` and `end_batch`, and return its
         size in bytes.
         """
-        raise NotImplementedError
 
+    @abstractmethod
     def on_slice_executed(self) -> None:
         """Resume the work that waits for execution, after the timer has executed a slice."""
-        raise NotImplementedError
 
     def execute_to(self, last: int, later: bool = False) -> None:
         """Execute the committed entries up to `last`: one slice now, or none if `later` is true,

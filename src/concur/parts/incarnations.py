@@ -11,20 +11,21 @@ Each protocol argues why that suffices and defines when a replica has recovered;
 E. Michael and others, "Recovering Shared Objects Without Stable Storage" (DISC 2017).
 """
 
-from typing import TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from concur.base import Protocol
-from concur.node import Node
+from concur.node import Node, P
 from concur.values import Map
 
-P = TypeVar("P", bound=Protocol)
+M = TypeVar("M", bound=Any)
+
+_EMPTY: Map[str, int] = Map()
 
 
 class Incarnations(Node[P]):
-    """A replica's own storage incarnation (`born`) and its crash vector (`reborn`)."""
+    """A crash vector. The protocol declares the field `reborn`, as durable if it has a disk."""
 
-    born: int = 0
-    reborn: Map[str, int] = Map()
+    if TYPE_CHECKING:
+        reborn: Map[str, int]
 
     def is_latest_incarnation(self, source: str, born: int) -> bool:
         """Return whether incarnation `born` of `source` is not known to be lost, so that its
@@ -37,3 +38,11 @@ class Incarnations(Node[P]):
         for replica, born in reborn.items() if len(reborn) else ():
             if born > self.reborn.get(replica, 0) and replica in self.config.universe:
                 self.reborn = self.reborn.put(replica, born)
+
+    def note_incarnation(self, source: str, born: int, reborn: Map[str, int] = _EMPTY) -> None:
+        """Record that `source` is in incarnation `born`, and merge its crash vector `reborn`."""
+        self.merge_crash_vector(reborn.put(source, max(born, reborn.get(source, 0))))
+
+    def without_lost(self, replies: Map[str, M]) -> dict[str, M]:
+        """Return the `replies`, by sender, whose field `born` is not known to be lost."""
+        return {r: m for r, m in replies.items() if self.is_latest_incarnation(r, m.born)}

@@ -9,8 +9,8 @@ An order states the desired end state, not a change, so it is idempotent. Each p
 orders out in its own way. A protocol that supports membership changes declares
 `Tags(membership=True)`, handles `ChangeMembers` and `TransferLeadership` under `from_operators`,
 and calls `observe("members", epoch, members)` at each replica where a configuration becomes final.
-A deposed leader's view of the membership may be stale, so a leader replies through `acknowledge_order`, which
-first confirms that it still leads.
+A deposed leader's view of the membership may be stale, so a leader replies through
+`acknowledge_order`, which first confirms that it still leads.
 """
 
 from collections.abc import Callable
@@ -90,7 +90,7 @@ class Operator(Node[L]):
         try:
             order = decode(body, Order)
         except BadInput as error:
-            self.complete(op, Definite(f"no order: {error}"))
+            self.complete(op, Definite(f"malformed admin command: {error}"))
             return
         if self.order is not None:
             self._finish("a newer order took its place")
@@ -121,7 +121,7 @@ class Operator(Node[L]):
             return
         self.redirected = False
         replicas = self.config.universe
-        # Continue from `last_chosen`, not `to`, which may come from a hint: two hints could form a loop.
+        # Not the successor of `to`, which may come from a hint: two hints could form a loop.
         at = replicas.index(self.last_chosen) if self.last_chosen in replicas else -1
         self.last_chosen = replicas[(at + 1) % len(replicas)]
         self._send_order(self.last_chosen)
@@ -170,10 +170,8 @@ class OrderReplies(QuorumReads[B]):
 
     def acknowledge_order(self, operator: str, number: int) -> None:
         """Reply `Done` to an order that has taken effect locally, once leadership is confirmed."""
-        self.pending_orders = (
-            *self.pending_orders[-1:],
-            PendingOrder(operator, number, self.round + 1),
-        )
+        pending = PendingOrder(operator, number, self.round + 1)
+        self.pending_orders = (*self.pending_orders[-1:], pending)
         self.begin_round()
 
     def serve_reads(self) -> None:

@@ -11,6 +11,7 @@ chooses another switch, assigns the session number and reroutes the group's mess
 node restarts, knowing only its incarnation, and its downtime models the controller's delay.
 """
 
+from abc import abstractmethod
 from typing import TypeVar
 
 from concur.effects import Start
@@ -19,7 +20,7 @@ from concur.node import Node, invariant, on
 from concur.parts.batching import COMMAND_BYTES_MAX
 from concur.parts.client import Reply, Request
 from concur.parts.parameters import LogProtocol
-from concur.values import Map
+from concur.parts.reorder import ReorderBuffer
 
 P = TypeVar("P", bound=LogProtocol)
 
@@ -92,31 +93,30 @@ class Receiver(Node[P]):
     joined: tuple[int, ...] = (0,)
     delivered: tuple[int, ...] = (0,)
     heard: tuple[int, ...] = (0,)
-    early: Map[tuple[int, int], Stamped] = Map()
-    early_bytes: int = 0
+    early: ReorderBuffer[tuple[int, int], Stamped] = ReorderBuffer()
     floor: int = 0
 
     # --- hooks ------------------------------------------------------------------------------------
 
+    @abstractmethod
     def may_take(self) -> bool:
         """Return whether a message may be delivered now."""
-        raise NotImplementedError
 
+    @abstractmethod
     def accept(self, m: Stamped) -> None:
         """Deliver `m`, the next message, and call `mark_delivered` for it."""
-        raise NotImplementedError
 
+    @abstractmethod
     def session_terminated(self) -> None:
         """Handle SESSION-TERMINATED: `heard` holds a later session than `joined`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def is_dropped(self) -> None:
         """Handle a gap: a later message has arrived, and the next one is late or dropped."""
-        raise NotImplementedError
 
+    @abstractmethod
     def refuse(self, m: Stamped) -> None:
         """Handle a message that does not fit into the buffer and so counts as dropped."""
-        raise NotImplementedError
 
     # --- receiving -------------------------------------------------------------------------------
 
@@ -136,7 +136,7 @@ class Receiver(Node[P]):
         if session == self.joined[at]:
             if m.number <= self.delivered[at]:
                 return
-            if not self.early and self.is_next(m) and self.may_take():
+            if not self.early.held and self.is_next(m) and self.may_take():
                 self.accept(m)
                 return
         self.buffer_message(m)
@@ -157,22 +157,26 @@ class Receiver(Node[P]):
         if m.session == self.joined[at] and m.number > self.delivered[at]:
             self.delivered = (*self.delivered[:at], m.number, *self.delivered[at + 1 :])
 
+    count = mark_delivered  # the released name
+
     def buffer_message(self, m: Stamped) -> None:
         """Buffer `m`. If the buffer is full and `m` is the next message of its sequencer, on which
         all others wait, evict the messages that are furthest from delivery.
         """
         assert m.client, "a no-op cannot wait"
         key, size = (m.sequencer, m.number), m.command.weight
-        if key in self.early:
+        if key in self.early.held:
             return
-        while len(self.early) >= EARLY_MAX or self.early_bytes + size > EARLY_BYTES_MAX:
-            last = key if self.distance(key) > 1 else max((key, *self.early), key=self.distance)
+        while not self.early.fits(size, EARLY_MAX, EARLY_BYTES_MAX):
+            last = (
+                key if self.distance(key) > 1 else max((key, *self.early.held), key=self.distance)
+            )
             if last == key:
                 self.refuse(m)
                 return
-            self.refuse(self.early[last])
-            self.forget([last])
-        self.early, self.early_bytes = self.early.put(key, m), self.early_bytes + size
+            self.refuse(self.early.held[last][0])
+            self.early = self.early.without([last])
+        self.early = self.early.put(key, m, size)
 
     def distance(self, key: tuple[int, int]) -> int:
         """Return 1 for the next message of a sequencer, 2 for the one after it, and so on."""
@@ -181,17 +185,18 @@ class Receiver(Node[P]):
 
     def drain(self) -> None:
         """Deliver the buffered messages that are now in order, and report a remaining gap."""
-        if not self.early or self.heard != self.joined:
+        if not self.early.held or self.heard != self.joined:
             return
         while self.may_take() and (m := self.next_buffered()) is not None:
             self.accept(m)
-        self.forget([key for key in self.early if key[1] <= self.delivered[key[0]]])
+        done = [key for key in self.early.held if key[1] <= self.delivered[key[0]]]
+        self.early = self.early.without(done)
         if self.has_gap() and self.may_take():
             self.is_dropped()
 
     def has_gap(self) -> bool:
         """Return whether a message is known to be late or dropped."""
-        return bool(self.early)
+        return bool(self.early.held)
 
     def next_buffered(self) -> Stamped | None:
         """Return the next message if it is in the buffer."""
@@ -199,25 +204,19 @@ class Receiver(Node[P]):
 
     def no_ops_for_gap(self) -> tuple[Stamped, ...]:
         """Return no-ops for the messages that are missing before the first buffered one."""
-        if not self.early or self.heard != self.joined:
+        if not self.early.held or self.heard != self.joined:
             return ()
-        first = min(number for _, number in self.early)
+        first = min(number for _, number in self.early.held)
         numbers = range(self.delivered[0] + 1, min(first, self.delivered[0] + 1 + EARLY_MAX))
         return tuple(no_op(0, self.joined[0], number) for number in numbers)
-
-    def forget(self, keys: list[tuple[int, int]]) -> None:
-        if keys:
-            self.early_bytes -= sum([self.early[key].command.weight for key in keys])
-            self.early = self.early.without(keys)
 
     # --- sessions --------------------------------------------------------------------------------
 
     def note_sessions(self, sessions: tuple[int, ...]) -> None:
         """Record that `sessions` exist, and discard buffered messages of earlier sessions."""
         newest = tuple(map(max, self.heard, sessions))
-        old = [key for key in self.early if newest[key[0]] != self.heard[key[0]]]
-        self.heard = newest
-        self.forget(old)
+        old = [key for key in self.early.held if newest[key[0]] != self.heard[key[0]]]
+        self.heard, self.early = newest, self.early.without(old)
 
     def join_session(
         self, sessions: tuple[int, ...], delivered: tuple[int, ...], floor: int
@@ -230,4 +229,4 @@ class Receiver(Node[P]):
 
     @invariant
     def what_comes_early_stays_under_its_limits(self) -> bool:
-        return len(self.early) <= EARLY_MAX and 0 <= self.early_bytes <= EARLY_BYTES_MAX
+        return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX

@@ -4,6 +4,9 @@ Common names and defaults keep comparisons fair: every protocol gets the same cl
 sizes and snapshot intervals.
 """
 
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
 from concur.base import Protocol, parameter
 
 
@@ -28,29 +31,26 @@ class LogProtocol(Protocol):
     """
 
     retry_s: float = parameter(
-        default=1.0,
-        above=0,
-        doc="a client asks another replica after this long; grows with each retry",
+        default=1.0, above=0, doc="a client tries another replica after this long; backs off"
     )
     deadline_s: float = parameter(
-        default=10.0, above=0, doc="a client gives an indefinite answer after this long"
+        default=10.0, above=0, doc="a client reports an unknown outcome after this long"
     )
     snapshot_every: int = parameter(
-        default=1000, at_least=1, doc="commands between two snapshots, after which the log is cut"
+        default=1000, at_least=1, doc="commands between snapshots, which compact the log"
     )
     snapshot_every_bytes: int = parameter(
         default=1 << 22,
         at_least=1,
-        doc="bytes of commands after which one is taken earlier: who restarts executes them again",
+        doc="bytes of commands that trigger an earlier snapshot; bounds replay after a restart",
     )
     log_bytes_max: int = parameter(
         default=1 << 26,
         at_least=1,
-        doc="bytes of commands that a log takes while a snapshot is saved, and keeps after it for "
-        "replicas that lag",
+        doc="bytes of commands that the log accepts during a snapshot, and keeps for slow replicas",
     )
     chunk_bytes_max: int = parameter(
-        default=1 << 18, at_least=1, at_most=1 << 25, doc="bytes of a snapshot in one message"
+        default=1 << 18, at_least=1, at_most=1 << 25, doc="bytes of a snapshot per message"
     )
 
 
@@ -58,16 +58,58 @@ class BatchedProtocol(LogProtocol):
     """A `LogProtocol` whose leader groups commands into batches and pipelines them."""
 
     batch_max: int = parameter(
-        default=64, at_least=1, doc="commands in a batch; 1 turns batching off"
+        default=64, at_least=1, doc="commands per batch; 1 disables batching"
     )
     batch_delay_s: float = parameter(
-        default=0.0,
-        at_least=0,
-        doc="how long a batch may wait to fill up; 0: no longer than a turn",
+        default=0.0, at_least=0, doc="longest wait to fill a batch; 0: one turn"
     )
-    pipeline_max: int = parameter(default=256, at_least=1, doc="batches under way at a time")
+    pipeline_max: int = parameter(default=256, at_least=1, doc="batches in flight at a time")
     queue_max: int = parameter(
-        default=10_000,
-        at_least=1,
-        doc="commands, and reads, that wait at a leader; more are refused",
+        default=10_000, at_least=1, doc="commands, and reads, that a leader may queue"
     )
+
+
+HEARTBEAT_S = parameter(default=0.1, above=0, doc="interval between a leader's heartbeats")
+ELECTION_TIMEOUT_S = parameter(
+    default=(0.5, 1.0), above=0, ascending=True, doc="silence after which a leader is replaced"
+)
+RESEND_S = parameter(default=0.5, above=0, doc="wait before an unanswered message is resent")
+LAG_MAX = parameter(default=256, at_least=0, doc="entries kept below a snapshot for slow replicas")
+LOG_ENTRIES_MAX = parameter(default=100_000, at_least=1, doc="entries at which the log is full")
+
+
+class HeartbeatProtocol(BatchedProtocol):
+    """A `BatchedProtocol` whose leader sends heartbeats and is replaced when they stop.
+
+    A subclass declares these four parameters itself, which fixes their order among its own. It can
+    use the declarations above: `heartbeat_s: float = HEARTBEAT_S`.
+    """
+
+    if TYPE_CHECKING:
+        heartbeat_s: float
+        election_timeout_s: tuple[float, float]
+        lag_max: int
+        log_entries_max: int
+
+    def problems(self, replicas: int) -> Iterable[str]:
+        yield from timeout_problems(self.heartbeat_s, self.election_timeout_s)
+        yield from log_size_problems(self, "snapshot_every", "lag_max")
+
+
+def timeout_problems(heartbeat_s: float, election_timeout_s: tuple[float, float]) -> Iterable[str]:
+    """Yield an error if followers would time out between two heartbeats."""
+    if election_timeout_s[0] <= heartbeat_s:
+        yield (
+            f"election_timeout_s {election_timeout_s} and heartbeat_s {heartbeat_s}: "
+            "expected timeouts above the time between heartbeats"
+        )
+
+
+def log_size_problems(protocol: Protocol, *needed: str) -> Iterable[str]:
+    """Yield an error if `log_entries_max` is below the sum of the parameters named `needed`."""
+    limit, *sizes = (getattr(protocol, name) for name in ("log_entries_max", *needed))
+    if limit < sum(sizes):
+        yield (
+            f"log_entries_max {limit}, expected at least {' plus '.join(needed)}, {sum(sizes)}: "
+            "a full log would never be compacted"
+        )

@@ -10,10 +10,11 @@ is ReadIndex (Ongaro's dissertation, section 6.4). One round serves all reads th
 was sent.
 
 The protocol implements `read_index`, `executed_index`, `send_round` and `is_read_quorum`, and
-argues their safety. It calls `record_round_ack` for each acknowledgement, `serve_reads` after executing
-entries, `renew_reads` on becoming leader and `reject_reads` on stepping down.
+argues their safety. It calls `record_round_ack` for each acknowledgement, `serve_reads` after
+executing entries, `renew_reads` on becoming leader and `reject_reads` on stepping down.
 """
 
+from abc import abstractmethod
 from operator import itemgetter
 from typing import TypeVar
 
@@ -58,21 +59,21 @@ class QuorumReads(Batching[B]):
 
     # --- hooks ------------------------------------------------------------------------------------
 
+    @abstractmethod
     def read_index(self) -> int:
         """Return the index that must be executed before a read that arrives now is served."""
-        raise NotImplementedError
 
+    @abstractmethod
     def executed_index(self) -> int:
         """Return the last executed index, on the same scale as `read_index`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def send_round(self) -> None:
         """Send a heartbeat that carries `round` to every other replica."""
-        raise NotImplementedError
 
+    @abstractmethod
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         """Return whether `replicas`, this one first, intersect every election quorum."""
-        raise NotImplementedError
 
     def holds_lease(self) -> bool:
         """Return whether no other leader can have been elected yet, so reads need no round."""

@@ -14,6 +14,7 @@ recent file. The replica's process then delivers `TakeSnapshot` with the replica
 source.
 """
 
+from abc import abstractmethod
 from collections.abc import Iterable
 from itertools import islice
 from typing import Any, TypeVar
@@ -129,8 +130,8 @@ class Snapshots(Node[L]):
     """A replica that takes, sends and installs snapshots.
 
     The protocol implements `is_ahead`, `take_over` and `cut_log`, and overrides `executed_mark`. It
-    calls `take_snapshot` when `snapshot_due` returns True, and `fetch_snapshot` when it needs entries
-    that were compacted. If its membership can change, it also overrides `membership` and
+    calls `take_snapshot` when `snapshot_due` returns True, and `fetch_snapshot` when it needs
+    compacted entries. If its membership can change, it also overrides `membership` and
     `check_snapshot`.
 
     `saved` is the newest durable snapshot, `saving` holds those being written, oldest first, and
@@ -145,19 +146,19 @@ class Snapshots(Node[L]):
     outgoing: Outgoing | None = None
     incoming: Incoming | None = None
 
+    @abstractmethod
     def is_ahead(self, index: int, mark: Mark) -> bool:
         """Return whether a snapshot at `index` and `mark` has commands not yet executed here."""
-        raise NotImplementedError
 
+    @abstractmethod
     def take_over(self, snapshot: Snapshot) -> None:
         """Update the protocol's state after a fetched snapshot is installed. It is not durable
         yet.
         """
-        raise NotImplementedError
 
+    @abstractmethod
     def cut_log(self, snapshot: Snapshot) -> None:
         """Compact the log: `snapshot` is durable, so the entries that it covers may be dropped."""
-        raise NotImplementedError
 
     def membership(self) -> tuple[str, ...]:
         """Return the membership to record in a snapshot (docs/contract.md, rule 20)."""
@@ -223,6 +224,8 @@ class Snapshots(Node[L]):
                 break
             count += 1
         return count
+
+    is_time, kept = snapshot_due, entries_to_keep  # the released names
 
     @on(TakeSnapshot)
     def handle_take_snapshot(self, source: str, m: TakeSnapshot) -> None:
@@ -377,12 +380,8 @@ class Snapshots(Node[L]):
     def _switch_source(self, incoming: Incoming) -> None:
         others = self.snapshot_sources()
         at = others.index(incoming.source) if incoming.source in others else -1
-        self.incoming = msgspec.structs.replace(
-            incoming,
-            source=others[(at + 1) % len(others)],
-            timeouts=0,
-            sources=incoming.sources + 1,
-        )
+        source, tried = others[(at + 1) % len(others)], incoming.sources + 1
+        self.incoming = msgspec.structs.replace(incoming, source=source, timeouts=0, sources=tried)
 
     @on(SnapshotChunk)
     def handle_snapshot_chunk(self, source: str, m: SnapshotChunk) -> None:
@@ -421,9 +420,9 @@ class Snapshots(Node[L]):
                 raise BadInput(f"snapshot {incoming.index} from {incoming.source}: wrong digest")
             snapshot = decode_snapshot(data, self.machine)
             if (snapshot.index, snapshot.mark) != (incoming.index, incoming.mark):
-                raise BadInput(f"snapshot {incoming.index} holds another, {snapshot.index}")
+                raise BadInput(f"snapshot {incoming.index} contains snapshot {snapshot.index}")
             if not self.executed <= snapshot.index <= COUNT_MAX >= snapshot.mark[0]:
-                raise BadInput(f"snapshot {incoming.index} at {snapshot.mark[0]} cannot be")
+                raise BadInput(f"snapshot {incoming.index} at {snapshot.mark[0]} is out of range")
             # None is a valid state only for some machines
             if snapshot.machine is None and self.machine is not None:
                 self.machine.restore(self.machine.snapshot(self.machine.release(None)))

@@ -265,7 +265,7 @@ class HydraReplica(Replica):
         for at, session in enumerate(self.joined):
             done, last = self.delivered[at], self.quiet[at].number
             if session % 2 == 0 and last > done and self.next_of(at) is None:
-                here = [number for sequencer, number in self.early if sequencer == at]
+                here = [number for sequencer, number in self.early.held if sequencer == at]
                 *behind, nth = (*self.tail, 0)[:4]
                 return tuple(
                     no_op(at, session, number, (*behind, nth + number - done))
@@ -353,7 +353,7 @@ class HydraReplica(Replica):
 
     def watch(self) -> None:
         """Whose clock is it that messages wait for?"""
-        if self.blocked is None and self.early and self.leads():
+        if self.blocked is None and self.early.held and self.leads():
             first, at = self.waits_for()
             if first is not None and at >= 0:
                 self.wait(Blocked(first.place, at, self.quiet[at]))

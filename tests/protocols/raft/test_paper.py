@@ -501,7 +501,7 @@ def test_what_comes_early_waits_for_what_is_before_it() -> None:
     append(table, "r1", "r2", 1, (1, 1), 1)
     assert terms_of(table, "r2") == [1, 1, 1, 1]
     assert [m.index for _, _, m in table.take(Appended)] == [4]
-    assert not len(state(table, "r2").early)
+    assert not len(state(table, "r2").early.held)
 
 
 def test_what_came_early_is_forgotten_with_its_term() -> None:
@@ -523,16 +523,16 @@ def test_what_comes_early_is_bounded_in_messages_and_in_bytes() -> None:
         for _ in range(2):  # doubled by the network: held once
             table.put("r1", "r2", AppendEntries(1, at, 1, (large,), 0, 0))
         table.deliver(AppendEntries)
-    assert list(node.early) == [2, 3, 4]
-    assert node.early_bytes == 3 * size(AppendEntries(1, 9, 1, (large,), 0, 0))
+    assert list(node.early.held) == [2, 3, 4]
+    assert node.early.size_bytes == 3 * size(AppendEntries(1, 9, 1, (large,), 0, 0))
     assert {m.success for _, _, m in table.take(Appended)} == {False}
     append(table, "r1", "r2", 1, (1, 1), 1)
-    assert (node.log.last_index, node.early_bytes) == (5, 0)
+    assert (node.log.last_index, node.early.size_bytes) == (5, 0)
     for at in range(EARLY_MAX + 10):
         append(table, "r1", "r2", 1, (at + 6, 1), 1)
-    assert len(node.early) == EARLY_MAX
+    assert len(node.early.held) == EARLY_MAX
     append(table, "r3", "r2", 2, (1, 1), 2)
-    assert (len(node.early), node.early_bytes) == (0, 0)
+    assert (len(node.early.held), node.early.size_bytes) == (0, 0)
 
 
 def test_lost_entries_are_sent_again_after_two_heartbeats() -> None:

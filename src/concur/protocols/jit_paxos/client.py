@@ -74,18 +74,18 @@ class JITClient(Client["JITPaxos"]):
 
     # --- asking ----------------------------------------------------------------------------------
 
-    def _send(self, operation: Operation, to: str = "", silent: int = 0, hops: int = 0) -> None:
+    def _send(self, operation: Operation, to: str = "", timeouts: int = 0, hops: int = 0) -> None:
         by_time = operation.attempts == 0 and operation.op >= 0 and not operation.read
         if by_time and self.wary:
             self.wary -= 1
         elif by_time and self.machine.pure:  # the primary executes before it is sure
             self.send_by_time(operation)
             return
-        super()._send(operation, to, silent, hops)
+        super()._send(operation, to, timeouts, hops)
 
     def send_by_time(self, operation: Operation) -> None:
         quorum = self.params.quorum(self.view, self.config.members)
-        sent = msgspec.structs.replace(operation, turn=quorum[0], to=quorum[0], attempts=1)
+        sent = msgspec.structs.replace(operation, last_chosen=quorum[0], to=quorum[0], attempts=1)
         others = tuple([sent if o.op == sent.op else o for o in self.operations])
         self.operations = others if sent in others else (*others, sent)
         time = self.now + self.ahead_ns + self.hold_ns()

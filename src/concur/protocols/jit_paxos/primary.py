@@ -115,9 +115,9 @@ class Primary(Backup):
         )
         self.broadcast(self.others, message)
 
-    def beat(self) -> None:
+    def tick_heartbeat(self) -> None:
         self.tell()  # also to those that have begun to guess since
-        super().beat()
+        super().tick_heartbeat()
 
     def begin_round(self) -> None:
         if self.told < self.op_number:

@@ -25,18 +25,14 @@ commands end on the other way, which takes any majority. A primary that sees it 
 whose quorum answers.
 """
 
-from concur.effects import Start, Timer
+from concur.effects import Start
 from concur.logs import Log
 from concur.node import durable, on
+from concur.parts.rejoin import UNBORN
 from concur.protocols.jit_paxos.messages import Guess, ViewChangeReply
 from concur.protocols.jit_paxos.primary import Primary
 from concur.protocols.jit_paxos.views import next_view, quorum_size
-from concur.protocols.viewstamped_replication.messages import (
-    UNBORN,
-    Configuration,
-    DoViewChange,
-    Entry,
-)
+from concur.protocols.viewstamped_replication.messages import Configuration, DoViewChange, Entry
 from concur.protocols.viewstamped_replication.state import NOBODY, PASSIVE
 from concur.values import Map
 
@@ -107,9 +103,8 @@ class Replica(Primary):
 
     # --- choosing a quorum -----------------------------------------------------------------------
 
-    @on(Timer("quorum"))
     def check_quorum(self) -> None:
-        heard = tuple([r for r, round in self.acked.items() if round > self.quorum_mark])
+        heard = self.responsive_peers()
         super().check_quorum()
         if self.leads() and any(member not in heard for member in self.quorum[1:]):
             self.choose_quorum(heard)

@@ -83,9 +83,9 @@ from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.node import Node
+from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.memory import Memory
-from concur.parts.parameters import BatchedProtocol
 from concur.protocols.mu.cells import LogMemory
 from concur.protocols.mu.recovery import Replica
 
@@ -97,7 +97,7 @@ class MuClient(Client["Mu"]):
         return self.params.reads == "quorum"
 
 
-class Mu(BatchedProtocol):
+class Mu(shared.BatchedProtocol):
     """Mu, with recovery of replicas that lost their memory."""
 
     name = "mu"
@@ -133,9 +133,7 @@ class Mu(BatchedProtocol):
     silence_s: float = parameter(
         default=0.5, above=0, doc="after which what a memory does not answer counts as failed"
     )
-    lag_max: int = parameter(
-        default=256, at_least=0, doc="slots kept below a snapshot, for replicas that lag a little"
-    )
+    lag_max: int = shared.LAG_MAX
     log_slots: int = parameter(
         default=2048, at_least=1, doc="cells of the log in a memory, used in turn"
     )

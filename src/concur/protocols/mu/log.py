@@ -12,6 +12,8 @@ from concur.messages import encode
 from concur.node import invariant
 from concur.parts.execution import Execution
 from concur.parts.memory import UNANSWERED, WriteCell
+from concur.parts.reads import QuorumReads
+from concur.parts.rejoin import Rejoining
 from concur.protocols.mu.cells import (
     COMMITTED,
     HEAD,
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
 FOLLOWING, LEADING = "following", "leading"
 
 
-class Replayer(Execution["Mu"]):
+class Replayer(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     """Executes what is chosen, in order."""
 
     phase: str = FOLLOWING
@@ -93,7 +95,7 @@ class Replayer(Execution["Mu"]):
     def execute_slot(self, value: Value, clients: tuple[str, ...] = ()) -> None:
         """Execute the batch of the next slot; answer `clients` if this replica proposed it."""
         self.log = self.log.append(value)
-        self.execute_batch(value, clients)
+        self.in_flight_bytes -= self.execute_batch(value, clients)
         self.end_batch(value)
 
     def publish(self) -> None:

@@ -36,7 +36,7 @@ more than N - 1.
 was chosen is lost for ever: nobody answers any more, but nobody answers wrongly.
 """
 
-from concur.effects import Snapshot, Start, Timer
+from concur.effects import Snapshot, Start
 from concur.node import invariant, on, seconds
 from concur.protocols.mu.cells import NO_PROPOSAL, Rejoin, Value, Welcome
 from concur.protocols.mu.leader import Leader
@@ -60,21 +60,18 @@ class Replica(Leader):
         first = event.kind == "new" and self.id == self.config.members[0]
         self.set_timer("look", 0 if first else seconds(self.params.look_s[-1]))
         if event.kind != "new":
-            self.mark_state_lost()
+            self.mark_state_lost(event.incarnation)
 
-    def mark_state_lost(self) -> None:
-        self.recovering = True
+    def mark_state_lost(self, incarnation: int) -> None:
+        super().mark_state_lost(incarnation)
         self.observe("recovering", self.born)
         self.set_timer("rejoin", seconds(self.params.look_s[0]))  # connections come first
 
     # --- the replica without a memory ------------------------------------------------------------
 
-    @on(Timer("rejoin"))
-    def request_rejoin(self) -> None:
-        if self.recovering:
-            others = tuple(r for r in self.config.members if r != self.id)
-            self.broadcast(others, Rejoin(self.born))
-            self.set_timer("rejoin", seconds(self.params.retry_s))
+    def send_rejoin(self) -> float:
+        self.broadcast(tuple(r for r in self.config.members if r != self.id), Rejoin(self.born))
+        return self.params.retry_s
 
     @on(Welcome)
     def be_welcomed(self, source: str, m: Welcome) -> None:
@@ -92,7 +89,7 @@ class Replica(Leader):
     def have_a_say(self) -> None:
         proposal, slot = self.welcome.proposal, self.welcome.slot
         if self.recovering and proposal > NO_PROPOSAL and self.committed >= slot:
-            self.recovering = False
+            self.recovering = False  # as in `finish_rejoin`, but publishing before the report
             self.cancel_timer("rejoin")
             self.publish()
             self.observe("recovered", self.born)

@@ -57,8 +57,8 @@ from typing import ClassVar
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.errors import BadInput
 from concur.node import Node
+from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
-from concur.parts.parameters import BatchedProtocol
 from concur.protocols.multi_paxos.recovery import Replica
 from concur.quorums import QuorumSystem, flexible
 
@@ -70,7 +70,7 @@ class MultiPaxosClient(Client["MultiPaxos"]):
         return self.params.reads == "quorum"
 
 
-class MultiPaxos(BatchedProtocol):
+class MultiPaxos(shared.HeartbeatProtocol):
     """Multi-Paxos with batching, pipelining, flexible quorums, quorum reads and recovery."""
 
     name = "multi-paxos"
@@ -93,21 +93,11 @@ class MultiPaxos(BatchedProtocol):
         one_of=("quorum", "log"),
         doc="linearizable reads: a heartbeat round, or a slot",
     )
-    heartbeat_s: float = parameter(default=0.1, above=0, doc="between two heartbeats of a leader")
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0), above=0, ascending=True, doc="silence after which a replica campaigns"
-    )
-    resend_s: float = parameter(
-        default=0.5, above=0, doc="after which an unanswered message is repeated"
-    )
-    lag_max: int = parameter(
-        default=256, at_least=0, doc="slots kept below a snapshot, for replicas that lag a little"
-    )
-    log_entries_max: int = parameter(
-        default=100_000,
-        at_least=1,
-        doc="votes that a replica holds; at the limit it takes no new slot",
-    )
+    heartbeat_s: float = shared.HEARTBEAT_S
+    election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
+    resend_s: float = shared.RESEND_S
+    lag_max: int = shared.LAG_MAX
+    log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["MultiPaxos"]]] = Replica
@@ -125,16 +115,7 @@ class MultiPaxos(BatchedProtocol):
             self.quorums([f"r{i + 1}" for i in range(replicas)])
         except BadInput as error:
             yield str(error)
-        if self.election_timeout_s[0] <= self.heartbeat_s:
-            yield (
-                f"election_timeout_s {self.election_timeout_s} and heartbeat_s {self.heartbeat_s}: "
-                "expected timeouts above the time between heartbeats"
-            )
-        if self.log_entries_max < self.snapshot_every + self.lag_max:
-            yield (
-                f"log_entries_max {self.log_entries_max}, expected at least snapshot_every plus "
-                f"lag_max, {self.snapshot_every + self.lag_max}: a full log never empties"
-            )
+        yield from super().problems(replicas)
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Ids have an order in ballots, so those who may propose can be told apart, from each

@@ -5,6 +5,9 @@ from typing import TYPE_CHECKING
 
 from concur.node import durable, invariant, on
 from concur.parts.execution import SlicedExecution
+from concur.parts.incarnations import Incarnations
+from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.rejoin import UNBORN, Rejoining
 from concur.protocols.multi_paxos.messages import (
     NO_BALLOT,
     Accept,
@@ -24,9 +27,6 @@ if TYPE_CHECKING:
 
 FOLLOWING, CAMPAIGNING, LEADING = "following", "campaigning", "leading"
 
-UNBORN = -1
-"""`born` of a disk on which nothing was ever written."""
-
 MESSAGE_COMMANDS_MAX = 1024
 """Commands (and slots) in one Promise or Learn; the rest is asked for."""
 
@@ -34,7 +34,12 @@ MESSAGE_BYTES_MAX = 1 << 20
 """Bytes of commands after which one of them ends."""
 
 
-class Acceptor(SlicedExecution["MultiPaxos"]):
+class Acceptor(
+    SlicedExecution["MultiPaxos"],
+    LeaderLiveness["MultiPaxos"],
+    Rejoining["MultiPaxos"],
+    Incarnations["MultiPaxos"],
+):
     """What an acceptor remembers, and the two questions that it answers."""
 
     # Must survive a crash: whoever counted a promise or a vote relies on it for ever.
@@ -142,9 +147,6 @@ class Acceptor(SlicedExecution["MultiPaxos"]):
         raise NotImplementedError
 
     def hear(self, ballot: Ballot, committed: int) -> None:
-        raise NotImplementedError
-
-    def merge_crash_vector(self, reborn: Map[str, int]) -> None:
         raise NotImplementedError
 
     @invariant

@@ -80,7 +80,7 @@ class Learner(Acceptor):
     def execute_next(self) -> int:
         slot = self.committed + 1
         value = self.votes[slot].value
-        self.execute_batch(value, self.who_asked(slot))
+        self.in_flight_bytes -= self.execute_batch(value, self.who_asked(slot))
         return self.end_batch(value)
 
     def on_slice_executed(self) -> None:

@@ -139,8 +139,7 @@ class Proposer(Learner):
     def count_promise(self, source: str, m: Promise) -> None:
         if source not in self.config.members:
             return
-        self.merge_crash_vector(m.reborn)
-        self.merge_crash_vector(Map({source: m.born}))
+        self.note_incarnation(source, m.born, m.reborn)
         if m.ballot != self.ballot or self.phase == FOLLOWING:
             return
         if any(born > m.reborn.get(replica, 0) for replica, born in self.vouched.items()):
@@ -187,12 +186,12 @@ class Proposer(Learner):
         self.next_slot = self.commit_index + 1
         self.proposals = Map()
         self.resend_mark = 0
-        # Whoever promised is alive.
-        self.heard = self.heard_before = Set(self.promisers())
         self.renew_reads()
         self.set_timer("resend", seconds(self.params.resend_s))
-        self.set_timer("quorum", seconds(self.params.election_timeout_s[1]))
-        self.beat()
+        self.begin_quorum_period()
+        # The acceptors that promised are alive.
+        self.heard = self.heard_before = Set(self.promisers())
+        self.tick_heartbeat()
         self.propose_inherited()
 
     @on(Nack)
@@ -334,11 +333,6 @@ class Proposer(Learner):
 
     # --- heartbeats, and whether anybody still listens -------------------------------------------
 
-    @on(Timer("heartbeat"))
-    def beat(self) -> None:
-        self.begin_round()
-        self.set_timer("heartbeat", seconds(self.params.heartbeat_s))
-
     def send_round(self) -> None:
         self.broadcast(self.others, Heartbeat(self.ballot, self.committed, self.round))
 
@@ -349,14 +343,15 @@ class Proposer(Learner):
         self.heard = self.heard.add(source)
         self.record_round_ack(source, m.round)
 
-    @on(Timer("quorum"))
-    def check_quorum(self) -> None:
-        """A leader that no phase-2 quorum answers can do nothing for its clients: let them go."""
-        if not self.chooses((*self.heard.discard(self.id), self.id)):
-            self.step_down()
-            return
+    def responsive_peers(self) -> tuple[str, ...]:
+        """Return the peers in `heard`, where a promise counts as a response too."""
+        return tuple(self.heard.discard(self.id))
+
+    def reset_responsive_peers(self) -> None:
         self.heard_before, self.heard = self.heard, Set()
-        self.set_timer("quorum", seconds(self.params.election_timeout_s[1]))
+
+    def on_quorum_lost(self) -> None:
+        self.step_down()
 
     # --- reads (concur.parts.reads) ---------------------------------------------------------------
 

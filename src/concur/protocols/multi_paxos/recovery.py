@@ -55,12 +55,11 @@ wiped replica stays a learner for ever. If so many are wiped that nobody has R, 
 any more: lost for good, but never wrong.
 """
 
-from concur.effects import Start, Timer
-from concur.node import on, seconds
-from concur.protocols.multi_paxos.acceptor import LEADING, UNBORN
+from concur.effects import Start
+from concur.node import on
+from concur.protocols.multi_paxos.acceptor import LEADING
 from concur.protocols.multi_paxos.messages import NO_BALLOT, Ballot, Rejoin, Welcome
 from concur.protocols.multi_paxos.proposer import Proposer
-from concur.values import Map
 
 
 class Replica(Proposer):
@@ -78,11 +77,7 @@ class Replica(Proposer):
             self.votes = self.votes.without([s for s in self.votes if s <= self.compacted])
         self.top_vote = self.votes.keys()[-1] if len(self.votes) else 0
         self.seen = self.promised
-        if event.kind == "new":
-            self.born = 0
-        elif event.kind == "wiped" or self.born == UNBORN:
-            # A restart that finds nothing written may follow a wipe whose first record was lost.
-            self.mark_state_lost(event.incarnation)
+        self.load_incarnation(event)
         if self.recovering:
             self.observe("recovering", self.born)
             self.request_rejoin()
@@ -91,18 +86,11 @@ class Replica(Proposer):
         else:
             self.wait_for_leader()
 
-    def mark_state_lost(self, incarnation: int) -> None:
-        """From here on this is another acceptor, which must be welcomed before it votes."""
-        self.born = incarnation
-        self.recovering = True
-
     # --- the wiped replica -----------------------------------------------------------------------
 
-    @on(Timer("rejoin"))
-    def request_rejoin(self) -> None:
-        if self.recovering:
-            self.broadcast(self.others, Rejoin(self.born))
-            self.set_timer("rejoin", seconds(self.params.resend_s))
+    def send_rejoin(self) -> float:
+        self.broadcast(self.others, Rejoin(self.born))
+        return self.params.resend_s
 
     @on(Welcome)
     def be_welcomed(self, source: str, m: Welcome) -> None:
@@ -123,23 +111,16 @@ class Replica(Proposer):
             and not self.saving
         ):
             self.promised = max(self.promised, self.welcome)
-            self.recovering = False
-            self.cancel_timer("rejoin")
-            self.observe("recovered", self.born)
+            self.finish_rejoin()
             self.wait_for_leader()
 
     # --- everybody else --------------------------------------------------------------------------
-
-    def merge_crash_vector(self, reborn: Map[str, int]) -> None:
-        for replica, born in reborn.items() if len(reborn) else ():
-            if born > self.reborn.get(replica, 0):
-                self.reborn = self.reborn.put(replica, born)
 
     @on(Rejoin)
     def readmit(self, source: str, m: Rejoin) -> None:
         if source not in self.config.members or self.recovering:
             return
-        self.merge_crash_vector(Map({source: m.born}))
+        self.note_incarnation(source, m.born)
         if self.phase != LEADING or self.reborn.get(source, 0) != m.born:
             return
         n, quorums = len(self.config.members), self.quorums

@@ -72,7 +72,7 @@ from typing import ClassVar
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.node import Node
 from concur.parts.ordered import Sequencer
-from concur.parts.parameters import LogProtocol
+from concur.parts.parameters import LogProtocol, log_size_problems, timeout_problems
 from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.recovery import Replica
 
@@ -115,17 +115,8 @@ class NOPaxos(LogProtocol):
     client: ClassVar[type[NOPaxosClient]] = NOPaxosClient
 
     def problems(self, replicas: int) -> Iterable[str]:
-        if self.election_timeout_s[0] <= self.heartbeat_s:
-            yield (
-                f"election_timeout_s {self.election_timeout_s} and heartbeat_s {self.heartbeat_s}: "
-                "expected timeouts above the time between heartbeats"
-            )
-        least = self.snapshot_every + self.lag_max + self.sync_every
-        if self.log_entries_max < least:
-            yield (
-                f"log_entries_max {self.log_entries_max}, expected at least snapshot_every plus "
-                f"lag_max plus sync_every, {least}: a full log never empties"
-            )
+        yield from timeout_problems(self.heartbeat_s, self.election_timeout_s)
+        yield from log_size_problems(self, "snapshot_every", "lag_max", "sync_every")
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Clients only: who leads goes by the order of ids."""

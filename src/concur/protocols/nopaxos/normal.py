@@ -141,7 +141,8 @@ class Normal(State):
         last = self.log.last_index if same else self.synced
         found = self.log.since(m.after, min(last - m.after, ENTRIES_MAX))
         if same and source == self.leader_of(self.view):
-            found += tuple(sorted(self.early.values(), key=attrgetter("place", "number")))
+            buffered = [message for message, _ in self.early.held.values()]
+            found += tuple(sorted(buffered, key=attrgetter("place", "number")))
         size = 0
         for at, entry in enumerate(found):
             size += entry.command.weight

@@ -56,7 +56,7 @@ class Replica(ViewChanges):
     def help_to_recover(self, source: str, m: Recovery) -> None:
         """Only in a normal status: in a view change nobody knows yet what will be."""
         if source in self.config.members:
-            self.merge_crash_vector(Map({source: m.born}))
+            self.note_incarnation(source, m.born)
             if self.status == NORMAL:
                 log = log_of(self) if self.leads() else None
                 self.send(source, RecoveryResponse(m.born, self.view, self.born, self.reborn, log))
@@ -65,9 +65,9 @@ class Replica(ViewChanges):
     def count_response(self, source: str, m: RecoveryResponse) -> None:
         if self.status != RECOVERING or m.nonce != self.born or source not in self.config.members:
             return
-        self.merge_crash_vector(m.reborn.put(source, m.born))
+        self.note_incarnation(source, m.born, m.reborn)
         self.responses = self.responses.put(source, m)
-        counted = {r: c for r, c in self.responses.items() if self.is_latest_incarnation(r, c.born)}
+        counted = self.without_lost(self.responses)
         if not self.is_quorum(tuple(counted)):
             return
         view = max(c.view for c in counted.values())

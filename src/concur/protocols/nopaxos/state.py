@@ -22,6 +22,7 @@ from concur.parts.ordered import Receiver, Stamped
 from concur.parts.transfer import Snapshots
 from concur.protocols.nopaxos.messages import RequestReply, StartView, View
 from concur.quorums import majority
+from concur.values import Map
 
 if TYPE_CHECKING:
     from concur.protocols.nopaxos import NOPaxos  # noqa: F401
@@ -35,6 +36,8 @@ UNSYNCED_BYTES_MAX = 1 << 25
 class State(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]):
     """The replica's state in the paper, and those of its parts that only grow."""
 
+    born: int = 0
+    reborn: Map[str, int] = Map()
     status: str = NORMAL
     view: View = View(0, (0,))
     last_normal: View = View(0, (0,))

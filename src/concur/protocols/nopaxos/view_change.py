@@ -137,7 +137,7 @@ class ViewChanges(Normal):
     def count_vote(self, source: str, m: ViewChange) -> None:
         if source not in self.config.members or self.status == RECOVERING:
             return
-        self.merge_crash_vector(m.reborn.put(source, m.born))
+        self.note_incarnation(source, m.born, m.reborn)
         self.meet(source, m.view)
         if self.view != m.view or self.leader_of(m.view) != self.id:
             return
@@ -148,9 +148,7 @@ class ViewChanges(Normal):
             self.choose_log()
 
     def choose_log(self) -> None:
-        counted = {
-            r: c for r, c in self.candidates.items() if self.is_latest_incarnation(r, c.born)
-        }
+        counted = self.without_lost(self.candidates)
         if self.id not in counted or not self.is_quorum(tuple(counted)):
             return
         newest = max(c.last_normal for c in counted.values())

@@ -105,9 +105,9 @@ from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.node import Node
+from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
-from concur.parts.parameters import BatchedProtocol
 from concur.protocols.raft.recovery import Replica
 
 
@@ -118,7 +118,7 @@ class RaftClient(Client["Raft"]):
         return self.params.reads != "log"
 
 
-class Raft(BatchedProtocol):
+class Raft(shared.HeartbeatProtocol):
     """Raft with Pre-Vote, CheckQuorum, ReadIndex or leases, joint consensus, learners, transfer."""
 
     name = "raft"
@@ -144,10 +144,8 @@ class Raft(BatchedProtocol):
         default=True,
         doc="a leader that no majority answers steps down; who hears one ignores candidates",
     )
-    heartbeat_s: float = parameter(default=0.1, above=0, doc="between two heartbeats of a leader")
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0), above=0, ascending=True, doc="silence after which a server campaigns"
-    )
+    heartbeat_s: float = shared.HEARTBEAT_S
+    election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
     window_max: int = parameter(
         default=256, at_least=1, doc="entries sent to a follower that it has not acknowledged"
     )
@@ -155,29 +153,14 @@ class Raft(BatchedProtocol):
         default=False,
         doc="followers execute in a step of its own, so that their answer does not wait for that",
     )
-    lag_max: int = parameter(
-        default=256,
-        at_least=0,
-        doc="entries kept below a snapshot, for followers that lag a little",
-    )
-    log_entries_max: int = parameter(
-        default=100_000, at_least=1, doc="entries in a log; at the limit it takes no more commands"
-    )
+    lag_max: int = shared.LAG_MAX
+    log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["Raft"]]] = Replica
 
     def problems(self, replicas: int) -> Iterable[str]:
-        if self.election_timeout_s[0] <= self.heartbeat_s:
-            yield (
-                f"election_timeout_s {self.election_timeout_s} and heartbeat_s {self.heartbeat_s}: "
-                "expected timeouts above the time between heartbeats"
-            )
-        if self.log_entries_max < self.snapshot_every + self.lag_max:
-            yield (
-                f"log_entries_max {self.log_entries_max}, expected at least snapshot_every plus "
-                f"lag_max, {self.snapshot_every + self.lag_max}: a full log never empties"
-            )
+        yield from super().problems(replicas)
         if self.reads == "lease" and not self.check_quorum:
             yield (
                 "reads 'lease' and check_quorum False: expected check_quorum True, since followers "

@@ -8,14 +8,12 @@ often overtakes another. So a follower keeps what comes early for a moment; and 
 to where it agrees, so that one answer is as good as all those before it.
 """
 
-import msgspec
-
 from concur.messages import size
 from concur.node import invariant, on, seconds
+from concur.parts.reorder import ReorderBuffer
 from concur.protocols.raft.election import Elector
 from concur.protocols.raft.log import EMPTY_MAX
 from concur.protocols.raft.messages import Appended, AppendEntries, Entry, InstallSnapshot
-from concur.values import Map
 
 EARLY_MAX = 256
 """Messages that a follower keeps because they overtook others."""
@@ -24,18 +22,10 @@ EARLY_BYTES_MAX = 1 << 24
 """Bytes of them together: what has no room is refused, and comes again."""
 
 
-class Early(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A message that came too early, and the bytes that it takes."""
-
-    message: AppendEntries
-    size: int
-
-
 class Follower(Elector):
     """A follower's side of AppendEntries."""
 
-    early: Map[int, Early] = Map()  # by the index that they follow
-    early_bytes: int = 0
+    early: ReorderBuffer[int, AppendEntries] = ReorderBuffer()  # by the index that they follow
     streaming: bool = False  # entries of this leader have been appended
 
     # --- what mutants break ----------------------------------------------------------------------
@@ -78,7 +68,7 @@ class Follower(Elector):
                 self.send(source, answer)
                 return
         self.take(m)
-        if self.early:
+        if self.early.held:
             self.take_early()
         self.send(source, Appended(self.term, True, self.matched, 0, 0, m.round, self.name))
         committed = self.commit_limit(m)
@@ -120,27 +110,21 @@ class Follower(Elector):
 
         The limits are those of memory, so they count what came, not what a leader would send.
         """
-        if m.prev_index in self.early:
-            return True
-        early = Early(m, size(m))
-        held = self.early_bytes + early.size
-        if len(self.early) >= EARLY_MAX or held > EARLY_BYTES_MAX:
-            return False
-        self.early, self.early_bytes = self.early.put(m.prev_index, early), held
+        if m.prev_index not in self.early.held:
+            size_bytes = size(m)
+            if not self.early.fits(size_bytes, EARLY_MAX, EARLY_BYTES_MAX):
+                return False
+            self.early = self.early.put(m.prev_index, m, size_bytes)
         return True
 
     def take_early(self) -> None:
-        while (early := self.early.get(self.matched)) is not None:
-            self.drop_early((self.matched,))
-            self.take(early.message)
-        self.drop_early(tuple(index for index in self.early if index < self.matched))
-
-    def drop_early(self, places: tuple[int, ...]) -> None:
-        self.early_bytes -= sum([self.early[index].size for index in places])
-        self.early = self.early.without(places)
+        while (m := self.early.get(self.matched)) is not None:
+            self.early = self.early.without([self.matched])
+            self.take(m)
+        self.early = self.early.without([i for i in self.early.held if i < self.matched])
 
     def forget_early(self) -> None:
-        self.early, self.early_bytes, self.streaming = Map(), 0, False
+        self.early, self.streaming = ReorderBuffer(), False
 
     @on(InstallSnapshot, paper="7")
     def be_offered(self, source: str, m: InstallSnapshot) -> None:
@@ -158,4 +142,4 @@ class Follower(Elector):
 
     @invariant
     def what_comes_early_stays_under_its_limits(self) -> bool:
-        return len(self.early) <= EARLY_MAX and 0 <= self.early_bytes <= EARLY_BYTES_MAX
+        return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX

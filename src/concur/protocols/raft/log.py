@@ -10,6 +10,8 @@ from concur.messages import Count, decode, encode
 from concur.node import durable, invariant
 from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
+from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.rejoin import UNBORN, Rejoining
 from concur.protocols.raft.messages import Configuration, Entry, Name
 from concur.values import Map
 
@@ -18,15 +20,12 @@ if TYPE_CHECKING:
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candidate", "leader"
 
-UNBORN = -1
-"""`born` of a disk on which nothing was ever written."""
-
 EMPTY_MAX = 1024
 """Entries without commands that a full log takes all the same: without a leader's first entry
 nothing is committed any more, and what is not committed cannot be cut."""
 
 
-class Logged(SlicedExecution["Raft"]):
+class Logged(SlicedExecution["Raft"], LeaderLiveness["Raft"], Rejoining["Raft"]):
     """A log, and the machine that executes it."""
 
     # Figure 2, persistent state. A step's changes are one record, so `term` and `voted_for`, or a
@@ -85,9 +84,7 @@ class Logged(SlicedExecution["Raft"]):
 
     def cut_suffix(self, last: int) -> None:
         """Forget entries after `last`, and the configurations that were among them."""
-        assert last >= self.commit_index, (
-            f"what is committed, up to {self.commit_index}, was to be cut"
-        )
+        assert last >= self.commit_index, f"truncating below commit index {self.commit_index}"
         self.log = self.log.truncate(last)
         if self.configurations[-1][0] > last:
             self.observe("configuration_overwritten", self.configurations[-1][0])
@@ -100,7 +97,7 @@ class Logged(SlicedExecution["Raft"]):
         index = self.committed + 1
         entry, waiting = self.log[index], self.waiting
         clients = waiting.get(index, ()) if waiting else ()
-        self.execute_batch(entry.commands, clients)
+        self.in_flight_bytes -= self.execute_batch(entry.commands, clients)
         if clients:
             self.waiting = waiting.remove(index)
         if entry.configuration is not None:

@@ -349,8 +349,8 @@ class Changer(Reader, OrderReplies["Raft"]):
             self.invited_another = True
             self.send(server_of(p.name), TimeoutNow(self.term))
 
-    def beat(self) -> None:
-        super().beat()
+    def tick_heartbeat(self) -> None:
+        super().tick_heartbeat()
         p = self.progress_of(self.transfer.name) if self.transfer is not None else None
         if p is not None:
             self.hand_over(p)  # again: TimeoutNow gets lost as other messages do

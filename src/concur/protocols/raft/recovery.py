@@ -40,9 +40,9 @@ A server that no configuration counts on, a spare or one that was removed, has n
 it asks, and a leader that has made sure that it still leads says so (NotNeeded).
 """
 
-from concur.effects import Start, Timer
+from concur.effects import Start
 from concur.node import on, seconds
-from concur.protocols.raft.log import LEADER, UNBORN, place
+from concur.protocols.raft.log import LEADER, place
 from concur.protocols.raft.membership import Changer
 from concur.protocols.raft.messages import (
     Configuration,
@@ -62,10 +62,7 @@ class Replica(Changer):
     @on(Start)
     def start(self, event: Start) -> None:
         self.load_saved(event.snapshot)
-        if event.kind == "new":
-            self.born = 0
-        elif event.kind == "wiped" or self.born == UNBORN:
-            self.mark_state_lost(event.incarnation)
+        self.load_incarnation(event)
         self.name = name_of(self.id, self.born)
         self.configurations = self.configurations_after(event.snapshot)
         if event.snapshot is not None:
@@ -83,19 +80,11 @@ class Replica(Changer):
         else:
             self.wait_for_leader()
 
-    def mark_state_lost(self, incarnation: int) -> None:
-        """From here on this is another server at the same address (mutant: the same one)."""
-        self.born = incarnation
-        self.recovering = True
-
     # --- the wiped server ------------------------------------------------------------------------
 
-    @on(Timer("rejoin"))
-    def request_rejoin(self) -> None:
-        if self.recovering:
-            others = tuple(r for r in self.config.universe if r != self.id)
-            self.broadcast(others, Rejoin(self.name))
-            self.set_timer("rejoin", seconds(self.params.election_timeout_s[1]))
+    def send_rejoin(self) -> float:
+        self.broadcast(tuple(r for r in self.servers if r != self.id), Rejoin(self.name))
+        return self.params.election_timeout_s[1]
 
     def learn_of_itself(self, configuration: Configuration) -> None:
         if self.recovering and self.name in configuration.names and not configuration.old:
@@ -107,9 +96,7 @@ class Replica(Changer):
             self.recover()
 
     def recover(self) -> None:
-        self.recovering = False
-        self.cancel_timer("rejoin")
-        self.observe("recovered", self.born)
+        self.finish_rejoin()
         self.wait_for_leader()
 
     # --- the leader ------------------------------------------------------------------------------

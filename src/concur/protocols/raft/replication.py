@@ -64,7 +64,6 @@ class Replicator(Follower):
 
     progress: tuple[Progress, ...] = ()
     first: int = 0  # the index of its first entry: what precedes it was inherited
-    quorum_mark: int = 0  # the heartbeat round at the last look for a quorum
 
     unordered_: ClassVar[tuple[str, ...]] = ("progress",)
 
@@ -93,12 +92,11 @@ class Replicator(Follower):
         self.first = last + 1
         self.progress = ()
         self.meet(self.configuration)
-        self.quorum_mark = self.round
         self.renew_reads()
         self.append_first_entry()
         if self.params.check_quorum:
-            self.set_timer("quorum", seconds(self.params.election_timeout_s[1]))
-        self.beat()
+            self.begin_quorum_period()
+        self.tick_heartbeat()
 
     def meet(self, configuration: Configuration) -> None:
         """Replicate to all that `configuration` names, and to whom it was done before."""
@@ -110,19 +108,11 @@ class Replicator(Follower):
         self.progress = tuple(sorted((*self.progress, *probes), key=_by_name))
 
     def stop_leading(self) -> None:
-        self.cancel_timer("heartbeat")
-        self.cancel_timer("quorum")
+        self.stop_heartbeats()
         self.progress = ()
 
-    @on(Timer("quorum"), paper="dissertation 6.2")
-    def check_quorum(self) -> None:
-        """A leader that no majority answers can do nothing for its clients: let them go."""
-        heard = [name for name, round in self.acked.items() if round > self.quorum_mark]
-        if not self.configuration.quorums.is_phase1((self.name, *heard)):
-            self.step_down(self.term)
-            return
-        self.quorum_mark = self.round
-        self.set_timer("quorum", seconds(self.params.election_timeout_s[1]))
+    def on_quorum_lost(self) -> None:
+        self.step_down(self.term)
 
     def leads(self) -> bool:
         return self.role == LEADER
@@ -219,7 +209,7 @@ class Replicator(Follower):
     # --- heartbeats ------------------------------------------------------------------------------
 
     @on(Timer("heartbeat"), paper="5.2")
-    def beat(self) -> None:
+    def tick_heartbeat(self) -> None:
         base = self.log.base.index
         self.progress = tuple(
             self.offer(p) if p.floor < base else p for p in self.progress

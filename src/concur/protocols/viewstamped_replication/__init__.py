@@ -116,14 +116,13 @@ answer at their deadline. A backup keeps `EARLY_MAX` operations, and `EARLY_BYTE
 came before what precedes them. There are no learners: orders that name some are refused.
 """
 
-from collections.abc import Iterable
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.node import Node
+from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.membership import OPERATOR
-from concur.parts.parameters import BatchedProtocol
 from concur.protocols.viewstamped_replication.reconfiguration import Replica, ReplicaOnDisk
 
 
@@ -134,7 +133,7 @@ class ViewstampedClient(Client["ViewstampedReplication"]):
         return self.params.reads == "quorum"
 
 
-class ViewstampedReplication(BatchedProtocol):
+class ViewstampedReplication(shared.HeartbeatProtocol):
     """Viewstamped Replication, which keeps nothing on disk: replicas recover from each other."""
 
     name = "viewstamped-replication"
@@ -147,38 +146,14 @@ class ViewstampedReplication(BatchedProtocol):
         one_of=("quorum", "log"),
         doc="linearizable reads: a round of Commit, or the log",
     )
-    heartbeat_s: float = parameter(
-        default=0.1,
-        above=0,
-        doc="between two Commit messages of a primary, and repetitions in view changes",
-    )
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0), above=0, ascending=True, doc="silence after which a view change begins"
-    )
-    resend_s: float = parameter(
-        default=0.5, above=0, doc="after which an unanswered message is repeated"
-    )
-    lag_max: int = parameter(
-        default=256, at_least=0, doc="entries kept below a snapshot, for replicas that lag a little"
-    )
-    log_entries_max: int = parameter(
-        default=100_000, at_least=1, doc="entries in a log; at the limit it takes no more commands"
-    )
+    heartbeat_s: float = shared.HEARTBEAT_S
+    election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
+    resend_s: float = shared.RESEND_S
+    lag_max: int = shared.LAG_MAX
+    log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["ViewstampedReplication"]]] = Replica
-
-    def problems(self, replicas: int) -> Iterable[str]:
-        if self.election_timeout_s[0] <= self.heartbeat_s:
-            yield (
-                f"election_timeout_s {self.election_timeout_s} and heartbeat_s {self.heartbeat_s}: "
-                "expected timeouts above the time between heartbeats"
-            )
-        if self.log_entries_max < self.snapshot_every + self.lag_max:
-            yield (
-                f"log_entries_max {self.log_entries_max}, expected at least snapshot_every plus "
-                f"lag_max, {self.snapshot_every + self.lag_max}: a full log never empties"
-            )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Clients only: which replica is the primary goes by the number of the view, in order of

@@ -8,9 +8,6 @@ from concur.messages import Command, Count, Message
 from concur.quorums import QuorumSystem, majority
 from concur.values import Map
 
-UNBORN = -1
-"""`born` of a replica that has not begun yet."""
-
 NO_VIEW = -1
 """In GetState: I take part in no view of yours; tell me what is committed."""
 

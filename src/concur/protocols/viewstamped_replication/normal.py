@@ -1,9 +1,9 @@
 """Normal operation: one primary orders operations, a quorum holds them (4.1)."""
 
-from concur.effects import Timer
 from concur.messages import Command
-from concur.node import invariant, on, seconds
+from concur.node import invariant, on
 from concur.parts.client import NotLeader
+from concur.parts.reorder import ReorderBuffer
 from concur.protocols.viewstamped_replication.messages import (
     Commit,
     CommitOk,
@@ -31,9 +31,7 @@ class Normal(StateTransfer):
     """A primary, or a backup, of a view."""
 
     acks: Map[str, int] = Map()  # up to where the logs of the backups reach, as the primary knows
-    quorum_mark: int = 0  # the round at the last check whether a quorum still answers
-    early: Map[int, Entry] = Map()  # what a backup got before what precedes it
-    early_bytes: int = 0
+    early: ReorderBuffer[int, Entry] = ReorderBuffer()  # what a backup got before what precedes it
     failures: int = 0  # view changes since a primary was last heard
 
     # --- the primary -----------------------------------------------------------------------------
@@ -99,12 +97,8 @@ class Normal(StateTransfer):
             if self.reads:
                 self.serve_reads()
 
-    @on(Timer("heartbeat"), paper="4.1 step 6")
-    def beat(self) -> None:
-        self.begin_round()
-        self.set_timer("heartbeat", seconds(self.params.heartbeat_s))
-
     def send_round(self) -> None:
+        """4.1 step 6."""
         self.broadcast(self.others, self.heartbeat())
 
     def heartbeat(self) -> Commit:
@@ -119,15 +113,8 @@ class Normal(StateTransfer):
             if self.leads() and m.epoch == self.epoch:  # not if that ended the epoch
                 self.record_round_ack(source, m.round)
 
-    @on(Timer("quorum"))
-    def check_quorum(self) -> None:
-        """A primary that no quorum answers can do nothing for its clients: let them go."""
-        heard = [r for r, round in self.acked.items() if round > self.quorum_mark]
-        if not self.is_quorum((self.id, *heard)):
-            self.start_view_change(self.view + 1)
-            return
-        self.quorum_mark = self.round
-        self.set_timer("quorum", seconds(self.params.election_timeout_s[1]))
+    def on_quorum_lost(self) -> None:
+        self.start_view_change(self.view + 1)
 
     def become_primary(self) -> None:
         """This replica is the primary of a view that begins now, or of its view before a crash."""
@@ -139,18 +126,16 @@ class Normal(StateTransfer):
         self.cancel_timer("view")
         self.cancel_timer("repeat")
         self.observe("leader", (self.epoch, self.view))
-        self.quorum_mark = self.round
         self.renew_reads()
-        self.set_timer("quorum", seconds(self.params.election_timeout_s[1]))
-        self.beat()
+        self.begin_quorum_period()
+        self.tick_heartbeat()
         if len(self.configuration.members) == 1:
             self.count_acks()
 
     def stop_leading(self) -> None:
         """What was under way may or may not be committed: clients ask again, elsewhere."""
         self.observe("stepped_down", (self.epoch, self.view))
-        self.cancel_timer("heartbeat")
-        self.cancel_timer("quorum")
+        self.stop_heartbeats()
         self.leader = ""
         for index, clients in self.waiting.items():
             for client, command in zip(clients, self.log[index].commands, strict=True):
@@ -180,31 +165,29 @@ class Normal(StateTransfer):
                     self.observe("log_full")
                     return
                 self.log = self.log.append(m.entry)
-                if self.early:
+                if self.early.held:
                     self.append_early()
             self.send(source, PrepareOk(m.epoch, m.view, self.log.last_index))
         if m.commit_number > self.committed:
             self.commit(m.commit_number)
 
     def keep_early(self, op_number: int, entry: Entry) -> None:
-        held = self.early_bytes + weight(entry)
-        if held <= EARLY_BYTES_MAX and op_number not in self.early:
-            self.early, self.early_bytes = self.early.put(op_number, entry), held
+        early, size = self.early, weight(entry)
+        if early.size_bytes + size <= EARLY_BYTES_MAX and op_number not in early.held:
+            self.early = early.put(op_number, entry, size)
 
     def forget_early(self) -> None:
-        self.early, self.early_bytes = Map(), 0
+        self.early = ReorderBuffer()
 
     def append_early(self) -> None:
         early = self.early
-        if not early or self.awaits_disk:
+        if not early.held or self.awaits_disk:
             return
         while (entry := early.get(self.op_number + 1)) is not None:
             if len(self.log) >= self.params.log_entries_max:
                 break
             self.log = self.log.append(entry)
-        over = [op for op in early if op <= self.op_number]
-        self.early_bytes -= sum([weight(early[op]) for op in over])
-        self.early = early.without(over)
+        self.early = early.without([op for op in early.held if op <= self.op_number])
 
     @on(Commit, paper="4.1 step 7")
     def hear_commit(self, source: str, m: Commit) -> None:
@@ -261,4 +244,4 @@ class Normal(StateTransfer):
 
     @invariant
     def what_comes_early_stays_under_its_limits(self) -> bool:
-        return len(self.early) <= EARLY_MAX and 0 <= self.early_bytes <= EARLY_BYTES_MAX
+        return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX

@@ -50,8 +50,8 @@ from concur.parts.membership import (
     TransferLeadership,
     from_operators,
 )
+from concur.parts.rejoin import UNBORN
 from concur.protocols.viewstamped_replication.messages import (
-    UNBORN,
     Commit,
     Configuration,
     Entry,
@@ -191,7 +191,7 @@ class Replica(Recoverer, OrderReplies["ViewstampedReplication"]):
             return
         if source not in self.newcomers():
             return
-        self.merge_crash_vector(Map({source: m.born}))
+        self.note_incarnation(source, m.born)
         change = msgspec.structs.replace(change, silent=change.silent.discard(source))
         if m.op_number >= change.goal and m.born >= self.reborn.get(source, 0):
             change = msgspec.structs.replace(change, warm=change.warm.put(source, m.born))
@@ -231,8 +231,7 @@ class Replica(Recoverer, OrderReplies["ViewstampedReplication"]):
         if led:  # the others of the old group learn that it is committed
             last = Commit(before.epoch, self.view, self.op_number, self.committed, self.round)
             self.broadcast(self.others, last)
-            self.cancel_timer("heartbeat")
-            self.cancel_timer("quorum")
+            self.stop_heartbeats()
         self.configuration = change
         self.view = self.last_normal_view = 0
         self.forget_view_change()

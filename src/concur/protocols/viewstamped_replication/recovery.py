@@ -70,8 +70,8 @@ import msgspec
 from concur.effects import Start, Timer
 from concur.messages import Message
 from concur.node import invariant, on, seconds
+from concur.parts.rejoin import has_lost_state
 from concur.protocols.viewstamped_replication.messages import (
-    UNBORN,
     Configuration,
     GetState,
     NewState,
@@ -113,9 +113,7 @@ class Recoverer(ViewChange):
         if event.kind == "new":
             self.born, self.configuration = 0, initial
             self.status = NORMAL if self.id in first else PASSIVE
-        elif event.kind == "wiped" or self.born == UNBORN:
-            # A restart that finds nothing may follow a wipe whose first record was lost. Without a
-            # disk every restart does.
+        elif has_lost_state(event, self.born):
             self.configuration = initial
             self.mark_state_lost(event.incarnation)
         if event.snapshot is not None:
@@ -169,10 +167,9 @@ class Recoverer(ViewChange):
             return
         if source not in self.config.universe:
             return
-        self.merge_crash_vector(m.reborn)
-        self.merge_crash_vector(Map({source: m.born}))
+        self.note_incarnation(source, m.born, m.reborn)
         self.responses = self.responses.put(source, m)
-        counted = {r: c for r, c in self.responses.items() if self.is_latest_incarnation(r, c.born)}
+        counted = self.without_lost(self.responses)
         newest = max((c.configuration for c in counted.values()), key=_epoch, default=None)
         if newest is None:
             return
@@ -246,7 +243,7 @@ class Recoverer(ViewChange):
         """Only in a normal status: in a view change nobody knows yet what will be."""
         if source not in self.config.universe:
             return
-        self.merge_crash_vector(Map({source: m.born}))
+        self.note_incarnation(source, m.born)
         if self.status == NORMAL:
             self.send(
                 source,

@@ -9,12 +9,9 @@ from concur.messages import decode, encode
 from concur.node import invariant
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
-from concur.protocols.viewstamped_replication.messages import (
-    UNBORN,
-    Configuration,
-    Entry,
-    weight,
-)
+from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.rejoin import UNBORN
+from concur.protocols.viewstamped_replication.messages import Configuration, Entry, weight
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -31,19 +28,24 @@ MESSAGE_BYTES_MAX = 1 << 20
 NOBODY = Configuration(0, 0, (), ())
 
 
-class State(SlicedExecution["ViewstampedReplication"], Incarnations["ViewstampedReplication"]):
+class State(
+    SlicedExecution["ViewstampedReplication"],
+    LeaderLiveness["ViewstampedReplication"],
+    Incarnations["ViewstampedReplication"],
+):
     """The fields that others rely on, and those that follow from them.
 
     Whether the first group is on disk is the only difference between the two protocols of this
     package (`Replica` and `ReplicaOnDisk` in reconfiguration.py).
     """
 
+    born: int = UNBORN
+    reborn: Map[str, int] = Map()
     configuration: Configuration = NOBODY
     status: str = PASSIVE
     view: int = 0
     last_normal_view: int = 0
     log: Log[Entry] = Log()
-    born: int = UNBORN
 
     # `committed` is the commit-number (concur.parts.execution).
     start: int = 0  # where the log ended with which this view began
@@ -107,7 +109,7 @@ class State(SlicedExecution["ViewstampedReplication"], Incarnations["Viewstamped
         clients = self.waiting.get(index, ())
         if clients:
             self.waiting = self.waiting.remove(index)
-        self.execute_batch(entry.commands, clients)
+        self.in_flight_bytes -= self.execute_batch(entry.commands, clients)
         if entry.change is not None:
             self.begin_epoch(entry.change)
         return self.end_batch(entry.commands)

@@ -148,23 +148,19 @@ class ViewChange(Normal):
     def count_candidate(self, source: str, m: DoViewChange) -> None:
         if source not in self.config.universe:
             return
-        self.merge_crash_vector(m.reborn)
-        self.merge_crash_vector(Map({source: m.born}))
+        self.note_incarnation(source, m.born, m.reborn)
         if not self.joins(source, m.epoch, m.view) or self.primary != self.id or self.begun:
             return
         self.count_ready(source)
         if self.best:
             return  # chosen once, for good
         self.candidates = self.candidates.put(source, m)
-        counted = [
-            (r, c) for r, c in self.candidates.items() if self.is_latest_incarnation(r, c.born)
-        ]
-        replicas = tuple(r for r, _ in counted)
-        if self.id in replicas and self.is_quorum(replicas):
-            self.best, chosen = max(counted, key=lambda pair: self.rank(pair[1]))
+        counted = self.without_lost(self.candidates)
+        if self.id in counted and self.is_quorum(tuple(counted)):
+            self.best, chosen = max(counted.items(), key=lambda pair: self.rank(pair[1]))
             self.goal = chosen.op_number
-            self.sent_after = min(c.commit_number for _, c in counted)
-            self.look_beyond(chosen, dict(counted))
+            self.sent_after = min(c.commit_number for c in counted.values())
+            self.look_beyond(chosen, counted)
             if self.best != self.id:
                 self.gather(chosen.commit_number, chosen.entries)
             self.complete_choice()
