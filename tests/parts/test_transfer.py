@@ -19,6 +19,7 @@ from concur.protocols.multi_paxos.messages import LearnRequest
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from tests.protocols.harness import Table, apart
+from tests.scale import scaled
 
 
 def lagging(**params: Any) -> Table:
@@ -290,31 +291,38 @@ def test_an_oversized_snapshot_is_reported(monkeypatch: pytest.MonkeyPatch) -> N
     assert not table.find(SnapshotChunk)
 
 
+IMPOSSIBLE = [
+    # A field's wrong value, and the protocols that get it in the short suite.
+    ({"members": ()}, (MultiPaxos, Raft, ViewstampedReplication)),
+    ({"members": ("nonsense",)}, (Raft, ViewstampedReplication)),
+    ({"members": ("0",)}, (Raft, ViewstampedReplication)),
+    ({"members": ("0", "0")}, (ViewstampedReplication,)),
+    ({"members": ("999", "voter r1", "voter r2")}, (Raft,)),
+    ({"members": ("0", "voter r2#x", "emperor r1")}, (Raft,)),
+    ({"members": ("0", "999", "r1#0", "r2#0")}, (ViewstampedReplication,)),
+    ({"members": ("-1", "0", "r1#0")}, (ViewstampedReplication,)),
+    ({"mark": (20, "soon")}, (MultiPaxos, Raft, ViewstampedReplication)),
+    ({"mark": (20, str(2**64))}, (Raft,)),
+    ({"mark": (2**62, "1")}, (Raft,)),
+    ({"index": -3}, (MultiPaxos,)),
+    ({"index": 2**62}, (MultiPaxos,)),
+    ({"machine": None}, (MultiPaxos,)),
+]
+
+
 @pytest.mark.parametrize(
-    "wrong",
+    ("kind", "wrong"),
     [
-        {"members": ()},
-        {"members": ("nonsense",)},
-        {"members": ("0",)},
-        {"members": ("0", "0")},
-        {"members": ("999", "voter r1", "voter r2")},
-        {"members": ("0", "voter r2#x", "emperor r1")},
-        {"members": ("0", "999", "r1#0", "r2#0")},
-        {"members": ("-1", "0", "r1#0")},
-        {"mark": (20, "soon")},
-        {"mark": (20, str(2**64))},
-        {"mark": (2**62, "1")},
-        {"index": -3},
-        {"index": 2**62},
-        {"machine": None},
+        pytest.param(kind, wrong, marks=() if kind in short else pytest.mark.long)
+        for wrong, short in IMPOSSIBLE
+        for kind in (MultiPaxos, Raft, ViewstampedReplication)
     ],
-    ids=str,
+    ids=lambda value: getattr(value, "name", str(value)),
 )
-@pytest.mark.parametrize("kind", [MultiPaxos, Raft, ViewstampedReplication])
 def test_an_impossible_snapshot_is_rejected_from_any_sender(
     kind: type[Protocol], wrong: dict[str, Any]
 ) -> None:
-    """It is in good order for the codec, and its digest is right: another replica has a bug."""
+    """The snapshot decodes and its digest matches, as if its sender had a bug."""
     table = Table(kind(snapshot_every=10, lag_max=0, batch_max=1), 3)
     table.run(0)
     for number in range(26):
@@ -326,7 +334,7 @@ def test_an_impossible_snapshot_is_rejected_from_any_sender(
     chunk = SnapshotChunk(bad.index, bad.mark, len(data), digest(data), 0, data)
     table.step("r3", Deliver("r1", chunk))
     assert not table.saw("snapshot_installed", "r3")
-    table.run(10)
+    table.run(scaled(2, 10))
     assert table.do(_put(26)) is None
-    table.run(10)
+    table.run(scaled(2, 10))
     assert table.nodes["r3"].executed == table.nodes["r1"].executed
