@@ -275,7 +275,7 @@ def test_what_did_not_happen_and_what_nobody_knows_differ(
 ) -> None:
     from concur.cli.cluster import admin
 
-    monkeypatch.setattr(admin, "act", lambda door, target: {
+    monkeypatch.setattr(admin, "post", lambda door, target: {
         "node": "r1", "address": door.address, "outcome": error, "error": "why"})  # fmt: skip
     done = concur("admin", "leader", "r2", raft.addresses[0])
     assert (done.exit_code, done.stderr) == (code, f"concur: r1: {error}: why\n")
@@ -307,7 +307,9 @@ def test_admin_without_a_subcommand_prints_help_and_no_error():
 def test_what_a_node_says_stays_text(monkeypatch):
     text = "[/bold]\x1b[2J"
     said = {"node": text, "cluster": text, "leader": text, "why_not_ready": text}
-    monkeypatch.setattr("concur.cli.cluster.endpoints.Door.ask", lambda *_: (200, dict(said)))
+    monkeypatch.setattr(
+        "concur.cli.cluster.endpoints.Endpoint.request", lambda *_: (200, dict(said))
+    )
     done = concur("status", "127.0.0.1:1")
     assert "\x1b" not in done.stdout + done.stderr
     assert done.stdout.count(r"[/bold]\x1b[2J") == 3

@@ -194,7 +194,7 @@ def test_the_password_is_said_first_and_a_wrong_one_is_reported() -> None:
     with serving(Locked()) as server:
         url = f"redis://alice:open%20sesame@127.0.0.1:{server.port}"
         found = run(lambda: bench(Plan(targets=(target(url),), **QUICK)))
-        assert found.figures["commands"] > 0
+        assert found.metrics["commands"] > 0
         wrong = target(f"redis://:no@127.0.0.1:{server.port}")
         with pytest.raises(BadInput, match="WRONGPASS"):
             run(lambda: bench(Plan(targets=(wrong,), **QUICK)))
@@ -209,11 +209,11 @@ def test_a_right_server_is_found_linearizable_and_left_as_it_was() -> None:
         found = benched(server)
         assert server.held == {b"mine": b"1"}
     assert (found.protocol, found.complete, found.lost) == ("fake", True, 0)
-    assert found.figures["commands"] > 20
-    assert found.figures["throughput"] == pytest.approx(found.figures["commands"] / 0.2, rel=0.2)
+    assert found.metrics["commands"] > 20
+    assert found.metrics["throughput"] == pytest.approx(found.metrics["commands"] / 0.2, rel=0.2)
     verdict = found.verdict(10.0)
     assert verdict.valid is True
-    assert verdict.operations == len(found.history) >= found.figures["commands"] + 20
+    assert verdict.operations == len(found.history) >= found.metrics["commands"] + 20
 
 
 class Forgetful(FakeRedis):
@@ -251,7 +251,7 @@ def test_an_operation_without_an_answer_may_or_may_not_have_happened() -> None:
         assert server.ever > 2
     (lost,) = [op for op in found.history.operations() if op.type == "info"]
     assert lost.error
-    assert (found.lost, found.figures["unanswered"]) == (1, 1)
+    assert (found.lost, found.metrics["unanswered"]) == (1, 1)
     assert found.verdict(10.0).valid is True
 
 
@@ -282,7 +282,7 @@ def test_when_cancelled_it_gives_what_there_is_so_far() -> None:
         found = run(lambda: main(server))
         assert not server.held
     assert not found.complete
-    assert found.figures["commands"] > 0
+    assert found.metrics["commands"] > 0
     assert found.verdict(10.0).valid is True
 
 
@@ -291,7 +291,7 @@ def test_a_history_that_grows_too_long_ends_the_load(monkeypatch: pytest.MonkeyP
     with serving(FakeRedis()) as server:
         found = benched(server, seconds=600.0)
     assert found.complete
-    assert found.figures["measured_s"] < 60
+    assert found.metrics["measured_s"] < 60
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ from concur.effects import Definite, Indefinite, Ok
 from concur.histories import History, check
 from concur.machines import Redis, batch, redis
 from concur.parts.batching import COMMAND_BYTES_MAX
-from concur.serve.batch_pacer import CROWD_MIN, PASS_MAX, REACHED_MIN
+from concur.serve.batch_pacer import GROUP_MIN, PASS_MAX, REACHED_MIN
 from concur.serve.redis import MACHINE, Limits
-from concur.serve.redis.commands import takes_long
+from concur.serve.redis.commands import is_slow
 from concur.serve.redis.local import ENTRIES
 from concur.serve.redis.resp import RequestLimits
 from tests.serve.gateways import Client, Rig, request
@@ -100,7 +100,7 @@ def test_one_batch_is_under_way_and_others_only_for_those_who_have_waited() -> N
 
 @pytest.mark.parametrize(
     ("answered", "again", "waits"),
-    [(CROWD_MIN, CROWD_MIN, False), (CROWD_MIN, CROWD_MIN - 1, True), (CROWD_MIN - 1, 1, False)],
+    [(GROUP_MIN, GROUP_MIN, False), (GROUP_MIN, GROUP_MIN - 1, True), (GROUP_MIN - 1, 1, False)],
 )
 def test_a_batch_lingers_for_a_crowd_that_was_just_answered_but_not_for_ever(
     rig: Rig, answered: int, again: int, waits: bool
@@ -226,8 +226,8 @@ def test_a_batch_has_one_command_that_takes_long(rig: Rig) -> None:
     assert sum(map(len, batches)) == 2 * 11
     for batch_ in batches:
         walks = [c for c in batch_ if type(c) in (redis.KeysLike, redis.Scan, redis.Exec)]
-        assert sum(map(takes_long, walks)) <= 1
-        assert not any(map(takes_long, walks)) or batch_[-1] is walks[-1]
+        assert sum(map(is_slow, walks)) <= 1
+        assert not any(map(is_slow, walks)) or batch_[-1] is walks[-1]
     one, other = (client.said() for client in clients)
     assert one.count(b"$1\r\na\r\n") == other.count(b"$1\r\na\r\n") == 6
     assert rig.gateway.held == 0
@@ -721,7 +721,7 @@ def test_whatever_a_client_sends_hurts_nobody_else(chunks: list[bytes]) -> None:
     bad.hang_up()
     rig.run()
     assert rig.gateway.held == 0
-    assert rig.gateway.writes.pace.under_way == rig.gateway.reads.pace.under_way == 0
+    assert rig.gateway.writes.pace.in_flight == rig.gateway.reads.pace.in_flight == 0
 
 
 def test_a_client_that_hangs_up_is_forgotten_and_its_commands_are_nobodys(rig: Rig) -> None:

@@ -29,7 +29,7 @@ def parsed(*chunks: bytes, limits: RequestLimits = LIMITS) -> list[list[bytes]]:
     found: list[list[bytes]] = []
     parser = Parser(limits)
     for chunk in chunks:
-        if (arguments := parser.alone(chunk)) is not None:
+        if (arguments := parser.parse_single(chunk)) is not None:
             found.append(arguments)
         else:
             parser.feed(chunk, found.append)

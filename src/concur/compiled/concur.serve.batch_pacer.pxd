@@ -1,21 +1,21 @@
 cimport cython
 
 @cython.final
-cdef class Pace:
+cdef class Pacer:
     cdef readonly Py_ssize_t awaited
-    cdef dict _out
-    cdef object _go, _soon, _later
-    cdef Py_ssize_t _most, _number
-    cdef bint _going, _gathering
+    cdef dict _in_flight
+    cdef object _send, _soon, _later
+    cdef Py_ssize_t _in_flight_max, _number
+    cdef bint _scheduled, _gathering
 
-    cpdef enough(self)
+    cpdef stop_lingering(self)
     cdef bint _has_room(self) except -1
 
 @cython.final
 cdef class Lane:
     cdef readonly object waiting
-    cdef readonly Pace pace
-    cdef object _asking
+    cdef readonly Pacer pace
+    cdef object _demand
 
-    cpdef join(self, who)
+    cpdef join(self, client)
     cpdef expect(self, Py_ssize_t count)

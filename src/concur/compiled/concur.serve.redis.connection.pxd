@@ -10,12 +10,12 @@ cdef class RespConnection:
     cdef readonly object _transport
     cdef public object id, name, transaction
     cdef public list bodies, keys, replies
-    cdef public Py_ssize_t bytes, held, protocol, ready, taken
-    cdef public bint authenticated, behind, busy, closing, going_on, paused, stuck, timed, waiting
+    cdef public Py_ssize_t bytes, held, protocol, known, known_taken
+    cdef public bint authenticated, backlog, busy, closing, resuming, paused, blocked, timed, waiting
     cdef public bint writes
 
     @cython.locals(lane=Lane, name=bytes)
-    cdef bint _take_plain(self, list a) except -1
+    cdef bint _handle_simple(self, list args) except -1
     @cython.locals(count=Py_ssize_t)
-    cdef tuple segment(self, Py_ssize_t keys_max, Py_ssize_t bytes_max)
-    cdef answer(self, data)
+    cdef tuple take_segment(self, Py_ssize_t keys_max, Py_ssize_t bytes_max)
+    cdef deliver(self, data)

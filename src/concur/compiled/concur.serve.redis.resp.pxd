@@ -4,8 +4,8 @@ cdef dict _LENGTHS
 
 @cython.final
 cdef class Parser:
-    cdef public object limits, refuse, held
-    cdef object _begun, _bytes, _chunks, _dropping, _left, _missing, _needed
+    cdef public object limits, reject, held
+    cdef object _partial, _bytes, _chunks, _dropping, _left, _missing, _needed
 
     @cython.locals(words=list, size=Py_ssize_t, star=bytes, name=bytes, key=bytes, value=bytes, end=bytes)
-    cpdef list alone(self, data)
+    cpdef list parse_single(self, data)

@@ -36,8 +36,8 @@ GRACE_S, GRACES_MAX = 0.001, 7
 """After `LINGER_S`, the wait is extended by `GRACE_S` while at least `GROUP_MIN` clients are
 missing. Each further extension requires that as many arrived during the previous one.
 """
-CROWD_MIN = 8
-REACHED_MIN, RECALLED = 3, 32
+GROUP_MIN = 8
+REACHED_MIN, WINDOW = 3, 32
 """A maximum counts as the group size if it was reached `REACHED_MIN` times in the last `WINDOW`
 batches.
 """
@@ -45,18 +45,20 @@ PASS_MAX = IN_FLIGHT_MAX - 2
 """Batches that may overtake a late one. The margin is for commands that the node itself issues."""
 
 
-class Pace:
-    """Calls `send` when a batch is due. If commands are waiting, `send` must call `track`."""
+class Pacer:
+    """Calls `send` when a batch is due. If commands are waiting, `send` must call `left`."""
 
-    def __init__(self, go: Callable[[], None], soon: Soon, later: Later, most: int) -> None:
+    def __init__(
+        self, send: Callable[[], None], soon: Soon, later: Later, in_flight_max: int
+    ) -> None:
         """Allow `in_flight_max` batches in flight. `soon` and `later` schedule callbacks."""
-        self._out: dict[int, None] = {}  # numbers of the batches in flight, in order
-        self._go = go
+        self._in_flight: dict[int, None] = {}  # numbers of the batches in flight, in order
+        self._send = send
         self._soon = soon
         self._later = later
-        self._most = most
+        self._in_flight_max = in_flight_max
         self._number = 0
-        self._going = False
+        self._scheduled = False
         self._gathering = False
         self.awaited = 0
         """Number of clients that the next batch is waiting for, or 0 if it is not lingering."""
@@ -65,65 +67,68 @@ class Pace:
         """Request a batch: at the end of this iteration of the loop, or as soon as permitted."""
         if self.awaited:
             return
-        if not self._out:
-            if not self._going:
-                self._going = True
-                self._soon(self._at_once)
+        if not self._in_flight:
+            if not self._scheduled:
+                self._scheduled = True
+                self._soon(self._send_if_idle)
         elif not self._gathering and self._has_room():
             self._gathering = True
             number = self._number
-            self._later(GATHER_S, lambda: self._gathered(number))
+            self._later(GATHER_S, lambda: self._on_gather_timeout(number))
 
     def linger(self, awaited: int, waiting: Sized) -> None:
         """Hold the next batch until `stop_lingering` is called or the missing clients are late."""
         self.awaited = awaited
         number = self._number
-        self._later(LINGER_S, lambda: self._lingered(number, waiting, 0, GRACES_MAX))
+        self._later(LINGER_S, lambda: self._on_linger_timeout(number, waiting, 0, GRACES_MAX))
 
-    def _lingered(self, number: int, waiting: Sized, least: int, graces: int) -> None:
+    def _on_linger_timeout(self, number: int, waiting: Sized, least: int, graces: int) -> None:
         if number != self._number:
             return
-        if graces and least <= len(waiting) <= self.awaited - CROWD_MIN:
-            more = len(waiting) + CROWD_MIN
-            self._later(GRACE_S, lambda: self._lingered(number, waiting, more, graces - 1))
+        if graces and least <= len(waiting) <= self.awaited - GROUP_MIN:
+            more = len(waiting) + GROUP_MIN
+            self._later(GRACE_S, lambda: self._on_linger_timeout(number, waiting, more, graces - 1))
         else:
-            self.enough()
+            self.stop_lingering()
 
-    def enough(self) -> None:
+    def stop_lingering(self) -> None:
         self.awaited = 0
         self.wanted()
 
     @property
-    def under_way(self) -> int:
-        return len(self._out)
+    def in_flight(self) -> int:
+        return len(self._in_flight)
 
     def left(self, done: Done) -> Done:
         """Record a batch as in flight, and return the callback for its outcome.
 
-        The callback calls `done`, which must call `request` if more commands are waiting.
+        The callback calls `done`, which must call `wanted` if more commands are waiting.
         """
         number = self._number = self._number + 1
         self.awaited = 0
-        self._out[number] = None
+        self._in_flight[number] = None
 
-        def back(outcome: Outcome) -> None:
-            del self._out[number]
+        def on_outcome(outcome: Outcome) -> None:
+            del self._in_flight[number]
             done(outcome)
 
-        return back
+        return on_outcome
 
     def _has_room(self) -> bool:
-        return len(self._out) < self._most and self._number - next(iter(self._out)) < PASS_MAX
+        return (
+            len(self._in_flight) < self._in_flight_max
+            and self._number - next(iter(self._in_flight)) < PASS_MAX
+        )
 
-    def _at_once(self) -> None:
-        self._going = False
-        if not self._out:
-            self._go()
+    def _send_if_idle(self) -> None:
+        self._scheduled = False
+        if not self._in_flight:
+            self._send()
 
-    def _gathered(self, number: int) -> None:
+    def _on_gather_timeout(self, number: int) -> None:
         self._gathering = False
-        if number == self._number and self._out and self._has_room():
-            self._go()
+        if number == self._number and self._in_flight and self._has_room():
+            self._send()
         else:  # the commands that started this timer were sent, but newer ones may be waiting
             self.wanted()
 
@@ -131,25 +136,27 @@ class Pace:
 class Lane(Generic[W]):
     """A queue of clients waiting for one kind of batch (reads or writes), and its pacer."""
 
-    __slots__ = ("_asking", "pace", "waiting")
+    __slots__ = ("_demand", "pace", "waiting")
 
-    def __init__(self, go: Callable[[], None], soon: Soon, later: Later, most: int) -> None:
+    def __init__(
+        self, send: Callable[[], None], soon: Soon, later: Later, in_flight_max: int
+    ) -> None:
         self.waiting: deque[W] = deque()
-        self.pace = Pace(go, soon, later, most)
-        self._asking: deque[int] = deque(maxlen=RECALLED)
+        self.pace = Pacer(send, soon, later, in_flight_max)
+        self._demand: deque[int] = deque(maxlen=WINDOW)
 
-    def join(self, who: W) -> None:
-        self.waiting.append(who)
+    def join(self, client: W) -> None:
+        self.waiting.append(client)
         count = len(self.waiting)
         if count == self.pace.awaited:
-            self.pace.enough()
+            self.pace.stop_lingering()
         elif count == 1:  # otherwise a batch has already been requested
             self.pace.wanted()
 
     def expect(self, count: int) -> None:
         """Note that `count` clients are about to get replies, and linger if they are a group."""
-        self._asking.append(count + len(self.waiting))
-        if count >= CROWD_MIN and count >= len(self.waiting):
-            ceiling = max(self._asking)
-            if self._asking.count(ceiling) >= REACHED_MIN:
-                self.pace.linger(ceiling, self.waiting)
+        self._demand.append(count + len(self.waiting))
+        if count >= GROUP_MIN and count >= len(self.waiting):
+            peak = max(self._demand)
+            if self._demand.count(peak) >= REACHED_MIN:
+                self.pace.linger(peak, self.waiting)

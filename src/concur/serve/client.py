@@ -45,7 +45,7 @@ from concur.serve.net.addresses import split_address
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
 from concur.serve.redis.ticks import is_timed, tick
-from concur.serve.rejections import why
+from concur.serve.rejections import rejection_message
 from concur.serve.system.uptime import uptime_ns
 from concur.sessions import IN_FLIGHT_MAX
 
@@ -62,7 +62,7 @@ BATCH_COMMANDS_MAX = 512
 """A replica executes a batch in one step and sends no messages meanwhile, so batches must be
 short.
 """
-TOLD_NS_MAX = 60 * 10**9
+CLOCK_AGE_NS_MAX = 60 * 10**9
 """How long the client extrapolates a node's clock reading before it fetches a new one."""
 COMMAND_BYTES_MAX = batching.COMMAND_BYTES_MAX - 64
 """Size limit of one command, leaving room for the batch framing within the leader's limit."""
@@ -129,7 +129,7 @@ class Nodes(Message, frozen=True):
 LOCAL_CODEC = Codec([LocalRead, LocalResult, WhoIsThere, Nodes])
 
 
-class Volatile:
+class NoStorage:
     """The storage of a client's host. Clients persist nothing, so every write is a bug."""
 
     dirty = False
@@ -144,10 +144,10 @@ class Volatile:
         raise AssertionError(f"{place} saves a snapshot, and clients have nowhere to")
 
 
-class Asked:
+class Request:
     """A command that is waiting for a batch or is in flight."""
 
-    __slots__ = ("body", "future", "launched", "read", "timed")
+    __slots__ = ("body", "future", "read", "sent", "timed")
 
     def __init__(
         self, body: bytes, read: bool, timed: bool, future: "asyncio.Future[bytes]"
@@ -156,7 +156,7 @@ class Asked:
         self.read = read
         self.timed = timed  # may set a TTL
         self.future = future
-        self.launched = False
+        self.sent = False
 
 
 class AsyncClient:
@@ -200,24 +200,24 @@ class AsyncClient:
         self._codec = Codec(self.protocol.messages())
         self._id = f"{name}:{secrets.token_hex(8)}"  # unique across clients and restarts
         loop = self._loop
-        self._writes: Lane[Asked] = Lane(
+        self._writes: Lane[Request] = Lane(
             self._send_writes, loop.call_soon, loop.call_later, WRITES_MAX
         )
-        self._reads: Lane[Asked] = Lane(
+        self._reads: Lane[Request] = Lane(
             self._send_reads, loop.call_soon, loop.call_later, READS_MAX
         )
         self._closed = False
         self._local: dict[int, asyncio.Future[LocalResult]] = {}
-        self._learning = asyncio.Lock()
-        self._told: tuple[int, int] | None = None
+        self._clock_lock = asyncio.Lock()
+        self._clock: tuple[int, int] | None = None
         """The last clock reading from a node: local `uptime_ns`, and the node's time in ms."""
         self._numbers = itertools.count(1)
         role = next(role for role in self.protocol.roles() if role.place == "client")
         self._transport = Transport(
             cluster=description.cluster, hosted=(self._id,), receive=self._receive,
-            link=self._link, client_tls=client_context(*tls) if tls else None,
+            link=self._on_link, client_tls=client_context(*tls) if tls else None,
         )  # fmt: skip
-        self._host = Host(self._transport, Volatile(), group=description.group)
+        self._host = Host(self._transport, NoStorage(), group=description.group)
         self._host.add(
             self._id, role, self.protocol, self._config(role.name), self._batch,
             Start("new", 1),
@@ -271,17 +271,17 @@ class AsyncClient:
         nodes = tuple(sorted(self.description.nodes, key=lambda name: (len(name), name)))
         return Config(nodes, ((self.protocol.roles()[0].name, nodes), (client, (self._id,))))
 
-    def _link(self, id: str, up: bool) -> None:
+    def _on_link(self, id: str, up: bool) -> None:
         if up and id in self.description.nodes:
-            self._say_locally(id, WhoIsThere())
+            self._send_direct(id, WhoIsThere())
 
-    def _meet(self, told: Nodes) -> None:
+    def _add_nodes(self, reply: Nodes) -> None:
         """Connect to newly added nodes. Raises BadInput for an invalid address.
 
         Removed nodes stay in the list: requests to them merely go unanswered.
         """
         known = self.description.nodes
-        new = {name: address for name, address in told.nodes if name not in known}
+        new = {name: address for name, address in reply.nodes if name not in known}
         if not new or len(known) + len(new) > NODES_MAX:
             return
         for name, address in new.items():
@@ -316,7 +316,7 @@ class AsyncClient:
         IndefiniteError
             If the outcome is unknown.
         """
-        return await self._ask(command, False, deadline_s)
+        return await self._submit(command, False, deadline_s)
 
     async def read(
         self,
@@ -358,7 +358,7 @@ class AsyncClient:
             raise BadInput(f"consistency {consistency!r}: expected {LINEARIZABLE} or {LOCAL}")
         if node:
             raise BadInput(f"node {node!r}: who answers a linearizable read is not yours to say")
-        return await self._ask(command, True, deadline_s)
+        return await self._submit(command, True, deadline_s)
 
     def _encode(self, command: Any) -> bytes:
         """Encode a command. Raises BadInput if it is invalid or too large."""
@@ -377,31 +377,31 @@ class AsyncClient:
         between("deadline_s", deadline_s, 0, DEADLINE_S_MAX)
         return deadline_s
 
-    async def _ask(self, command: Any, read: bool, deadline_s: float | None) -> Any:
+    async def _submit(self, command: Any, read: bool, deadline_s: float | None) -> Any:
         body = self._encode(command)
-        within = self._deadline(deadline_s)
+        timeout_s = self._deadline(deadline_s)
         if self._closed:
             raise DefiniteError("the client is closed")
         if self._host.failed.done():
             raise DefiniteError(f"the client stopped: {self._host.failed.exception()}")
         timed = not read and is_timed(self.machine, command)
         if timed:
-            within -= await self._learn_time(within)
+            timeout_s -= await self._sync_clock(timeout_s)
         lane = self._reads if read else self._writes
         if len(lane.waiting) >= WAITING_MAX:
             raise DefiniteError(f"{WAITING_MAX} commands wait already")
-        asked = Asked(body, read, timed, self._loop.create_future())
-        lane.join(asked)
-        timer = self._loop.call_later(within, self._late, asked, within)
+        request = Request(body, read, timed, self._loop.create_future())
+        lane.join(request)
+        timer = self._loop.call_later(timeout_s, self._on_deadline, request, timeout_s)
         try:
-            result = self.machine.decode_result(await asked.future)
+            result = self.machine.decode_result(await request.future)
         finally:
             timer.cancel()
         if type(result) is MachineError:
             raise CommandRefused(result)
         return result
 
-    async def _learn_time(self, within: float) -> float:
+    async def _sync_clock(self, timeout_s: float) -> float:
         """Fetch a node's time unless a recent reading exists. Return the seconds that this took.
 
         Ticks use the nodes' clocks, which operators maintain. A client with a wrong clock could
@@ -409,25 +409,25 @@ class AsyncClient:
         """
         began = self._loop.time()
         try:
-            async with asyncio.timeout(within), self._learning:
-                if self._told is None or uptime_ns() - self._told[0] > TOLD_NS_MAX:
-                    await self._read_local(DbSize(), "", within)
+            async with asyncio.timeout(timeout_s), self._clock_lock:
+                if self._clock is None or uptime_ns() - self._clock[0] > CLOCK_AGE_NS_MAX:
+                    await self._read_local(DbSize(), "", timeout_s)
         except TimeoutError:
-            raise DefiniteError(f"no node told the time within {within:g} s") from None
+            raise DefiniteError(f"no node told the time within {timeout_s:g} s") from None
         return self._loop.time() - began
 
     def _now_ms(self) -> int:
-        assert self._told is not None
-        at_ns, now_ms = self._told
+        assert self._clock is not None
+        at_ns, now_ms = self._clock
         return now_ms + (uptime_ns() - at_ns) // 1_000_000
 
-    def _late(self, asked: Asked, within: float) -> None:
-        if asked.future.done():
+    def _on_deadline(self, request: Request, timeout_s: float) -> None:
+        if request.future.done():
             return
-        if asked.launched and not asked.read:
-            asked.future.set_exception(IndefiniteError(f"no answer within {within:g} s"))
+        if request.sent and not request.read:
+            request.future.set_exception(IndefiniteError(f"no answer within {timeout_s:g} s"))
         else:
-            asked.future.set_exception(DefiniteError(f"no answer within {within:g} s"))
+            request.future.set_exception(DefiniteError(f"no answer within {timeout_s:g} s"))
 
     # --- batches ----------------------------------------------------------------------------------
 
@@ -437,47 +437,53 @@ class AsyncClient:
     def _send_reads(self) -> None:
         self._send(self._reads)
 
-    def _send(self, lane: "Lane[Asked]") -> None:
+    def _send(self, lane: Lane[Request]) -> None:
         """Send one batch with as many waiting commands as fit."""
-        batch: list[Asked] = []
+        batch: list[Request] = []
         left = BATCH_BYTES_MAX
         while lane.waiting and len(batch) < BATCH_COMMANDS_MAX:
             if batch and left < len(lane.waiting[0].body):
                 break
-            asked = lane.waiting.popleft()
-            if not asked.future.done():  # otherwise it timed out or was cancelled
-                asked.launched = True
-                batch.append(asked)
-                left -= len(asked.body)
+            request = lane.waiting.popleft()
+            if not request.future.done():  # otherwise it timed out or was cancelled
+                request.sent = True
+                batch.append(request)
+                left -= len(request.body)
         if batch:
-            bodies = [asked.body for asked in batch]
-            ticks = any(asked.timed for asked in batch)
+            bodies = [request.body for request in batch]
+            ticks = any(request.timed for request in batch)
             if ticks:
                 bodies.insert(0, tick(self._now_ms()))
-            done = lane.pace.left(partial(self._done, lane, batch, int(ticks)))
+            done = lane.pace.left(partial(self._on_outcome, lane, batch, int(ticks)))
             self._host.invoke(self._id, Batch.join(bodies), done)
         if lane.waiting:
             lane.pace.wanted()
 
-    def _done(self, lane: "Lane[Asked]", batch: list[Asked], ticks: int, outcome: Outcome) -> None:
+    def _on_outcome(
+        self, lane: Lane[Request], batch: list[Request], ticks: int, outcome: Outcome
+    ) -> None:
         if type(outcome) is Ok:
             results = Batch.split(outcome.result)[ticks:]
-            for asked, result in zip(batch, results, strict=False):
-                if not asked.future.done():
-                    asked.future.set_result(result)
+            for request, result in zip(batch, results, strict=False):
+                if not request.future.done():
+                    request.future.set_result(result)
             rest = batch[len(results) :]  # not executed, because the results filled up
-            for asked in rest:
-                asked.launched = False
+            for request in rest:
+                request.sent = False
             lane.waiting.extendleft(reversed(rest))
         else:
             assert isinstance(outcome, Definite | Indefinite)
             error: type[ConcurError] = DefiniteError
             if type(outcome) is Indefinite and not batch[0].read:
                 error = IndefiniteError
-            words = why(outcome, self._batch) if type(outcome) is Definite else outcome.error
-            for asked in batch:
-                if not asked.future.done():
-                    asked.future.set_exception(error(words))
+            message = (
+                rejection_message(outcome, self._batch)
+                if type(outcome) is Definite
+                else outcome.error
+            )
+            for request in batch:
+                if not request.future.done():
+                    request.future.set_exception(error(message))
         if lane.waiting:
             lane.pace.wanted()
 
@@ -497,25 +503,25 @@ class AsyncClient:
             number = next(self._numbers)
             future: asyncio.Future[LocalResult] = self._loop.create_future()
             self._local[number] = future
-            asked_ns = uptime_ns()
-            sent = self._say_locally(to, LocalRead(number, Batch.join([body])))
-            patience = getattr(self.protocol, "retry_s", 1.0) if sent else LINK_S
+            sent_ns = uptime_ns()
+            sent = self._send_direct(to, LocalRead(number, Batch.join([body])))
+            timeout_s = getattr(self.protocol, "retry_s", 1.0) if sent else LINK_S
             try:
                 # Python 3.11's wait_for loses a cancellation that coincides with the reply.
-                async with asyncio.timeout(min(left, patience)):
+                async with asyncio.timeout(min(left, timeout_s)):
                     answer = await future
                 (result,) = Batch.split(answer.result)
             except TimeoutError:
                 continue
             finally:
                 self._local.pop(number, None)
-            self._told = (asked_ns + uptime_ns()) // 2, answer.now_ms
+            self._clock = (sent_ns + uptime_ns()) // 2, answer.now_ms
             value = self.machine.decode_result(result)
             if type(value) is MachineError:
                 raise CommandRefused(value)
             return value
 
-    def _say_locally(self, to: str, message: Message) -> bool:
+    def _send_direct(self, to: str, message: Message) -> bool:
         group = self.description.group + LOCALLY
         sent = self._transport.send(group, self._id, to, "", encode(message))
         self._transport.flush()
@@ -529,7 +535,7 @@ class AsyncClient:
         if group.endswith(LOCALLY):
             answer = LOCAL_CODEC.decode(message)  # type: ignore[arg-type]
             if type(answer) is Nodes:
-                self._meet(answer)
+                self._add_nodes(answer)
                 return
             future = self._local.get(getattr(answer, "number", 0))
             if type(answer) is LocalResult and future is not None and not future.done():
@@ -542,9 +548,9 @@ class AsyncClient:
         if self._closed:
             return
         self._closed = True
-        for asked in (*self._writes.waiting, *self._reads.waiting):
-            if not asked.future.done():
-                asked.future.set_exception(DefiniteError("the client was closed"))
+        for request in (*self._writes.waiting, *self._reads.waiting):
+            if not request.future.done():
+                request.future.set_exception(DefiniteError("the client was closed"))
         self._host.stop()
         for place in self._host.places.values():
             for done in list(place.waiting.values()):
@@ -601,7 +607,7 @@ class Client:
                 AsyncClient.connect(where, protocol=protocol, tls=tls, name=name, token=token)
             )
         except BaseException:
-            self._end()
+            self._stop_loop()
             raise
 
     def propose(self, command: Any, *, deadline_s: float | None = None) -> Any:
@@ -626,7 +632,7 @@ class Client:
         """Close all links and stop the background thread."""
         if self._thread.is_alive():
             self._wait(self._client.close())
-            self._end()
+            self._stop_loop()
 
     def _wait(self, work: "Coroutine[Any, Any, T]") -> T:
         if not self._thread.is_alive():
@@ -634,7 +640,7 @@ class Client:
             raise DefiniteError("the client is closed")
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def _end(self) -> None:
+    def _stop_loop(self) -> None:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()

@@ -76,15 +76,15 @@ def describe(
     if isinstance(where, str) and re.fullmatch(r"[^/]+:[0-9]+", where) and not Path(where).exists():
         text = f"http://{where}"
     if text.startswith(("http://", "https://")):
-        asked = urllib.request.Request(f"{text.rstrip('/')}/status")
+        request = urllib.request.Request(f"{text.rstrip('/')}/status")
         if token:  # do not forward the token if the server redirects
-            asked.add_unredirected_header("Authorization", f"Bearer {token.strip()}")
+            request.add_unredirected_header("Authorization", f"Bearer {token.strip()}")
         context = None
         if text.startswith("https://"):
             context = client_context(*tls) if tls else verifying_context(None)
         try:
-            with urllib.request.urlopen(asked, timeout=STATUS_S_MAX, context=context) as answer:
-                return decode_status(answer.read(STATUS_BYTES_MAX), text)
+            with urllib.request.urlopen(request, timeout=STATUS_S_MAX, context=context) as response:
+                return decode_status(response.read(STATUS_BYTES_MAX), text)
         except (OSError, ValueError) as error:  # ValueError: the token is not a valid header
             reason = getattr(error, "reason", error)
             raise BadInput(f"{text}: {reason}, expected the admin address of a node") from None

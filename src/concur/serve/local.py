@@ -40,14 +40,14 @@ RESTART_AFTER_S = 0.5
 RESTART_AFTER_S_MAX = 10.0
 READY_S_MAX = 60.0
 STOP_S_MAX = 10.0
-CANNOT_BEGIN = 2
+CANNOT_START = 2
 """Exit status of a node with an invalid configuration or a missing resource."""
-LAST_BYTES = 4096
-LOOK_S = 0.25
+LOG_TAIL_BYTES = 4096
+LOG_POLL_S = 0.25
 PORTS = range(20_000, 32_768)
 """Below the ephemeral range, so that an outgoing connection cannot take a stopped node's port."""
 PLAN, LOCK = "cluster.toml", "lock"
-NEARBY: dict[str, Any] = {
+LOCAL_DEFAULTS: dict[str, Any] = {
     "heartbeat_s": 0.05,
     "election_timeout_s": (0.15, 0.3),
     "resend_s": 0.1,
@@ -103,19 +103,21 @@ def make(
     plan = directory / PLAN
     declared = type(protocol).parameters
     given = protocol.get_params(deep=False)
-    meant = {name: v for name, v in given.items() if name in named or v != declared[name].default}
+    explicit = {
+        name: v for name, v in given.items() if name in named or v != declared[name].default
+    }
     if plan.exists():
-        there = found(directory, protocol, members, machine, port, spares)
-        for name, value in meant.items():
-            if (before := getattr(there[0].make_protocol(), name)) != value:
+        existing = load(directory, protocol, members, machine, port, spares)
+        for name, value in explicit.items():
+            if (before := getattr(existing[0].make_protocol(), name)) != value:
                 raise BadInput(
                     f"--dir {directory}: its nodes have {name}={before!r}, expected the same "
                     "again; to change it, edit each node.toml"
                 )
-        return there
+        return existing
     replicas = members + spares
     names = [f"r{i + 1}" for i in range(replicas)]
-    refuse_strange(directory)
+    check_directory(directory)
     for name in names:
         _check_unused(directory / name)
     for name in names:
@@ -134,8 +136,8 @@ def make(
             "machine": machine,
             "directory": "storage",
             "members": members,
-            "thrifty_s": 0.0 if spares or meant.keys() & QUORUMS else THRIFTY_S,
-            "parameters": _nearby(protocol, meant, members),
+            "thrifty_s": 0.0 if spares or explicit.keys() & QUORUMS else THRIFTY_S,
+            "parameters": _with_local_defaults(protocol, explicit, members),
             "nodes": {n: f"127.0.0.1:{ports[j]}" for j, n in enumerate(names)},
             "listen": {
                 "redis": f"127.0.0.1:{clients[i]}" if machine == "redis" else "",
@@ -190,10 +192,12 @@ def _read_plan(directory: Path) -> Plan:
     return plan
 
 
-def _nearby(protocol: Protocol, meant: dict[str, Any], members: int) -> dict[str, Any]:
+def _with_local_defaults(
+    protocol: Protocol, explicit: dict[str, Any], members: int
+) -> dict[str, Any]:
     """Return `explicit`, plus each local default that the protocol accepts alongside it."""
-    parameters = meant
-    for name, value in NEARBY.items():
+    parameters = explicit
+    for name, value in LOCAL_DEFAULTS.items():
         if name in type(protocol).parameters:
             with suppress(BadInput):
                 more = {name: value} | parameters
@@ -202,7 +206,7 @@ def _nearby(protocol: Protocol, meant: dict[str, Any], members: int) -> dict[str
     return parameters
 
 
-def refuse_strange(directory: Path) -> None:
+def check_directory(directory: Path) -> None:
     """Raise BadInput if `directory` holds anything but a complete or partly created cluster."""
     if directory.exists() and not directory.is_dir():
         raise BadInput(f"--dir {directory}: is a file, expected a folder")
@@ -215,7 +219,7 @@ def refuse_strange(directory: Path) -> None:
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
     """Lock `directory` for this process. Raises BadInput if another process holds the lock."""
-    refuse_strange(directory)
+    check_directory(directory)
     try:
         make_directories(directory)
         file = (directory / LOCK).open("a")
@@ -229,7 +233,7 @@ def locked(directory: Path) -> Iterator[None]:
         yield
 
 
-def found(
+def load(
     directory: Path, protocol: Protocol, replicas: int, machine: str, port: int, spares: int
 ) -> list[NodeConfig]:
     """Load the cluster in `directory`. Raises BadInput unless it matches the arguments."""
@@ -240,20 +244,22 @@ def found(
         )
     plan = _read_plan(directory)
     names = [f"r{i + 1}" for i in range(plan.replicas + plan.spares)]
-    for name, door in zip(names, plan.ports or free_ports(len(names)), strict=True):
+    for name, redis_port in zip(names, plan.ports or free_ports(len(names)), strict=True):
         if not (directory / name / "node.toml").exists():
-            redis = f"127.0.0.1:{door}" if plan.machine == "redis" else ""
-            rewrite(directory / name, {"redis": redis, "admin": f"127.0.0.1:{free_ports(1)[0]}"})
+            redis = f"127.0.0.1:{redis_port}" if plan.machine == "redis" else ""
+            restore_config(
+                directory / name, {"redis": redis, "admin": f"127.0.0.1:{free_ports(1)[0]}"}
+            )
     configs = [read(directory / name / "node.toml") for name in names]
     first = configs[0]
-    for what, there, wanted in (
+    for what, existing, wanted in (
         ("replicas", plan.replicas, replicas),
         ("spares", plan.spares, spares),
         ("machine", first.machine, machine),
         ("protocol", first.protocol, name_of(protocol)),
     ):
-        if there != wanted:
-            raise BadInput(f"--dir {directory}: {what} {wanted}, but it was made with {there}")
+        if existing != wanted:
+            raise BadInput(f"--dir {directory}: {what} {wanted}, but it was made with {existing}")
     if port and first.listen.redis.rpartition(":")[2] != str(port):
         raise BadInput(
             f"--port {port}: the cluster in {directory} is at {first.listen.redis}, expected none"
@@ -261,7 +267,7 @@ def found(
     return configs
 
 
-def rewrite(folder: Path, listen: dict[str, str]) -> None:
+def restore_config(folder: Path, listen: dict[str, str]) -> None:
     """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left."""
     others = sorted(folder.parent.glob("r*/node.toml"))
     if not others:
@@ -271,7 +277,7 @@ def rewrite(folder: Path, listen: dict[str, str]) -> None:
     _write_toml(folder / "node.toml", shared | {"node": folder.name, "listen": listen})
 
 
-def refuse_taken(config: NodeConfig) -> None:
+def check_ports_free(config: NodeConfig) -> None:
     """Raise BadInput if another process listens on one of the node's ports and could pose as it."""
     for address in (config.listen.redis, config.listen.admin, config.nodes[config.node]):
         host, _, port = address.rpartition(":")
@@ -319,28 +325,28 @@ def _value(value: Any) -> str:
 class Cluster:
     """Starts, restarts and stops the processes of a local cluster."""
 
-    def __init__(self, configs: Iterable[NodeConfig], say: Callable[[str], None]) -> None:
+    def __init__(self, configs: Iterable[NodeConfig], report: Callable[[str], None]) -> None:
         self.configs = tuple(configs)
         self.processes: dict[str, asyncio.subprocess.Process] = {}
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._say = say
-        self._began = False
+        self._report = report
+        self._started = False
         self._stopping = False
-        self._watching: list[asyncio.Task[None]] = []
+        self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
         """Start all nodes. Raises BadInput if a port is in use."""
         for config in self.configs:
-            refuse_taken(config)
+            check_ports_free(config)
         for config in self.configs:
-            self._watching.append(asyncio.create_task(self._repeat_errors(config)))
+            self._tasks.append(asyncio.create_task(self._forward_errors(config)))
             await self._spawn(config)
-            self._watching.append(asyncio.create_task(self._watch(config)))
+            self._tasks.append(asyncio.create_task(self._supervise(config)))
 
     async def _spawn(self, config: NodeConfig) -> None:
         folder = Path(config.base)
         if not (folder / "node.toml").exists():
-            rewrite(folder, {"redis": config.listen.redis, "admin": config.listen.admin})
+            restore_config(folder, {"redis": config.listen.redis, "admin": config.listen.admin})
         with (folder / "log").open("ab") as output:
             self.processes[config.node] = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", "concur.cli", "serve", "--while-stdin",
@@ -351,23 +357,23 @@ class Cluster:
                 start_new_session=True,  # Ctrl-C reaches only the supervisor
             )  # fmt: skip
 
-    async def _repeat_errors(self, config: NodeConfig) -> None:
+    async def _forward_errors(self, config: NodeConfig) -> None:
         """Forward new ERROR lines from a node's log, where they would otherwise go unnoticed."""
         path = Path(config.base) / "log"
-        seen = path.stat().st_size if path.exists() else 0
+        offset = path.stat().st_size if path.exists() else 0
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(LOG_POLL_S)
             try:
                 with path.open("rb") as file:
-                    seen = file.seek(seen if seen <= path.stat().st_size else 0)
-                    news = file.read()
+                    offset = file.seek(offset if offset <= path.stat().st_size else 0)
+                    added = file.read()
             except OSError:
-                seen, news = 0, b""
-            seen += news.rfind(b"\n") + 1
-            for words in re.findall(r" ERROR (.*)\n", news.decode("utf-8", "replace")):
-                self._say(words)
+                offset, added = 0, b""
+            offset += added.rfind(b"\n") + 1
+            for message in re.findall(r" ERROR (.*)\n", added.decode("utf-8", "replace")):
+                self._report(message)
 
-    async def _watch(self, config: NodeConfig) -> None:
+    async def _supervise(self, config: NodeConfig) -> None:
         """Restart a node whenever it exits, unless it fails while the cluster is still starting."""
         delay_s = RESTART_AFTER_S
         while True:
@@ -375,19 +381,19 @@ class Cluster:
             status = await process.wait()
             if self._stopping:
                 return
-            if status == CANNOT_BEGIN and not self._began:
+            if status == CANNOT_START and not self._started:
                 if not self.failed.done():
                     self.failed.set_result(_last_line(config))
                 return
-            if status == CANNOT_BEGIN:
+            if status == CANNOT_START:
                 why = _last_line(config)
-                self._say(f"{config.node} does not start: {why}; tried again in {delay_s:g} s")
+                self._report(f"{config.node} does not start: {why}; tried again in {delay_s:g} s")
                 await asyncio.sleep(delay_s)
                 delay_s = min(2 * delay_s, RESTART_AFTER_S_MAX)
             else:
                 how = f"signal {-status}" if status < 0 else f"status {status}"
                 why = f": {_last_line(config)}" if status > 0 else ""
-                self._say(f"{config.node} ended ({how}{why}); it starts again")
+                self._report(f"{config.node} ended ({how}{why}); it starts again")
                 await asyncio.sleep(RESTART_AFTER_S)
                 delay_s = RESTART_AFTER_S
             while not self._stopping:
@@ -395,7 +401,7 @@ class Cluster:
                     await self._spawn(config)
                     break
                 except (OSError, BadInput) as error:
-                    self._say(
+                    self._report(
                         f"{config.node} does not start: {error}; tried again in {delay_s:g} s"
                     )
                     await asyncio.sleep(delay_s)
@@ -408,27 +414,27 @@ class Cluster:
 
         Raises BadInput if a node cannot start, or after `READY_S_MAX` seconds.
         """
-        everyone = asyncio.create_task(self._everyone_answers())
-        either: list[asyncio.Future[Any]] = [everyone, self.failed]
+        all_ready = asyncio.create_task(self._wait_for_all())
+        either: list[asyncio.Future[Any]] = [all_ready, self.failed]
         first = asyncio.FIRST_COMPLETED
         try:
             await asyncio.wait(either, timeout=READY_S_MAX, return_when=first)
             if self.failed.done():
                 raise BadInput(self.failed.result())
-            if not everyone.done():
+            if not all_ready.done():
                 raise BadInput(
                     f"no answer within {READY_S_MAX:g} s; {self.configs[0].base}/log says why"
                 )
-            everyone.result()
-            self._began = True
+            all_ready.result()
+            self._started = True
         finally:
-            everyone.cancel()
-            await asyncio.gather(everyone, return_exceptions=True)
+            all_ready.cancel()
+            await asyncio.gather(all_ready, return_exceptions=True)
 
-    async def _everyone_answers(self) -> None:
+    async def _wait_for_all(self) -> None:
         async with asyncio.TaskGroup() as group:
             for config in self.configs:
-                group.create_task(answering(config.listen.redis))
+                group.create_task(wait_for_read(config.listen.redis))
 
     async def stop(self) -> None:
         """Send SIGTERM to all nodes, and SIGKILL to those still running after `STOP_S_MAX`."""
@@ -444,9 +450,9 @@ class Cluster:
                 if process.returncode is None:
                     process.kill()
                     await process.wait()
-        for task in self._watching:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._watching, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
 def _last_line(config: NodeConfig) -> str:
@@ -454,14 +460,14 @@ def _last_line(config: NodeConfig) -> str:
     path = Path(config.base) / "log"
     try:
         with path.open("rb") as file:
-            file.seek(max(path.stat().st_size - LAST_BYTES, 0))
+            file.seek(max(path.stat().st_size - LOG_TAIL_BYTES, 0))
             lines = file.read().decode("utf-8", "replace").splitlines()
     except OSError:
         lines = []
     return lines[-1].removeprefix("concur: ") if lines else f"{config.node} said nothing"
 
 
-async def answering(address: str) -> None:
+async def wait_for_read(address: str) -> None:
     """Wait until the Redis endpoint at `address` answers a read."""
     host, _, port = address.rpartition(":")
     while True:

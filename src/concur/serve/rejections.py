@@ -12,12 +12,12 @@ long.
 """
 
 
-def why(outcome: Definite, machine: Batch[Any]) -> str:
+def rejection_message(outcome: Definite, machine: Batch[Any]) -> str:
     """Return the error text, with the chosen batch if a single-value protocol decided another."""
     if outcome.chosen is None:
         return outcome.error
     chosen = [repr(each) for each in machine.decode(outcome.chosen) if type(each) is not Tick]
-    words = ", ".join(chosen)
-    if len(words) > SHOWN_MAX:
-        words = f"{words[:SHOWN_MAX]}..."
-    return f"{outcome.error}: {words}"
+    message = ", ".join(chosen)
+    if len(message) > SHOWN_MAX:
+        message = f"{message[:SHOWN_MAX]}..."
+    return f"{outcome.error}: {message}"

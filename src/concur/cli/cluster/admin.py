@@ -13,10 +13,10 @@ from concur.cli.cluster.endpoints import (
     Addresses,
     Authority,
     Directory,
-    Door,
+    Endpoint,
     TokenFile,
     Unreachable,
-    doors_of,
+    find_endpoints,
 )
 from concur.cli.options import Json
 from concur.errors import BadInput
@@ -84,12 +84,15 @@ def snapshot(
     json: Json = False,
 ) -> int:
     """Make nodes save a snapshot now and compact their logs."""
-    doors = doors_of(addresses, directory, token_file, authority)
-    chosen = [door for door in doors if not node or door.node == node]
+    endpoints = find_endpoints(addresses, directory, token_file, authority)
+    chosen = [endpoint for endpoint in endpoints if not node or endpoint.node == node]
     if not chosen:
-        names = ", ".join(door.node for door in doors if door.node) or "no name, with an ADDRESS"
+        names = (
+            ", ".join(endpoint.node for endpoint in endpoints if endpoint.node)
+            or "no name, with an ADDRESS"
+        )
         raise BadInput(f"--node {node}: expected {names}")
-    rows = [act(door, "/snapshot") for door in chosen]
+    rows = [post(endpoint, "/snapshot") for endpoint in chosen]
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")
 
 
@@ -102,8 +105,8 @@ def leader(
     json: Json = False,
 ) -> int:
     """Transfer leadership. The request may go to any node, which finds the leader."""
-    doors = doors_of(addresses, directory, token_file, authority)
-    row = act_somewhere(doors, f"/leader?to={quote(to, safe='')}")
+    endpoints = find_endpoints(addresses, directory, token_file, authority)
+    row = post_to_any(endpoints, f"/leader?to={quote(to, safe='')}")
     return _report([row], json, lambda row: f"{row['leader']} leads")
 
 
@@ -124,43 +127,45 @@ def members(
     json: Json = False,
 ) -> int:
     """Change the voting members. The request may go to any node; new members catch up first."""
-    doors = doors_of(addresses, directory, token_file, authority)
+    endpoints = find_endpoints(addresses, directory, token_file, authority)
     target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
-    row = act_somewhere(doors, target)
+    row = post_to_any(endpoints, target)
     return _report([row], json, lambda row: f"{', '.join(row['members'])} vote")
 
 
-def act_somewhere(doors: list[Door], target: str) -> dict[str, Any]:
+def post_to_any(endpoints: list[Endpoint], target: str) -> dict[str, Any]:
     """Send the request to each endpoint in turn, and return the result of the first that
     replies.
     """
     row: dict[str, Any] = {}
-    for door in doors:
-        row = act(door, target)
+    for endpoint in endpoints:
+        row = post(endpoint, target)
         if row["outcome"] != "down":
             break
     return row
 
 
-def act(door: Door, target: str) -> dict[str, Any]:
+def post(endpoint: Endpoint, target: str) -> dict[str, Any]:
     """POST `target` and return a row whose `outcome` is ok, definite, indefinite or down.
 
     "definite" means that the action did not happen.
     """
     from concur.histories.formats import plain
 
-    row: dict[str, Any] = {"node": door.node, "address": door.address}
-    if not door.token:
-        raise BadInput(f"{door.address}: needs its token, expected --token-file FILE or --dir DIR")
+    row: dict[str, Any] = {"node": endpoint.node, "address": endpoint.address}
+    if not endpoint.token:
+        raise BadInput(
+            f"{endpoint.address}: needs its token, expected --token-file FILE or --dir DIR"
+        )
     try:
-        code, said = door.ask("POST", target, ACTION_S_MAX)
+        code, body = endpoint.request("POST", target, ACTION_S_MAX)
     except Unreachable as error:
         return row | {"outcome": "down", "error": str(error)}
     if code in BAD_INPUT:
-        raise BadInput(plain(f"{door.address}: {said.get('error', code)}"))
-    if code != 200 and "outcome" not in said:
-        said = {"outcome": "indefinite" if code == UNDECIDED else "definite"} | said
-    return row | said
+        raise BadInput(plain(f"{endpoint.address}: {body.get('error', code)}"))
+    if code != 200 and "outcome" not in body:
+        body = {"outcome": "indefinite" if code == UNDECIDED else "definite"} | body
+    return row | body
 
 
 def _report(rows: list[dict[str, Any]], json: bool, done: Any) -> int:

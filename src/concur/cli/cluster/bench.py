@@ -116,10 +116,10 @@ def bench(
     from concur.serve.load.bench import Plan
     from concur.serve.load.target import tls_for
 
-    aims = _targets(targets)
+    servers = _targets(targets)
     plan = Plan(
-        targets=aims,
-        tls=tls_for(aims, "" if ca is None else str(ca)),
+        targets=servers,
+        tls=tls_for(servers, "" if ca is None else str(ca)),
         connections=connections,
         seconds=seconds,
         warmup_s=warmup,
@@ -136,25 +136,25 @@ def bench(
         check_target("history", history)
     with progress("loading") as advance:
         total = math.ceil(warmup + seconds)
-        found = _run(
+        result = _run(
             plan, lambda at, done: advance(min(int(at), total), total, f"{done:,} answers")
         )
     if history is not None:
-        found.history.write_jsonl(str(history))
+        result.history.write_jsonl(str(history))
     verdict: Verdict | None = None
     if check:
         console = err()
         with console.status("checking the history"):
-            verdict = found.verdict(check_s_max)
+            verdict = result.verdict(check_s_max)
     if json:
-        print_json(_as_json(plan, found, verdict))
+        print_json(_as_json(plan, result, verdict))
     else:
-        _print(plan, found, verdict)
-    if not found.complete:
+        _print(plan, result, verdict)
+    if not result.complete:
         err().print("concur: stopped before the end", style="yellow")
         return INTERRUPTED
     if verdict is None:
-        return 1 if found.mangled else 0
+        return 1 if result.corruption else 0
     return {True: 0, False: 1, "unknown": UNDECIDED}[verdict.valid]
 
 
@@ -163,11 +163,11 @@ def _targets(urls: list[str]) -> "tuple[Target, ...]":
 
     from concur.serve.load.target import target
 
-    found = [target(url) for url in urls]
+    result = [target(url) for url in urls]
     secret = os.environ.get("REDISCLI_AUTH", "")
     return tuple(
         each if each.password or not secret else msgspec.structs.replace(each, password=secret)
-        for each in found
+        for each in result
     )
 
 
@@ -192,24 +192,24 @@ def _consistency(verdict: "Verdict | None") -> str:
     return words[verdict.valid]
 
 
-def _as_json(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> dict[str, Any]:
+def _as_json(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> dict[str, Any]:
     """Return one row in the format of `concur compare`, with null for server-side metrics."""
     import concur
     from concur.score.compare import ROW_METRICS
 
-    row: dict[str, Any] = {"protocol": found.protocol}
-    row |= {name: found.figures.get(name) for name in ROW_METRICS}
+    row: dict[str, Any] = {"protocol": result.protocol}
+    row |= {name: result.metrics.get(name) for name in ROW_METRICS}
     row |= {
         "consistency": _consistency(verdict),
         "valid": None if verdict is None else verdict.valid,
-        "reason": found.mangled if verdict is None else verdict.reason,
+        "reason": result.corruption if verdict is None else verdict.reason,
         "operations_checked": 0 if verdict is None else verdict.operations,
-        "lost_connections": found.lost,
-        "generator_cores": found.figures.get("generator_cores"),
+        "lost_connections": result.lost,
+        "generator_cores": result.metrics.get("generator_cores"),
     }
     return {
         "rows": [row],
-        "complete": found.complete,
+        "complete": result.complete,
         "concur": concur.__version__,
         "targets": [each.url for each in plan.targets],
         "workload": "uniform",
@@ -223,7 +223,7 @@ def _as_json(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> dict[st
     }
 
 
-def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
+def _print(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> None:
     from rich import box
     from rich.table import Table
 
@@ -234,9 +234,9 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
 
     console = out()
     console.print(
-        plain(f"{found.protocol} at {', '.join(each.url for each in plan.targets)}: ")
+        plain(f"{result.protocol} at {', '.join(each.url for each in plan.targets)}: ")
         + f"{plan.connections} connections, {plan.reads:.0%} reads, {plan.keys:,} keys, values of "
-        f"{plan.value_bytes} bytes, {found.figures.get('measured_s', 0.0):.3g} s"
+        f"{plan.value_bytes} bytes, {result.metrics.get('measured_s', 0.0):.3g} s"
     )
     console.print()
     names = ["commands", "throughput", "latency_ms_p50", "latency_ms_p99", "latency_ms_p999",
@@ -244,20 +244,20 @@ def _print(plan: "Plan", found: "Bench", verdict: "Verdict | None") -> None:
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0), show_edge=False)
     for name in names:
         table.add_column(METRICS[name].label, justify="right", no_wrap=True)
-    values = map(found.figures.get, names)
+    values = map(result.metrics.get, names)
     table.add_row(*(f"{value:,}" if type(value) is int else figure(value) for value in values))
     console.print(table)
     console.print()
     if verdict is None:
-        console.print(plain(found.mangled) or "the history was not checked", soft_wrap=True)
+        console.print(plain(result.corruption) or "the history was not checked", soft_wrap=True)
     else:
         colours = {True: "bold green", False: "bold red", "unknown": "bold yellow"}
         console.print(plain(verdict.headline), style=colours[verdict.valid], soft_wrap=True)
         for line in verdict.details():
             console.print(plain(line), soft_wrap=True)
-    if found.lost:
-        console.print(f"connections that broke and were made again: {found.lost:,}")
-    cores = found.figures.get("generator_cores")
+    if result.lost:
+        console.print(f"connections that broke and were made again: {result.lost:,}")
+    cores = result.metrics.get("generator_cores")
     if cores is not None and cores >= BUSY:
         console.print(
             f"this program needed {cores:.0%} of a core: it may be what was measured",

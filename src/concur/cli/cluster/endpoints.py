@@ -67,7 +67,7 @@ class Unreachable(ConcurError):
     """
 
 
-class Door(msgspec.Struct, frozen=True):
+class Endpoint(msgspec.Struct, frozen=True):
     """The admin endpoint of one node. `node` is "" if the node's name is not known yet."""
 
     host: str
@@ -83,8 +83,8 @@ class Door(msgspec.Struct, frozen=True):
 
         return join_address(self.host, self.port)
 
-    def ask(
-        self, method: str, target: str, patience_s: float = ANSWER_S_MAX
+    def request(
+        self, method: str, target: str, timeout_s: float = ANSWER_S_MAX
     ) -> tuple[int, dict[str, Any]]:
         """Send a request, and return the HTTP status and the JSON body.
 
@@ -92,19 +92,19 @@ class Door(msgspec.Struct, frozen=True):
         """
         from concur.serve.net.tls import verifying_context
 
-        line: http.client.HTTPConnection
+        connection: http.client.HTTPConnection
         if self.https:
             context = verifying_context(self.authority, "--authority")
-            line = http.client.HTTPSConnection(
-                self.host, self.port, timeout=patience_s, context=context
+            connection = http.client.HTTPSConnection(
+                self.host, self.port, timeout=timeout_s, context=context
             )
         else:
-            line = http.client.HTTPConnection(self.host, self.port, timeout=patience_s)
+            connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout_s)
         headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         try:
-            line.request(method, target, headers=headers)
-            answer = line.getresponse()
-            body = answer.read(ANSWER_BYTES_MAX)
+            connection.request(method, target, headers=headers)
+            response = connection.getresponse()
+            body = response.read(ANSWER_BYTES_MAX)
         except http.client.RemoteDisconnected:  # a Redis port does this, for example
             raise Unreachable(
                 f"{self.address}: hung up without an answer, expected the port of an admin door"
@@ -113,19 +113,19 @@ class Door(msgspec.Struct, frozen=True):
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
             raise Unreachable(f"{self.address}: {reason}") from None
         finally:
-            line.close()
+            connection.close()
         try:
-            return answer.status, parse_json(body, self.address, dict[str, Any])
+            return response.status, parse_json(body, self.address, dict[str, Any])
         except BadInput:
             raise Unreachable(f"{self.address}: no admin door of Concur answers") from None
 
 
-def doors_of(
+def find_endpoints(
     addresses: list[str] | None,
     directory: Path | None,
     token_file: Path | None,
     authority: Path | None,
-) -> list[Door]:
+) -> list[Endpoint]:
     """Return the endpoints that the command-line arguments select. Raises BadInput."""
     from concur.serve.system.paths import expand
 
@@ -134,8 +134,8 @@ def doors_of(
     token = "" if token_file is None else read_token(expand(token_file))
     if directory is not None:
         paths = _configurations(expand(directory))
-        return [_configured(path, token, authority) for path in paths]
-    return [_typed(address, token, authority) for address in addresses or ()]
+        return [_from_config(path, token, authority) for path in paths]
+    return [_from_address(address, token, authority) for address in addresses or ()]
 
 
 def read_token(path: Path) -> str:
@@ -151,7 +151,7 @@ def read_token(path: Path) -> str:
     return token
 
 
-def _typed(text: str, token: str, authority: Path | None) -> Door:
+def _from_address(text: str, token: str, authority: Path | None) -> Endpoint:
     from concur.serve.net.addresses import split_address
 
     scheme, mark, rest = text.partition("://")
@@ -163,7 +163,7 @@ def _typed(text: str, token: str, authority: Path | None) -> Door:
             "has its admin door"
         )
     host, port = split_address(rest.rstrip("/"))
-    return Door(host, port, "", token, scheme == "https", authority)
+    return Endpoint(host, port, "", token, scheme == "https", authority)
 
 
 def _configurations(directory: Path) -> list[Path]:
@@ -177,7 +177,7 @@ def _configurations(directory: Path) -> list[Path]:
     return found
 
 
-def _configured(path: Path, token: str, authority: Path | None) -> Door:
+def _from_config(path: Path, token: str, authority: Path | None) -> Endpoint:
     from concur.serve.config import read
     from concur.serve.net.addresses import split_address
 
@@ -188,12 +188,12 @@ def _configured(path: Path, token: str, authority: Path | None) -> Door:
     if not port:
         raise BadInput(f"{path}: listen.admin has port 0; ask at the address that the log names")
     security = config.security
-    made = config.path(config.directory) / "admin-token"
+    token_path = config.path(config.directory) / "admin-token"
     if not token and security.token_file:
         token = config.secret(security.token_file)
-    elif not token and made.is_file():
-        token = read_token(made)
+    elif not token and token_path.is_file():
+        token = read_token(token_path)
     if authority is None and security.authority:
         authority = config.path(security.authority)
     https = bool(security.certificate)
-    return Door(host, port, config.node, token, https, authority)
+    return Endpoint(host, port, config.node, token, https, authority)

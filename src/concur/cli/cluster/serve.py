@@ -71,11 +71,13 @@ def serve(
 
         if group is not None and not init:
             raise BadInput(f"--group {group}: expected --init with it, to make its storage")
-        told = read(config)
+        settings = read(config)
         if insecure:
-            security = replace(told.security, insecure=True)
-            told = replace(told, security=security)
-        status = run(told, initialise=init, group=group, verbose=verbose, while_stdin=while_stdin)
+            security = replace(settings.security, insecure=True)
+            settings = replace(settings, security=security)
+        status = run(
+            settings, initialise=init, group=group, verbose=verbose, while_stdin=while_stdin
+        )
     except ImportError as error:
         raise BadInput(
             f"concur serve: {error.name} is not installed, expected: pip install "

@@ -6,10 +6,10 @@ from concur.cli.cluster.endpoints import (
     Addresses,
     Authority,
     Directory,
-    Door,
+    Endpoint,
     TokenFile,
     Unreachable,
-    doors_of,
+    find_endpoints,
 )
 from concur.cli.options import Json
 from concur.errors import BadInput
@@ -22,7 +22,7 @@ concur status 127.0.0.1:8001 127.0.0.1:8002 --json
 
 Exit status: 0 if all are ready, 1 if one is not or does not answer, 2 for bad input."""
 
-ASKED_AT_A_TIME = 16
+THREADS_MAX = 16
 
 COLUMNS = ("node", "state", "leader", "began", "executed", "journal MB", "up", "sync ms")
 
@@ -40,9 +40,9 @@ def status(
     from concur.cli.terminal import err, out, print_json
     from concur.histories.formats import plain
 
-    doors = doors_of(addresses, directory, token_file, authority)
-    with ThreadPoolExecutor(ASKED_AT_A_TIME) as pool:
-        nodes = list(pool.map(ask, doors))
+    endpoints = find_endpoints(addresses, directory, token_file, authority)
+    with ThreadPoolExecutor(THREADS_MAX) as pool:
+        nodes = list(pool.map(fetch_status, endpoints))
     ready = all(node["state"] == "ready" for node in nodes)
     if json:
         print_json({"ready": ready, "nodes": nodes})
@@ -54,26 +54,33 @@ def status(
     _print_table(nodes)
     for node in nodes:
         if node["why"]:
-            who = node["node"] or node["address"]
-            err().print(plain(f"concur: {who} is {node['state']}: {node['why']}"), soft_wrap=True)
+            name = node["node"] or node["address"]
+            err().print(plain(f"concur: {name} is {node['state']}: {node['why']}"), soft_wrap=True)
     return 0 if ready else 1
 
 
-def ask(door: Door) -> dict[str, Any]:
+def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
     """Return a node's status, plus `state` (ready, not ready or down) and `why`. Raises
     BadInput.
     """
-    row: dict[str, Any] = {"node": door.node, "address": door.address, "state": "down", "why": ""}
+    row: dict[str, Any] = {
+        "node": endpoint.node,
+        "address": endpoint.address,
+        "state": "down",
+        "why": "",
+    }
     try:
-        code, said = door.ask("GET", "/status")
+        code, body = endpoint.request("GET", "/status")
     except Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
-        raise BadInput(f"{door.address}: wants another token, expected --token-file with its own")
-    if code != 200 or "node" not in said:
-        return row | {"why": f"{door.address}: {said.get('error', f'status {code}')}"}
-    why = said.pop("why_not_ready", "")
-    return row | said | {"state": "not ready" if why else "ready", "why": why}
+        raise BadInput(
+            f"{endpoint.address}: wants another token, expected --token-file with its own"
+        )
+    if code != 200 or "node" not in body:
+        return row | {"why": f"{endpoint.address}: {body.get('error', f'status {code}')}"}
+    why = body.pop("why_not_ready", "")
+    return row | body | {"state": "not ready" if why else "ready", "why": why}
 
 
 def _print_table(nodes: list[dict[str, Any]]) -> None:

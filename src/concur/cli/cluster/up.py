@@ -72,9 +72,9 @@ def up(
     """
     from concur.protocols import as_protocol, split_settings
 
-    made = as_protocol(protocol)
-    with_settings([made], settings)
-    made.validate(replicas)
+    instance = as_protocol(protocol)
+    with_settings([instance], settings)
+    instance.validate(replicas)
     whole("--port", port, 0, PORT_MAX)
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
     try:
@@ -93,7 +93,7 @@ def up(
     )
     try:
         with local.locked(folder):
-            configs = local.make(folder, made, replicas, "redis", port, spares, named)
+            configs = local.make(folder, instance, replicas, "redis", port, spares, named)
             raise typer.Exit(asyncio.run(_up(configs, folder)))
     finally:
         if directory is None:
@@ -107,42 +107,42 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
 
     console = err()
 
-    def say(line: str) -> None:
+    def report(line: str) -> None:
         console.print(plain(f"concur: {line}"), soft_wrap=True)
 
     protocol = configs[0].make_protocol()
     if not protocol.tags.durable:
-        say(only_in_memory(protocol))
+        report(only_in_memory(protocol))
     if not protocol.tags.log:
-        say(f"{protocol.label} decides one value: one command is executed, and never another")
+        report(f"{protocol.label} decides one value: one command is executed, and never another")
     loop = asyncio.get_running_loop()
-    asked: asyncio.Future[int] = loop.create_future()
+    signalled: asyncio.Future[int] = loop.create_future()
 
-    def ask(number: int) -> None:
-        if not asked.done():
-            asked.set_result(number)
+    def on_signal(number: int) -> None:
+        if not signalled.done():
+            signalled.set_result(number)
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, ask, number)
-    cluster = Cluster(configs, say)
+        loop.add_signal_handler(number, on_signal, number)
+    cluster = Cluster(configs, report)
     try:
         await cluster.start()
         starting = asyncio.create_task(cluster.ready())
         first = asyncio.FIRST_COMPLETED
-        either: list[asyncio.Future[Any]] = [starting, asked]
+        either: list[asyncio.Future[Any]] = [starting, signalled]
         await asyncio.wait(either, return_when=first)
         if starting.done():
             starting.result()
             for config in configs:
-                doors = f"redis://{config.listen.redis}, admin http://{config.listen.admin}"
-                console.print(f"concur: {config.node} at {doors}")
-            say(f"data and logs in {folder}")
+                urls = f"redis://{config.listen.redis}, admin http://{config.listen.admin}"
+                console.print(f"concur: {config.node} at {urls}")
+            report(f"data and logs in {folder}")
             print(f"ready redis://{configs[0].listen.redis}", flush=True)
-            either = [asked, cluster.failed]
+            either = [signalled, cluster.failed]
             await asyncio.wait(either, return_when=first)
         starting.cancel()
-        if not asked.done():
+        if not signalled.done():
             raise BadInput(cluster.failed.result())
-        return 130 if asked.result() == signal.SIGINT else 128 + asked.result()
+        return 130 if signalled.result() == signal.SIGINT else 128 + signalled.result()
     finally:
         await cluster.stop()

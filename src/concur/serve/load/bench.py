@@ -69,19 +69,19 @@ class Bench(msgspec.Struct, kw_only=True):
     """The result of a run. `metrics` uses the names of `concur.simulate.named_metrics`."""
 
     protocol: str
-    figures: dict[str, Any]
+    metrics: dict[str, Any]
     history: History
-    mangled: str
+    corruption: str
     """Describes a returned value that was never written, or is "" if there was none."""
     lost: int
     complete: bool
 
     def verdict(self, budget_s: float) -> Verdict:
         """Check whether the recorded history is linearizable, for at most `budget_s` seconds."""
-        if self.mangled:
+        if self.corruption:
             return Verdict(
                 valid=False,
-                reason=self.mangled,
+                reason=self.corruption,
                 algorithm="values",
                 operations=len(self.history),
                 steps=0,
@@ -90,7 +90,7 @@ class Bench(msgspec.Struct, kw_only=True):
         return check(self.history, "kv", budget_s)
 
 
-class Mangled(ConcurError):
+class CorruptValue(ConcurError):
     """A server returned a value that was never written."""
 
 
@@ -118,7 +118,7 @@ class _Run:
         digits = value.partition(b":")[0]
         number = int(digits) if digits.isdigit() and len(digits) < 16 else -1
         if value != self.value(number):
-            raise Mangled(f"a read returned {value[:60]!r}, which was never written")
+            raise CorruptValue(f"a read returned {value[:60]!r}, which was never written")
         return number
 
 
@@ -163,10 +163,10 @@ class _Mix(Asker):
         result = None
         if self.reading and answer is not None:
             if not isinstance(answer, bytes):
-                raise Mangled(f"a read returned {answer!r}")
+                raise CorruptValue(f"a read returned {answer!r}")
             result = self.run.number(answer)
         elif not self.reading and answer is not True:
-            raise Mangled(f"a write was answered {answer!r}")
+            raise CorruptValue(f"a write was answered {answer!r}")
         self.end("ok", result, now_ns, None)
         self.run.answers.add(asked_ns, now_ns)
 
@@ -220,27 +220,27 @@ async def bench(plan: Plan, progress: Progress = lambda seconds, operations: Non
     plan.validate()
     run = _Run(plan)
     try:
-        protocol = name_of(await _who(plan))
-        found = await _loaded(plan, run, progress)
-    except Mangled as wrong:
-        found = {}, str(wrong), 0, True
+        protocol = name_of(await _server_info(plan))
+        result = await _measure(plan, run, progress)
+    except CorruptValue as corrupt:
+        result = {}, str(corrupt), 0, True
     except ConcurError as error:
         raise BadInput(str(error)) from None
-    figures, mangled, lost, complete = found
+    figures, corruption, lost, complete = result
     return Bench(
         protocol=protocol,
-        figures=figures | {"unanswered": run.unanswered},
+        metrics=figures | {"unanswered": run.unanswered},
         history=run.history,
-        mangled=mangled,
+        corruption=corruption,
         lost=lost,
         complete=complete,
     )
 
 
-Found = tuple[dict[str, Any], str, int, bool]
+Measured = tuple[dict[str, Any], str, int, bool]
 
 
-async def _who(plan: Plan) -> dict[str, str]:
+async def _server_info(plan: Plan) -> dict[str, str]:
     """Return the INFO fields of the first reachable target."""
     for target in plan.targets[:-1]:
         try:
@@ -262,7 +262,7 @@ def _load(plan: Plan, askers: Sequence[Asker], *, reconnect: bool) -> Load:
     )
 
 
-async def _loaded(plan: Plan, run: _Run, progress: Progress) -> Found:
+async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
     load = _load(plan, [_Mix(run, i) for i in range(plan.connections)], reconnect=True)
     complete = True
     gc.disable()  # the history has no cycles, and collections slow down as it grows
@@ -277,8 +277,8 @@ async def _loaded(plan: Plan, run: _Run, progress: Progress) -> Found:
                 if used_from < begin <= now:
                     used, used_from = time.process_time(), now
                 progress((now - began) / 1e9, len(run.answers))
-                next_look = begin if now < begin else end
-                await load.during(min(STEP_S, (next_look - now) / 1e9))
+                next_check = begin if now < begin else end
+                await load.during(min(STEP_S, (next_check - now) / 1e9))
         except asyncio.CancelledError:
             complete = False
             task = asyncio.current_task()
@@ -291,22 +291,22 @@ async def _loaded(plan: Plan, run: _Run, progress: Progress) -> Found:
         figures = run.answers.figures(min(begin, now), min(end, now))
         figures["generator_cores"] = used * 1e9 / max(now - used_from, 1)
         figures["measured_s"] = max(min(end, now) - begin, 0) / 1e9
-        mangled = ""
+        corruption = ""
         try:
             if complete:
-                await _to_the_end(plan, [_ReadBack(run, i) for i in range(plan.connections)])
-        except Mangled as wrong:
-            mangled = str(wrong)
+                await _run_to_completion(plan, [_ReadBack(run, i) for i in range(plan.connections)])
+        except CorruptValue as corrupt:
+            corruption = str(corrupt)
         except Unreachable:  # the final state cannot be checked
             pass
-        return figures, mangled, load.lost, complete
+        return figures, corruption, load.lost, complete
     finally:
         gc.enable()
         await load.close()
         await _clean(plan, run)
 
 
-async def _to_the_end(plan: Plan, askers: Sequence[Asker]) -> None:
+async def _run_to_completion(plan: Plan, askers: Sequence[Asker]) -> None:
     """Run finite request sources until they are exhausted or time out."""
     load = _load(plan, askers, reconnect=True)
     try:
@@ -322,6 +322,6 @@ async def _to_the_end(plan: Plan, askers: Sequence[Asker]) -> None:
 async def _clean(plan: Plan, run: _Run) -> None:
     """Delete the keys of the run, if the servers are still reachable."""
     try:
-        await _to_the_end(plan, [_Delete(run.keys)])
+        await _run_to_completion(plan, [_Delete(run.keys)])
     except ConcurError:
         return

@@ -21,7 +21,7 @@ BACK_OFF_S = 0.01
 """Delay before the next attempt after an error reply or a lost connection."""
 CONNECT_S_MAX = 5.0
 TIMEOUT_S = 10.0
-WATCH_S = 0.1
+TIMEOUT_CHECK_S = 0.1
 FAREWELL_S_MAX = 1.0
 CONNECTING_MAX = 100
 """Concurrent connection attempts, few enough for any server's listen backlog."""
@@ -77,16 +77,16 @@ class _Connection(asyncio.Protocol):
             answer = self.wire.receive(data)
             if answer is MORE:
                 return
-            asked = self.asked_ns
-            if asked < 0:
-                self._unasked(answer)
+            sent_ns = self.asked_ns
+            if sent_ns < 0:
+                self._on_unsolicited(answer)
                 return
             now = time.perf_counter_ns()
             self.asked_ns = -1
             if answer.__class__ is Refusal:
-                self._refused(answer, asked, now)
+                self._on_error_reply(answer, sent_ns, now)
                 return
-            self.asker.answered(answer, asked, now)
+            self.asker.answered(answer, sent_ns, now)
             request = None if self.load.stopping else self.asker.ask(self.wire, now)
         except ConcurError as error:
             self._fail(error)
@@ -111,13 +111,13 @@ class _Connection(asyncio.Protocol):
         self.asked_ns = now
         self.transport.write(request)
 
-    def _refused(self, refusal: Refusal, asked: int, now: int) -> None:
-        self.asker.answered(refusal, asked, now)
+    def _on_error_reply(self, refusal: Refusal, sent_ns: int, now: int) -> None:
+        self.asker.answered(refusal, sent_ns, now)
         if refusal.kind == "fatal":
             raise Refused(f"it said {refusal.text!r}")
         self.load.loop.call_later(BACK_OFF_S, self.begin)
 
-    def _unasked(self, answer: Answer) -> None:
+    def _on_unsolicited(self, answer: Answer) -> None:
         """Handle a reply without a request: either the reply to the greeting, or an error."""
         if isinstance(answer, Refusal):
             raise Refused(f"it said {answer.text!r}")
@@ -195,9 +195,9 @@ class _Connection(asyncio.Protocol):
             self.asked_ns = -1
             self.asker.lost(why, time.perf_counter_ns())
         load.lost += 1
-        load.spawn(self._again())
+        load.spawn(self._reconnect())
 
-    async def _again(self) -> None:
+    async def _reconnect(self) -> None:
         """Reconnect until a server accepts or the load stops."""
         while not self.load.stopping:
             await asyncio.sleep(BACK_OFF_S)
@@ -260,7 +260,7 @@ class Load:
         self._left = len(self._connections)
         self._over: asyncio.Future[None] = self.loop.create_future()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._watching: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
 
     async def connect(self) -> None:
         """Open all connections, trying every address if `reconnect` is set.
@@ -279,7 +279,7 @@ class Load:
                     raise result
 
     def begin(self) -> None:
-        self._watch()
+        self._check_timeouts()
         try:
             for connection in self._connections:
                 connection.begin()
@@ -299,7 +299,7 @@ class Load:
 
     async def ended(self) -> None:
         """Wait up to `timeout_s` for outstanding requests. Raises like `during`."""
-        await asyncio.wait([self._over], timeout=self.timeout_s + WATCH_S)
+        await asyncio.wait([self._over], timeout=self.timeout_s + TIMEOUT_CHECK_S)
         self._raise()
         now = time.perf_counter_ns()
         for connection in self._connections:
@@ -311,8 +311,8 @@ class Load:
         self.closed = self.stopping = True
         if self._over.done():
             self._over.exception()  # mark it as retrieved, so that asyncio does not log it
-        if self._watching is not None:
-            self._watching.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -347,9 +347,9 @@ class Load:
         if self._over.done():
             self._over.result()
 
-    def _watch(self) -> None:
+    def _check_timeouts(self) -> None:
         """Time out overdue requests, and schedule the next check."""
-        self._watching = self.loop.call_later(WATCH_S, self._watch)
+        self._timer = self.loop.call_later(TIMEOUT_CHECK_S, self._check_timeouts)
         before = time.perf_counter_ns() - int(self.timeout_s * 1e9)
         for connection in self._connections:
             if 0 <= connection.asked_ns < before:

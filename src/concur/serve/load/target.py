@@ -27,16 +27,16 @@ class Target(msgspec.Struct, frozen=True):
 
 def target(url: str) -> Target:
     """Parse `redis://[[user]:password@]host[:port]`, or `rediss://...` for TLS. Raises BadInput."""
-    wrong = BadInput(f"target {url!r}: expected redis://host:port, or rediss:// for TLS")
+    error = BadInput(f"target {url!r}: expected redis://host:port, or rediss:// for TLS")
     try:
         parts: SplitResult = urlsplit(url)
         port = parts.port
     except ValueError:
-        raise wrong from None
+        raise error from None
     if parts.scheme not in ("redis", "rediss") or not parts.hostname or port == 0:
-        raise wrong
+        raise error
     if parts.path not in ("", "/", "/0") or parts.query or parts.fragment:
-        raise wrong
+        raise error
     user, password = unquote(parts.username or ""), unquote(parts.password or "")
     shown = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
     address = parts.hostname, PORT if port is None else port
@@ -83,12 +83,12 @@ async def who(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
         await load.during(CONNECT_S_MAX)
     finally:
         await load.close()
-    said = asker.answer
-    if said is None:
+    reply = asker.answer
+    if reply is None:
         raise Unreachable(f"{at.url}: no answer to INFO, expected a Redis server")
-    if not isinstance(said, bytes):
+    if not isinstance(reply, bytes):
         return {}
-    pairs = (line.partition(":") for line in said.decode("utf-8", "replace").splitlines())
+    pairs = (line.partition(":") for line in reply.decode("utf-8", "replace").splitlines())
     return {name: value for name, colon, value in pairs if colon and not name.startswith("#")}
 
 

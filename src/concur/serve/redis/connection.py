@@ -14,10 +14,10 @@ import msgspec
 
 from concur.machines.redis import COUNT_MAX, KEY_LENGTH_MAX, WRITTEN_MAX, Exec, Get, Set
 from concur.serve.net.sockets import harden, keep_alive
-from concur.serve.redis.commands import Verb, Wrong, takes_long, unknown, wrong_arity
-from concur.serve.redis.local import TABLE, Local
-from concur.serve.redis.replies import BULK, DONE, Reply, of_transaction
-from concur.serve.redis.resp import QUEUED, STRANGER, Parser, ProtocolError, error
+from concur.serve.redis.commands import CommandError, CommandSpec, is_slow, unknown, wrong_arity
+from concur.serve.redis.local import TABLE, LocalCommand
+from concur.serve.redis.replies import BULK, DONE, Reply, transaction_reply
+from concur.serve.redis.resp import PRE_AUTH_LIMITS, QUEUED, Parser, ProtocolError, error
 from concur.serve.redis.ticks import TIMED
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ HTTP = (b"POST", b"HOST:")
 otherwise a web page could make a browser write to a cluster on the same machine.
 """
 
-STRANGE = "NOAUTH Authentication required."
+NOAUTH = "NOAUTH Authentication required."
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -60,9 +60,9 @@ class RespConnection:
     """
 
     __slots__ = (
-        "_gateway", "_parser", "_transport", "authenticated", "behind", "bodies", "busy", "bytes",
-        "closing", "going_on", "held", "id", "keys", "name", "paused", "protocol", "ready",
-        "replies", "stuck", "taken", "timed", "transaction", "waiting", "writes",
+        "_gateway", "_parser", "_transport", "authenticated", "backlog", "blocked", "bodies",
+        "busy", "bytes", "closing", "held", "id", "keys", "known", "known_taken", "name", "paused",
+        "protocol", "replies", "resuming", "timed", "transaction", "waiting", "writes",
     )  # fmt: skip
 
     def __init__(self, gateway: "Gateway") -> None:
@@ -73,21 +73,21 @@ class RespConnection:
         self.protocol = 0  # 0 is RESP2, 1 is RESP3
         self.authenticated = gateway.password is None
         self._parser = Parser(
-            gateway.limits.request if self.authenticated else STRANGER, self._refuse_large
+            gateway.limits.request if self.authenticated else PRE_AUTH_LIMITS, self._reject_large
         )
         self.transaction: Transaction | None = None
         self.bodies: list[bytes] = []
         self.replies: list[Reply | bytes] = []
         self.keys: list[int] = []  # number of keys in each body, or an equivalent cost
         self.bytes = 0  # total size of `bodies`
-        self.ready = 0  # size of the replies that are already known
-        self.taken = 0  # size of known replies that are part of a batch in flight
+        self.known = 0  # size of the replies that are already known
+        self.known_taken = 0  # size of known replies that are part of a batch in flight
         self.writes = self.timed = False  # whether a pending command writes, or sets a TTL
         self.waiting = False  # queued for the gateway's next batch
         self.busy = False  # a segment is in flight
-        self.stuck = False  # the client is not reading its replies
-        self.behind = False  # received data is waiting to be parsed
-        self.going_on = False  # parsing of that data has been scheduled
+        self.blocked = False  # the client is not reading its replies
+        self.backlog = False  # received data is waiting to be parsed
+        self.resuming = False  # parsing of that data has been scheduled
         self.paused = False  # reading from the socket is paused
         self.closing = False
         self.held = 0  # buffered bytes, as last reported to the gateway
@@ -103,25 +103,25 @@ class RespConnection:
             return
         self._transport.set_write_buffer_limits(high=self._gateway.limits.output_low_bytes)
         harden(self._transport.get_extra_info("socket"), KEEP_ALIVE)
-        self._expect_password()
+        self._start_auth_timer()
 
     def data_received(self, data: bytes) -> None:
         if self.closing:
             return
         if not (self.replies or self.busy or self.waiting or self.paused or self.held):
-            a = self._parser.alone(data)
-            if a is not None:
-                if not self._take_plain(a):
-                    self._take(a)
-                    self.settle()
+            args = self._parser.parse_single(data)
+            if args is not None:
+                if not self._handle_simple(args):
+                    self._handle_request(args)
+                    self.advance()
                 return
         try:
-            self.behind = self._parser.feed(data, self._take)
-        except ProtocolError as wrong:
+            self.backlog = self._parser.feed(data, self._handle_request)
+        except ProtocolError as exc:
             if not self.closing:
-                self.refuse(f"ERR Protocol error: {wrong}")
+                self.reject(f"ERR Protocol error: {exc}")
                 self.closing = True
-        self.settle()
+        self.advance()
 
     def eof_received(self) -> bool:
         """Answer pending requests before closing: `printf ... | nc` half-closes immediately."""
@@ -129,23 +129,23 @@ class RespConnection:
         return not self._transport.is_closing()
 
     def pause_writing(self) -> None:
-        self.stuck = True
+        self.blocked = True
         self._pause_or_resume()
 
     def resume_writing(self) -> None:
-        self.stuck = False
-        self.settle()
+        self.blocked = False
+        self.advance()
 
     def connection_lost(self, exception: Exception | None) -> None:
         self.closing = True
         self.bodies, self.keys, self.replies, self.transaction = [], [], [], None
-        self.bytes = self.ready = self.taken = 0
-        self._parser = Parser(STRANGER)  # break the reference cycle (see system/gc_tuning.py)
+        self.bytes = self.known = self.known_taken = 0
+        self._parser = Parser(PRE_AUTH_LIMITS)  # break a reference cycle (system/gc_tuning.py)
         self._gateway.forget(self)
 
     # --- requests --------------------------------------------------------------------------------
 
-    def _take_plain(self, a: list[bytes]) -> bool:
+    def _handle_simple(self, args: list[bytes]) -> bool:
         """Handle a small GET or SET on an idle connection, and return whether it was one.
 
         This fast path covers most requests. It is equivalent to `_handle_request` followed by
@@ -153,11 +153,11 @@ class RespConnection:
         """
         if not self.authenticated or self.transaction is not None:
             return False
-        name = a[0]
-        if name == b"GET" and len(a) == 2:
-            body, shape, lane = _encode(Get(a[1])), BULK, self._gateway.reads
-        elif name == b"SET" and len(a) == 3:
-            body, shape, lane = _encode(Set(a[1], a[2])), DONE, self._gateway.writes
+        name = args[0]
+        if name == b"GET" and len(args) == 2:
+            body, shape, lane = _encode(Get(args[1])), BULK, self._gateway.reads
+        elif name == b"SET" and len(args) == 3:
+            body, shape, lane = _encode(Set(args[1], args[2])), DONE, self._gateway.writes
             self.writes = True
         else:
             return False
@@ -168,71 +168,71 @@ class RespConnection:
         lane.join(self)
         return True
 
-    def _take(self, a: list[bytes]) -> bool:
+    def _handle_request(self, args: list[bytes]) -> bool:
         """Handle one request. Return True to pause parsing, for back-pressure or fairness."""
         if self.closing:
             return True
-        entry = TABLE.get(a[0]) or TABLE.get(a[0].upper())
-        if entry is None and a[0].upper() in HTTP:
+        entry = TABLE.get(args[0]) or TABLE.get(args[0].upper())
+        if entry is None and args[0].upper() in HTTP:
             self._gateway.log(f"client {self.id} speaks HTTP, perhaps a web page does: closed")
             self.abort()
             return True
         if entry is None:
-            self.refuse(unknown(a))
-        elif len(a) != entry.arity and (entry.arity > 0 or len(a) < -entry.arity):
-            self.refuse(wrong_arity(a[0]))
-        elif isinstance(entry, Verb):
+            self.reject(unknown(args))
+        elif len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
+            self.reject(wrong_arity(args[0]))
+        elif isinstance(entry, CommandSpec):
             if self.authenticated:
-                self._translate(entry, a)
+                self._translate(entry, args)
             else:
-                self.refuse(STRANGE)
-        elif self.authenticated or entry.stranger:
-            self._answer_here(entry, a)
-            return entry.long or (len(self.replies) > _FEW and self._is_full())
+                self.reject(NOAUTH)
+        elif self.authenticated or entry.before_auth:
+            self._run_local(entry, args)
+            return entry.slow or (len(self.replies) > _FEW and self._is_full())
         else:
-            self.refuse(STRANGE)
+            self.reject(NOAUTH)
         return len(self.replies) > _FEW and self._is_full()
 
-    def _answer_here(self, entry: Local, a: list[bytes]) -> None:
-        t = None if entry.direct else self.transaction
+    def _run_local(self, entry: LocalCommand, args: list[bytes]) -> None:
+        t = None if entry.immediate else self.transaction
         try:
-            reply = entry.answer(self, a)
-        except Wrong as wrong:
+            reply = entry.handle(self, args)
+        except CommandError as exc:
             if t is None:
-                self.refuse(str(wrong))
+                self.reject(str(exc))
                 return
-            reply = error(str(wrong))
+            reply = error(str(exc))
         if t is not None:
             self._queue(t, reply)
         elif reply:
-            self.say(reply)
+            self.add_reply(reply)
 
-    def _translate(self, verb: Verb, a: list[bytes]) -> None:
+    def _translate(self, entry: CommandSpec, args: list[bytes]) -> None:
         t, gateway = self.transaction, self._gateway
-        keys = 1 if len(a) <= 3 else verb.keys_in(a)
+        keys = 1 if len(args) <= 3 else entry.count_keys(args)
         try:
-            if keys > WRITTEN_MAX and verb.writes:
-                raise Wrong(f"ERR more than {WRITTEN_MAX} keys in a command")
-            command, shape = verb.make(a, gateway.clock_ms)
+            if keys > WRITTEN_MAX and entry.writes:
+                raise CommandError(f"ERR more than {WRITTEN_MAX} keys in a command")
+            command, shape = entry.translate(args, gateway.clock_ms)
             body = _encode(command)
             if len(body) > KEY_LENGTH_MAX:
-                verb.refuse_long(a)
-        except Wrong as wrong:
+                entry.check_key_lengths(args)
+        except CommandError as exc:
             if t is None:
-                self.refuse(str(wrong))
+                self.reject(str(exc))
             else:  # Redis also reports invalid arguments only at EXEC
-                self._queue(t, error(str(wrong)))
+                self._queue(t, error(str(exc)))
             return
-        timed = verb.writes and type(command) in TIMED
-        if verb.walks and (t is not None or takes_long(command)):
+        timed = entry.writes and type(command) in TIMED
+        if entry.scans and (t is not None or is_slow(command)):
             keys = gateway.limits.batch_keys_max  # make it the last command of its batch
         if t is None:
-            self._ask(body, shape[self.protocol], verb.writes, timed, keys)
+            self._enqueue(body, shape[self.protocol], entry.writes, timed, keys)
         else:
             t.keys += keys
-            self._queue(t, shape[self.protocol], body, verb.writes, timed)
+            self._queue(t, shape[self.protocol], body, entry.writes, timed)
 
-    def _ask(self, body: bytes, reply: Reply, writes: bool, timed: bool, keys: int) -> None:
+    def _enqueue(self, body: bytes, reply: Reply, writes: bool, timed: bool, keys: int) -> None:
         self.bodies.append(body)
         self.keys.append(keys)
         self.replies.append(reply)
@@ -242,20 +242,20 @@ class RespConnection:
             if timed:
                 self.timed = True
 
-    def _refuse_large(self, words: str) -> None:
+    def _reject_large(self, message: str) -> None:
         if not self.closing:
-            self.refuse(f"ERR request too large: {words}")
+            self.reject(f"ERR request too large: {message}")
 
-    def refuse(self, words: str) -> None:
+    def reject(self, message: str) -> None:
         """Reply with an error, and mark any open transaction as failed."""
         if self.transaction is not None:
             self.transaction.broken = True
-        self.say(error(words))
+        self.add_reply(error(message))
 
-    def say(self, reply: bytes) -> None:
+    def add_reply(self, reply: bytes) -> None:
         """Queue a known reply behind the replies to earlier requests."""
         self.replies.append(reply)
-        self.ready += len(reply)
+        self.known += len(reply)
 
     # --- transactions ----------------------------------------------------------------------------
 
@@ -277,14 +277,14 @@ class RespConnection:
         ):
             t.parts.clear()
             t.bodies.clear()
-            self.refuse("ERR transaction is too large")
+            self.reject("ERR transaction is too large")
             return
         t.parts.append(reply)
         if body:
             t.bodies.append(body)
         t.writes |= writes
         t.timed |= timed
-        self.say(QUEUED)
+        self.add_reply(QUEUED)
 
     def begin(self) -> None:
         self.transaction = Transaction()
@@ -295,15 +295,15 @@ class RespConnection:
         assert t is not None
         self.transaction = None
         if t.broken:
-            self.refuse("EXECABORT Transaction discarded because of previous errors.")
+            self.reject("EXECABORT Transaction discarded because of previous errors.")
             return
         body = _encode(Exec(tuple(t.bodies)))
-        self._ask(body, of_transaction(t.parts), t.writes, t.timed, max(t.keys, 1))
-        self.ready += sum(len(part) for part in t.parts if type(part) is bytes)
+        self._enqueue(body, transaction_reply(t.parts), t.writes, t.timed, max(t.keys, 1))
+        self.known += sum(len(part) for part in t.parts if type(part) is bytes)
 
     # --- batching and back-pressure ---------------------------------------------------------------
 
-    def segment(
+    def take_segment(
         self, keys_max: int, bytes_max: int
     ) -> tuple[list[bytes], list[int], list[Reply | bytes]]:
         """Remove and return the pending commands, their key counts and their replies.
@@ -315,11 +315,11 @@ class RespConnection:
         self.busy = True
         count = len(bodies)
         if count > 1 and (self.bytes > bytes_max or sum(keys) > keys_max):
-            count = _fitting(bodies, keys, keys_max, bytes_max)
+            count = _count_fitting(bodies, keys, keys_max, bytes_max)
         if count == len(bodies):
             self.bodies, self.keys, self.replies = [], [], []
             self.bytes = 0
-            self.taken, self.ready = self.ready, 0
+            self.known_taken, self.known = self.known, 0
             self.writes = self.timed = False
             return bodies, keys, replies
         end = left = 0
@@ -328,8 +328,8 @@ class RespConnection:
             end += 1
         self.bodies, self.keys, self.replies = bodies[count:], keys[count:], replies[end:]
         self.bytes = sum(map(len, self.bodies))
-        self.taken = sum(len(reply) for reply in replies[:end] if type(reply) is bytes)
-        self.ready -= self.taken  # replies inside transactions count until all is taken
+        self.known_taken = sum(len(reply) for reply in replies[:end] if type(reply) is bytes)
+        self.known -= self.known_taken  # replies inside transactions count until all is taken
         return bodies[:count], keys[:count], replies[:end]
 
     def put_back(
@@ -340,24 +340,24 @@ class RespConnection:
         self.keys = keys + self.keys
         self.replies = replies + self.replies
         self.bytes += sum(map(len, bodies))
-        self.ready += self.taken  # may overestimate
+        self.known += self.known_taken  # may overestimate
         self.writes |= writes
         self.timed |= writes  # conservative: an extra tick is harmless
 
-    def answer(self, data: bytes) -> None:
+    def deliver(self, data: bytes) -> None:
         """Write the replies to the segment in flight."""
         self.busy = False
-        self.taken = 0
+        self.known_taken = 0
         if not self._transport.is_closing():
             self._transport.write(data)
-            if self.replies or self.held or self.paused or self.behind or self.closing:
-                self.settle()
+            if self.replies or self.held or self.paused or self.backlog or self.closing:
+                self.advance()
 
-    def settle(self) -> None:
+    def advance(self) -> None:
         """Make progress after any state change: join a batch, write known replies, or close."""
         if self._transport.is_closing():
             return
-        if not self.busy and not self.stuck:
+        if not self.busy and not self.blocked:
             if self.bodies:
                 if not self.waiting:
                     self.waiting = True
@@ -365,30 +365,30 @@ class RespConnection:
             elif self.replies:
                 data = b"".join(cast("list[bytes]", self.replies))
                 self.replies = []
-                self.ready = 0
+                self.known = 0
                 self._transport.write(data)
         if self.closing and not self.busy and not self.replies:
             self._transport.close()
         elif (
-            self.bytes + self.ready + self.taken > _SMALL
+            self.bytes + self.known + self.known_taken > _SMALL
             or len(self.replies) > _FEW
             or self._parser.held > _SMALL
-            or self.stuck
-            or self.behind
+            or self.blocked
+            or self.backlog
             or self.paused
             or self.held
             or self.transaction is not None
         ):
-            self._bound()
+            self._enforce_limits()
 
-    def _bound(self) -> None:
+    def _enforce_limits(self) -> None:
         """Apply back-pressure, report memory use, and drop a client with too much unread output."""
         self._pause_or_resume()
-        held = self._parser.memory + self.bytes + self.ready + self.taken
+        held = self._parser.memory + self.bytes + self.known + self.known_taken
         held += REQUEST_BYTES * len(self.replies)
         if self.transaction is not None:
             held += self.transaction.size + REQUEST_BYTES * len(self.transaction.parts)
-        if self.stuck:
+        if self.blocked:
             unread = self._transport.get_write_buffer_size()
             held += unread
             if unread > self._gateway.limits.output_bytes_max:
@@ -400,17 +400,17 @@ class RespConnection:
     def finish(self) -> None:
         """Stop accepting requests, and close once the pending ones are answered."""
         self.closing = True
-        self.settle()
+        self.advance()
 
     def abort(self) -> None:
         self.closing = True
         self._transport.abort()
 
-    def _expect_password(self) -> None:
+    def _start_auth_timer(self) -> None:
         if not self.authenticated:
-            self._gateway.later(self._gateway.limits.stranger_s, self._hang_up_on_stranger)
+            self._gateway.later(self._gateway.limits.stranger_s, self._on_auth_timeout)
 
-    def _hang_up_on_stranger(self) -> None:
+    def _on_auth_timeout(self) -> None:
         if not self.authenticated and not self._transport.is_closing():
             self.abort()
 
@@ -425,8 +425,8 @@ class RespConnection:
         self.name = b""
         self.authenticated = self._gateway.password is None
         if not self.authenticated:
-            self._parser.limits = STRANGER
-            self._expect_password()
+            self._parser.limits = PRE_AUTH_LIMITS
+            self._start_auth_timer()
 
     @property
     def gateway(self) -> "Gateway":
@@ -437,15 +437,15 @@ class RespConnection:
         limits = self._gateway.limits
         return (
             len(self.replies) >= limits.pending_commands_max
-            or self.bytes + self.ready + self.taken >= limits.pending_bytes_max
+            or self.bytes + self.known + self.known_taken >= limits.pending_bytes_max
         )
 
     def _pause_or_resume(self) -> None:
-        full = self.stuck or self._is_full()
-        if self.behind and not full and not self.going_on:
-            self.going_on = True
-            self._gateway.soon(self._go_on)
-        full |= self.behind
+        full = self.blocked or self._is_full()
+        if self.backlog and not full and not self.resuming:
+            self.resuming = True
+            self._gateway.soon(self._resume_parsing)
+        full |= self.backlog
         if full is not self.paused and not self._transport.is_closing():
             self.paused = full
             if full:
@@ -453,14 +453,14 @@ class RespConnection:
             else:
                 self._transport.resume_reading()
 
-    def _go_on(self) -> None:
+    def _resume_parsing(self) -> None:
         """Parse the remaining buffered data, now that other connections have had a turn."""
-        self.going_on = False
-        if not self.stuck:
+        self.resuming = False
+        if not self.blocked:
             self.data_received(b"")
 
 
-def _fitting(bodies: list[bytes], keys: list[int], keys_max: int, bytes_max: int) -> int:
+def _count_fitting(bodies: list[bytes], keys: list[int], keys_max: int, bytes_max: int) -> int:
     """Count the commands up to and including the first one that reaches either limit."""
     for at, body in enumerate(bodies):
         keys_max -= keys[at]

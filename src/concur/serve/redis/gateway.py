@@ -19,10 +19,10 @@ from concur.serve.batch_pacer import Lane, Later, Soon
 from concur.serve.ops.profiler import framed
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.limits import Limits
-from concur.serve.redis.replies import Reply, refusal
+from concur.serve.redis.replies import Reply, error_reply
 from concur.serve.redis.resp import error
 from concur.serve.redis.ticks import tick
-from concur.serve.rejections import why
+from concur.serve.rejections import rejection_message
 
 MACHINE = Batch(Redis())
 """The state machine that a cluster behind a gateway must replicate."""
@@ -32,7 +32,7 @@ Segment = tuple[RespConnection, list[bytes], list[int], list[Reply | bytes]]
 """One connection's share of a batch: connection, commands, key counts and reply functions."""
 
 
-class Taken:
+class PendingBatch:
     """A batch that is being assembled or is in flight."""
 
     __slots__ = ("bodies", "segments", "ticked", "writes")
@@ -102,7 +102,7 @@ class Gateway:
         write, read = framed(self._send_writes, __name__), framed(self._send_reads, __name__)
         self.writes: Lane[RespConnection] = Lane(write, soon, later, limits.writes_max)
         self.reads: Lane[RespConnection] = Lane(read, soon, later, limits.reads_max)
-        self._framed_done = framed(self._done, __name__)
+        self._framed_on_outcome = framed(self._on_outcome, __name__)
 
     # --- connections -----------------------------------------------------------------------------
 
@@ -150,73 +150,75 @@ class Gateway:
             self.writes.pace.wanted()
 
     def _send_writes(self) -> None:
-        taken = self._gathered(self.writes)
-        if self._tick or taken.ticked:
+        batch = self._fill_batch(self.writes)
+        if self._tick or batch.ticked:
             self._tick = False
-            taken.writes = taken.ticked = True
-            taken.bodies.insert(0, tick(self.clock_ms()))
-        self._launch(self.writes, taken)
+            batch.writes = batch.ticked = True
+            batch.bodies.insert(0, tick(self.clock_ms()))
+        self._submit(self.writes, batch)
 
     def _send_reads(self) -> None:
-        self._launch(self.reads, self._gathered(self.reads))
+        self._submit(self.reads, self._fill_batch(self.reads))
 
-    def _gathered(self, lane: Lane[RespConnection]) -> Taken:
+    def _fill_batch(self, lane: Lane[RespConnection]) -> PendingBatch:
         """Fill one batch from the waiting connections. Those that do not fit stay queued."""
-        taken, waiting = Taken(), lane.waiting
+        batch, waiting = PendingBatch(), lane.waiting
         keys_left, bytes_left = self.limits.batch_keys_max, self.limits.batch_bytes_max
         while waiting and keys_left > 0 and bytes_left > 0:
             connection = waiting.popleft()
-            if not connection.bodies or connection.stuck:
+            if not connection.bodies or connection.blocked:
                 # Closed, or not reading its replies. It queues again when it resumes reading.
                 connection.waiting = False
             elif connection.writes and lane is self.reads:  # a write arrived after it queued
                 self.writes.join(connection)
             else:
                 if connection.writes:
-                    taken.writes = True
-                    taken.ticked |= connection.timed
+                    batch.writes = True
+                    batch.ticked |= connection.timed
                 before = connection.bytes
-                bodies, keys, replies = connection.segment(keys_left, bytes_left)
-                for named in keys:
-                    keys_left -= named
+                bodies, keys, replies = connection.take_segment(keys_left, bytes_left)
+                for count in keys:
+                    keys_left -= count
                 bytes_left -= before - connection.bytes
-                taken.segments.append((connection, bodies, keys, replies))
-                taken.bodies += bodies
-        return taken
+                batch.segments.append((connection, bodies, keys, replies))
+                batch.bodies += bodies
+        return batch
 
-    def _launch(self, lane: Lane[RespConnection], taken: Taken) -> None:
-        if taken.bodies:
+    def _submit(self, lane: Lane[RespConnection], batch: PendingBatch) -> None:
+        if batch.bodies:
             self.counters["batches"] += 1
-            self.counters["commands"] += len(taken.bodies)
-            done = lane.pace.left(partial(self._framed_done, lane, taken))
-            self._invoke(Batch.join(taken.bodies), done)
+            self.counters["commands"] += len(batch.bodies)
+            done = lane.pace.left(partial(self._framed_on_outcome, lane, batch))
+            self._invoke(Batch.join(batch.bodies), done)
         if lane.waiting:
             lane.pace.wanted()
 
     # --- outcomes --------------------------------------------------------------------------------
 
-    def _done(self, lane: Lane[RespConnection], taken: Taken, outcome: Outcome) -> None:
+    def _on_outcome(
+        self, lane: Lane[RespConnection], batch: PendingBatch, outcome: Outcome
+    ) -> None:
         if type(outcome) is Ok:
             if lane is self.writes:  # reads gain nothing from group commit
-                lane.expect(len(taken.segments))
-            self._answer(taken, outcome.result)
+                lane.expect(len(batch.segments))
+            self._deliver(batch, outcome.result)
         else:
-            self._fail(taken, _failure(outcome, taken.writes))
+            self._fail(batch, _failure_reply(outcome, batch.writes))
         if lane.waiting or (self._tick and lane is self.writes):
             lane.pace.wanted()
 
-    def _answer(self, taken: Taken, result: bytes) -> None:
+    def _deliver(self, batch: PendingBatch, result: bytes) -> None:
         try:
             results = Batch.split(result)
         except BadInput:
-            self._fail(taken, _wrong(result))
+            self._fail(batch, _non_batch_reply(result))
             return
-        at, end = (1 if taken.ticked else 0), len(results)
-        if end < len(taken.bodies):
-            self._put_back(taken, len(taken.bodies) - end)
-        for connection, bodies, keys, replies in taken.segments:
+        at, end = (1 if batch.ticked else 0), len(results)
+        if end < len(batch.bodies):
+            self._put_back(batch, len(batch.bodies) - end)
+        for connection, bodies, keys, replies in batch.segments:
             if len(replies) == 1:
-                connection.answer(replies[0](results[at]))  # type: ignore[operator]
+                connection.deliver(replies[0](results[at]))  # type: ignore[operator]
                 at += 1
                 continue
             data: list[bytes] = []
@@ -228,37 +230,41 @@ class Gateway:
                     at += 1
                 else:  # the batch's results filled up, so the rest was not executed: retry it
                     done = sum(type(each) is not bytes for each in replies[:number])
-                    connection.put_back(bodies[done:], keys[done:], replies[number:], taken.writes)
+                    connection.put_back(bodies[done:], keys[done:], replies[number:], batch.writes)
                     break
-            connection.answer(b"".join(data))
+            connection.deliver(b"".join(data))
 
-    def _put_back(self, taken: Taken, missing: int) -> None:
+    def _put_back(self, batch: PendingBatch, missing: int) -> None:
         """Requeue the connections that got no result, ahead of the one that filled the batch."""
         left_out: list[Segment] = []
-        while taken.segments and len(taken.segments[-1][1]) <= missing:
-            left_out.append(taken.segments.pop())
+        while batch.segments and len(batch.segments[-1][1]) <= missing:
+            left_out.append(batch.segments.pop())
             missing -= len(left_out[-1][1])
         for connection, bodies, keys, replies in reversed(left_out):
-            connection.put_back(bodies, keys, replies, taken.writes)
-            connection.answer(b"")
+            connection.put_back(bodies, keys, replies, batch.writes)
+            connection.deliver(b"")
 
-    def _fail(self, taken: Taken, words: bytes) -> None:
-        for connection, _, _, replies in taken.segments:
-            connection.answer(b"".join([r if type(r) is bytes else words for r in replies]))
+    def _fail(self, batch: PendingBatch, failure: bytes) -> None:
+        for connection, _, _, replies in batch.segments:
+            connection.deliver(b"".join([r if type(r) is bytes else failure for r in replies]))
 
 
-def _failure(outcome: Definite | Indefinite | Any, writes: bool) -> bytes:
+def _failure_reply(outcome: Definite | Indefinite | Any, writes: bool) -> bytes:
     """Return the error reply for a failed batch. Reads have no effect, so they fail definitely."""
     if type(outcome) is Indefinite and writes:
         return error(f"INDEFINITE the command may have been executed: {outcome.error}")
     if type(outcome) is Definite and outcome.chosen is not None:
-        return error(f"ERR {why(outcome, MACHINE)}")  # not TRYAGAIN: retries cannot succeed
+        return error(
+            f"ERR {rejection_message(outcome, MACHINE)}"
+        )  # not TRYAGAIN: retries cannot succeed
     return error(f"TRYAGAIN the command was not executed: {outcome.error}")
 
 
-def _wrong(result: bytes) -> bytes:
+def _non_batch_reply(result: bytes) -> bytes:
     try:
         value = MACHINE.decode_result(result)
-    except BadInput as wrong:
-        return error(f"ERR {wrong}")
-    return refusal(value) if type(value) is MachineError else error("ERR a result of another kind")
+    except BadInput as exc:
+        return error(f"ERR {exc}")
+    return (
+        error_reply(value) if type(value) is MachineError else error("ERR a result of another kind")
+    )

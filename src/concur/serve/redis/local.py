@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import concur
-from concur.serve.redis.commands import SYNTAX, VERBS, Verb, Wrong, number, wrong_arity
+from concur.serve.redis.commands import (
+    COMMANDS,
+    SYNTAX,
+    CommandError,
+    CommandSpec,
+    parse_int,
+    wrong_arity,
+)
 from concur.serve.redis.resp import NIL, OK, array, bulk, error, integer, mapping, simple, text
 
 if TYPE_CHECKING:
@@ -29,13 +36,13 @@ and role-aware clients write to no other.
 
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 NAME_LENGTH_MAX = 256
-SETTINGS_ASKED_MAX = 32
+CONFIG_PATTERNS_MAX = 32
 """Maximum number of patterns in one CONFIG GET. Each has to be compiled."""
 
 Answer = Callable[["RespConnection", list[bytes]], bytes]
 
 
-class Local(msgspec.Struct, frozen=True):
+class LocalCommand(msgspec.Struct, frozen=True):
     """A Redis command that does not reach the state machine.
 
     `before_auth` allows it on an unauthenticated connection. `immediate` makes it run, or fail, at
@@ -45,42 +52,42 @@ class Local(msgspec.Struct, frozen=True):
 
     name: str
     arity: int
-    answer: Answer
+    handle: Answer
     summary: str
-    stranger: bool = False
-    direct: bool = False
-    long: bool = False
+    before_auth: bool = False
+    immediate: bool = False
+    slow: bool = False
 
 
 # --- connections ---------------------------------------------------------------------------------
 
 
-def _ping(c: "RespConnection", a: list[bytes]) -> bytes:
-    if len(a) > 2:
-        raise Wrong(wrong_arity(a[0]))
-    return bulk(a[1]) if len(a) == 2 else b"+PONG\r\n"
+def _ping(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if len(args) > 2:
+        raise CommandError(wrong_arity(args[0]))
+    return bulk(args[1]) if len(args) == 2 else b"+PONG\r\n"
 
 
-def _echo(c: "RespConnection", a: list[bytes]) -> bytes:
-    return bulk(a[1])
+def _echo(conn: "RespConnection", args: list[bytes]) -> bytes:
+    return bulk(args[1])
 
 
-def _auth(c: "RespConnection", a: list[bytes]) -> bytes:
-    if len(a) > 3:
-        raise Wrong(SYNTAX)
-    _outside(c, a)
-    if c.gateway.password is None and len(a) == 2:
-        raise Wrong(
+def _auth(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if len(args) > 3:
+        raise CommandError(SYNTAX)
+    _reject_in_transaction(conn, args)
+    if conn.gateway.password is None and len(args) == 2:
+        raise CommandError(
             "ERR AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
         )
-    _log_in(c, a[1] if len(a) == 3 else b"default", a[-1])
+    _log_in(conn, args[1] if len(args) == 3 else b"default", args[-1])
     return OK
 
 
-def _log_in(c: "RespConnection", user: bytes, password: bytes) -> None:
+def _log_in(conn: "RespConnection", user: bytes, password: bytes) -> None:
     """Authenticate the connection, comparing user and password in constant time."""
-    expected = c.gateway.password
+    expected = conn.gateway.password
     right = hmac.compare_digest(user, b"default")
     if expected is not None:
         right &= hmac.compare_digest(
@@ -88,49 +95,49 @@ def _log_in(c: "RespConnection", user: bytes, password: bytes) -> None:
             expected.encode("utf-8", "surrogateescape"),  # the bytes of the password file
         )
     if not right:
-        raise Wrong(WRONG_PASSWORD)
-    c.authenticate()
+        raise CommandError(WRONG_PASSWORD)
+    conn.authenticate()
 
 
-def _hello(c: "RespConnection", a: list[bytes]) -> bytes:
-    protocol = c.protocol
+def _hello(conn: "RespConnection", args: list[bytes]) -> bytes:
+    protocol = conn.protocol
     name = None
-    words = iter(a[1:])
+    words = iter(args[1:])
     version = next(words, None)
     if version is not None:
         if not version.isdigit():
-            raise Wrong("ERR Protocol version is not an integer or out of range")
+            raise CommandError("ERR Protocol version is not an integer or out of range")
         if version not in (b"2", b"3"):
-            raise Wrong("NOPROTO unsupported protocol version")
+            raise CommandError("NOPROTO unsupported protocol version")
         protocol = int(version) - 2
-    _outside(c, a)
+    _reject_in_transaction(conn, args)
     for word in words:
         option = word.upper()
         if option == b"AUTH":
             user, password = next(words, None), next(words, None)
             if user is None or password is None:
-                raise Wrong(f"ERR Syntax error in HELLO option '{_shown(word)}'")
-            _log_in(c, user, password)
+                raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
+            _log_in(conn, user, password)
         elif option == b"SETNAME":
             name = next(words, None)
             if name is None:
-                raise Wrong(f"ERR Syntax error in HELLO option '{_shown(word)}'")
+                raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
         else:
-            raise Wrong(f"ERR Syntax error in HELLO option '{_shown(word)}'")
-    if not c.authenticated:
-        raise Wrong(
+            raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
+    if not conn.authenticated:
+        raise CommandError(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the "
             "HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and "
             "select the RESP protocol version at the same time"
         )
     if name is not None:
-        _set_name(c, name)
-    c.protocol = protocol
+        _set_name(conn, name)
+    conn.protocol = protocol
     pairs = [
         text("server"), text("redis"),
         text("version"), text(VERSION),
         text("proto"), integer(protocol + 2),
-        text("id"), integer(c.id),
+        text("id"), integer(conn.id),
         text("mode"), text("standalone"),
         text("role"), text(ROLE),
         text("modules"), array([]),
@@ -138,89 +145,91 @@ def _hello(c: "RespConnection", a: list[bytes]) -> bytes:
     return mapping(protocol, pairs)
 
 
-def _client(c: "RespConnection", a: list[bytes]) -> bytes:
-    word = a[1].upper()
-    if word == b"SETNAME" and len(a) == 3:
-        _set_name(c, a[2])
+def _client(conn: "RespConnection", args: list[bytes]) -> bytes:
+    word = args[1].upper()
+    if word == b"SETNAME" and len(args) == 3:
+        _set_name(conn, args[2])
         return OK
-    if word == b"GETNAME" and len(a) == 2:
-        return bulk(c.name) if c.name else NIL[c.protocol]
-    if word == b"SETINFO" and len(a) == 4:
+    if word == b"GETNAME" and len(args) == 2:
+        return bulk(conn.name) if conn.name else NIL[conn.protocol]
+    if word == b"SETINFO" and len(args) == 4:
         return OK
-    if word == b"ID" and len(a) == 2:
-        return integer(c.id)
-    if word == b"INFO" and len(a) == 2:
-        return text(f"id={c.id} name={_shown(c.name)} db=0 resp={c.protocol + 2}\n")
-    raise _unknown_subcommand(a)
+    if word == b"ID" and len(args) == 2:
+        return integer(conn.id)
+    if word == b"INFO" and len(args) == 2:
+        return text(f"id={conn.id} name={_printable(conn.name)} db=0 resp={conn.protocol + 2}\n")
+    raise _unknown_subcommand(args)
 
 
-def _set_name(c: "RespConnection", name: bytes) -> None:
+def _set_name(conn: "RespConnection", name: bytes) -> None:
     if any(byte < 33 or byte > 126 for byte in name):
-        raise Wrong("ERR Client names cannot contain spaces, newlines or special characters.")
+        raise CommandError(
+            "ERR Client names cannot contain spaces, newlines or special characters."
+        )
     if len(name) > NAME_LENGTH_MAX:
-        raise Wrong(f"ERR Client names cannot be longer than {NAME_LENGTH_MAX} characters.")
-    c.name = name
+        raise CommandError(f"ERR Client names cannot be longer than {NAME_LENGTH_MAX} characters.")
+    conn.name = name
 
 
-def _select(c: "RespConnection", a: list[bytes]) -> bytes:
-    if number(a[1]) != 0:
-        raise Wrong("ERR DB index is out of range")
+def _select(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if parse_int(args[1]) != 0:
+        raise CommandError("ERR DB index is out of range")
     return OK
 
 
-def _quit(c: "RespConnection", a: list[bytes]) -> bytes:
-    c.say(OK)
-    c.closing = True
+def _quit(conn: "RespConnection", args: list[bytes]) -> bytes:
+    conn.add_reply(OK)
+    conn.closing = True
     return b""
 
 
-def _reset(c: "RespConnection", a: list[bytes]) -> bytes:
-    c.reset()
+def _reset(conn: "RespConnection", args: list[bytes]) -> bytes:
+    conn.reset()
     return b"+RESET\r\n"
 
 
 # --- transactions --------------------------------------------------------------------------------
 
 
-def _multi(c: "RespConnection", a: list[bytes]) -> bytes:
-    if c.transaction is not None:  # as in Redis, this error does not abort the transaction
+def _multi(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if conn.transaction is not None:  # as in Redis, this error does not abort the transaction
         return error("ERR MULTI calls can not be nested")
-    c.begin()
+    conn.begin()
     return OK
 
 
-def _exec(c: "RespConnection", a: list[bytes]) -> bytes:
-    if c.transaction is None:
-        raise Wrong("ERR EXEC without MULTI")
-    c.execute()
+def _exec(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if conn.transaction is None:
+        raise CommandError("ERR EXEC without MULTI")
+    conn.execute()
     return b""
 
 
-def _discard(c: "RespConnection", a: list[bytes]) -> bytes:
-    if c.transaction is None:
-        raise Wrong("ERR DISCARD without MULTI")
-    c.transaction = None
+def _discard(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if conn.transaction is None:
+        raise CommandError("ERR DISCARD without MULTI")
+    conn.transaction = None
     return OK
 
 
-def _watch(c: "RespConnection", a: list[bytes]) -> bytes:
-    raise Wrong("ERR WATCH is not supported here: compare and set with CAS")
+def _watch(conn: "RespConnection", args: list[bytes]) -> bytes:
+    raise CommandError("ERR WATCH is not supported here: compare and set with CAS")
 
 
-def _unwatch(c: "RespConnection", a: list[bytes]) -> bytes:
+def _unwatch(conn: "RespConnection", args: list[bytes]) -> bytes:
     return OK
 
 
-def _outside(c: "RespConnection", a: list[bytes]) -> None:
-    if c.transaction is not None:
-        raise Wrong(f"ERR {_shown(a[0]).upper()} is not allowed in a transaction")
+def _reject_in_transaction(conn: "RespConnection", args: list[bytes]) -> None:
+    if conn.transaction is not None:
+        raise CommandError(f"ERR {_printable(args[0]).upper()} is not allowed in a transaction")
 
 
 # --- about the server ----------------------------------------------------------------------------
 
 
-def _info(c: "RespConnection", a: list[bytes]) -> bytes:
-    gateway = c.gateway
+def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
+    gateway = conn.gateway
     sections = {
         "server": {
             "redis_version": VERSION, "redis_mode": "standalone", "concur_version": _version(),
@@ -234,17 +243,17 @@ def _info(c: "RespConnection", a: list[bytes]) -> bytes:
         "replication": {"role": ROLE},
         "concur": gateway.info(),
     }  # fmt: skip
-    asked = {_shown(word).lower() for word in a[1:]} - {"all", "default", "everything"}
+    selected = {_printable(word).lower() for word in args[1:]} - {"all", "default", "everything"}
     lines = []
     for name, fields in sections.items():
-        if not asked or name in asked:
+        if not selected or name in selected:
             lines.append(f"# {name.capitalize()}\r\n")
             lines += [f"{key}:{value}\r\n" for key, value in fields.items()]
             lines.append("\r\n")
     return text("".join(lines))
 
 
-def _role(c: "RespConnection", a: list[bytes]) -> bytes:
+def _role(conn: "RespConnection", args: list[bytes]) -> bytes:
     return array([text(ROLE), integer(0), array([])])
 
 
@@ -252,63 +261,63 @@ def _version() -> str:
     return str(getattr(concur, "__version__", "unknown"))
 
 
-def _config(c: "RespConnection", a: list[bytes]) -> bytes:
-    if a[1].upper() != b"GET" or len(a) < 3:
-        raise _unknown_subcommand(a)
+def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
+    if args[1].upper() != b"GET" or len(args) < 3:
+        raise _unknown_subcommand(args)
     settings = {
-        "maxclients": str(c.gateway.limits.connections_max),
-        "proto-max-bulk-len": str(c.gateway.limits.request.bulk_bytes_max),
+        "maxclients": str(conn.gateway.limits.connections_max),
+        "proto-max-bulk-len": str(conn.gateway.limits.request.bulk_bytes_max),
         "save": "",
         "appendonly": "yes",
         "appendfsync": "always",
         "databases": "1",
     }
-    if len(a) > SETTINGS_ASKED_MAX + 2:
-        raise Wrong(f"ERR CONFIG GET of more than {SETTINGS_ASKED_MAX} patterns")
-    patterns = [_shown(pattern).lower() for pattern in a[2:]]
+    if len(args) > CONFIG_PATTERNS_MAX + 2:
+        raise CommandError(f"ERR CONFIG GET of more than {CONFIG_PATTERNS_MAX} patterns")
+    patterns = [_printable(pattern).lower() for pattern in args[2:]]
     found: list[bytes] = []
     for name, value in settings.items():
         if any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns):
             found += [text(name), text(value)]
-    return mapping(c.protocol, found)
+    return mapping(conn.protocol, found)
 
 
-def _command(c: "RespConnection", a: list[bytes]) -> bytes:
-    word = a[1].upper() if len(a) > 1 else b""
+def _command(conn: "RespConnection", args: list[bytes]) -> bytes:
+    word = args[1].upper() if len(args) > 1 else b""
     if word == b"COUNT":
         return integer(len(ENTRIES))
     if word == b"DOCS":
-        chosen = [_entry(name) for name in a[2:]] if len(a) > 2 else list(ENTRIES)
+        chosen = [_entry(name) for name in args[2:]] if len(args) > 2 else list(ENTRIES)
         pairs: list[bytes] = []
         for entry in chosen:
             if entry is not None:
-                pairs += _documented(entry, c.protocol)
-        return mapping(c.protocol, pairs)
+                pairs += _command_docs(entry, conn.protocol)
+        return mapping(conn.protocol, pairs)
     if word == b"LIST":
         return array([text(entry.name) for entry in ENTRIES])
     if word == b"INFO":
-        return array([_described(_entry(name), c.protocol) for name in a[2:]])
+        return array([_command_info(_entry(name), conn.protocol) for name in args[2:]])
     if word:
-        raise _unknown_subcommand(a)
-    return array([_described(entry, c.protocol) for entry in ENTRIES])
+        raise _unknown_subcommand(args)
+    return array([_command_info(entry, conn.protocol) for entry in ENTRIES])
 
 
-def _entry(name: bytes) -> "Verb | Local | None":
+def _entry(name: bytes) -> "CommandSpec | LocalCommand | None":
     return TABLE.get(name.upper())
 
 
 @cache
-def _documented(entry: "Verb | Local", protocol: int) -> tuple[bytes, bytes]:
+def _command_docs(entry: "CommandSpec | LocalCommand", protocol: int) -> tuple[bytes, bytes]:
     return text(entry.name), mapping(protocol, [text("summary"), text(entry.summary)])
 
 
 @cache  # clients may request these any number of times
-def _described(entry: "Verb | Local | None", protocol: int) -> bytes:
+def _command_info(entry: "CommandSpec | LocalCommand | None", protocol: int) -> bytes:
     if entry is None:
         return (b"*-1\r\n", NIL[1])[protocol]
-    keys = entry.keys if isinstance(entry, Verb) else (0, 0, 0)
+    keys = entry.keys if isinstance(entry, CommandSpec) else (0, 0, 0)
     flags = []
-    if isinstance(entry, Verb):
+    if isinstance(entry, CommandSpec):
         flags = [simple("write" if entry.writes else "readonly")]
     # redis-py expects four more fields: ACL categories, tips, key specifications and subcommands.
     nothing = [array([])] * 4
@@ -317,39 +326,41 @@ def _described(entry: "Verb | Local | None", protocol: int) -> bytes:
     )
 
 
-def _unknown_subcommand(a: list[bytes]) -> Wrong:
-    return Wrong(
-        f"ERR unknown subcommand or wrong number of arguments for '{_shown(a[1])}'. "
-        f"See docs/redis.md for what {_shown(a[0]).upper()} knows here."
+def _unknown_subcommand(args: list[bytes]) -> CommandError:
+    return CommandError(
+        f"ERR unknown subcommand or wrong number of arguments for '{_printable(args[1])}'. "
+        f"See docs/redis.md for what {_printable(args[0]).upper()} knows here."
     )
 
 
-def _shown(word: bytes) -> str:
+def _printable(word: bytes) -> str:
     return word[:128].decode("utf-8", "replace")
 
 
-LOCALS = (
-    Local("ping", -1, _ping, "PONG"),
-    Local("echo", 2, _echo, "what was said"),
-    Local("auth", -2, _auth, "give the password", stranger=True),
-    Local("hello", -1, _hello, "choose RESP2 or RESP3", stranger=True),
-    Local("client", -2, _client, "names and numbers of the connection"),
-    Local("select", 2, _select, "database 0 is the only one"),
-    Local("quit", -1, _quit, "close the connection", stranger=True, direct=True),
-    Local("reset", 1, _reset, "as if the connection were new", stranger=True, direct=True),
-    Local("multi", 1, _multi, "begin a transaction", direct=True),
-    Local("exec", 1, _exec, "execute a transaction", direct=True),
-    Local("discard", 1, _discard, "forget a transaction", direct=True),
-    Local("watch", -2, _watch, "not supported: use cas", direct=True),
-    Local("unwatch", 1, _unwatch, "nothing is watched", direct=True),
-    Local("role", 1, _role, "master, on every node"),
-    Local("info", -1, _info, "about this server", long=True),
-    Local("config", -2, _config, "what some clients ask for", long=True),
-    Local("command", -1, _command, "the commands that there are", long=True),
+LOCAL_COMMANDS = (
+    LocalCommand("ping", -1, _ping, "PONG"),
+    LocalCommand("echo", 2, _echo, "what was said"),
+    LocalCommand("auth", -2, _auth, "give the password", before_auth=True),
+    LocalCommand("hello", -1, _hello, "choose RESP2 or RESP3", before_auth=True),
+    LocalCommand("client", -2, _client, "names and numbers of the connection"),
+    LocalCommand("select", 2, _select, "database 0 is the only one"),
+    LocalCommand("quit", -1, _quit, "close the connection", before_auth=True, immediate=True),
+    LocalCommand(
+        "reset", 1, _reset, "as if the connection were new", before_auth=True, immediate=True
+    ),
+    LocalCommand("multi", 1, _multi, "begin a transaction", immediate=True),
+    LocalCommand("exec", 1, _exec, "execute a transaction", immediate=True),
+    LocalCommand("discard", 1, _discard, "forget a transaction", immediate=True),
+    LocalCommand("watch", -2, _watch, "not supported: use cas", immediate=True),
+    LocalCommand("unwatch", 1, _unwatch, "nothing is watched", immediate=True),
+    LocalCommand("role", 1, _role, "master, on every node"),
+    LocalCommand("info", -1, _info, "about this server", slow=True),
+    LocalCommand("config", -2, _config, "what some clients ask for", slow=True),
+    LocalCommand("command", -1, _command, "the commands that there are", slow=True),
 )
 
-ENTRIES: tuple[Verb | Local, ...] = (*VERBS, *LOCALS)
-TABLE: dict[bytes, Verb | Local] = {
+ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (*COMMANDS, *LOCAL_COMMANDS)
+TABLE: dict[bytes, CommandSpec | LocalCommand] = {
     word.encode(): entry for entry in ENTRIES for word in (entry.name, entry.name.upper())
 }
 """Commands by upper-case and lower-case name. A mixed-case name needs a second lookup."""

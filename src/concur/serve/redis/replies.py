@@ -20,34 +20,34 @@ _SHORT_BYTES = 0xC4  # MessagePack bin 8: a one-byte length, then the data
 _SHORT_HEADS = [b"$%d\r\n" % length for length in range(256)]
 
 
-def refusal(wrong: MachineError) -> bytes:
+def error_reply(exc: MachineError) -> bytes:
     """Return the error reply for a machine error.
 
     Errors that the machine raises on purpose already have Redis's wording. Others include their
     type.
     """
-    return error(f"ERR {wrong.message if wrong.type == 'Refused' else wrong}")
+    return error(f"ERR {exc.message if exc.type == 'Refused' else exc}")
 
 
-def _of(render: Callable[[Any], bytes]) -> Reply:
+def _reply(render: Callable[[Any], bytes]) -> Reply:
     def reply(result: bytes) -> bytes:
         if result[0] == _SHORT_BYTES:  # by far the most common case
             return _SHORT_HEADS[result[1]] + result[2:] + b"\r\n"
         value = _decode(result)
         if type(value) is bytes:  # the same in every shape
             return bulk(value)
-        return refusal(value) if type(value) is MachineError else render(value)
+        return error_reply(value) if type(value) is MachineError else render(value)
 
     return reply
 
 
 def _shape(render: Callable[[Any, bytes], bytes]) -> Shape:
     """Build a shape from a function of the value and the protocol version's nil reply."""
-    return _of(lambda value: render(value, NIL[0])), _of(lambda value: render(value, NIL[1]))
+    return _reply(lambda value: render(value, NIL[0])), _reply(lambda value: render(value, NIL[1]))
 
 
 def _same(render: Callable[[Any], bytes]) -> Shape:
-    reply = _of(render)
+    reply = _reply(render)
     return reply, reply
 
 
@@ -56,7 +56,7 @@ def _bulk(value: bytes | None, nil: bytes) -> bytes:
 
 
 def _done(result: bytes) -> bytes:
-    return OK if result == _NONE else refusal(_decode(result))
+    return OK if result == _NONE else error_reply(_decode(result))
 
 
 DONE: Shape = (_done, _done)
@@ -81,15 +81,15 @@ def time_left(clock_ms: Callable[[], int], unit_ms: int) -> Shape:
     return _same(left)
 
 
-def time_of(unit_ms: int) -> Shape:
+def expiry_time(unit_ms: int) -> Shape:
     return _same(lambda at_ms: integer(at_ms if at_ms < 0 else (at_ms + unit_ms // 2) // unit_ms))
 
 
-def of_transaction(parts: Sequence[Reply | bytes]) -> Reply:
+def transaction_reply(parts: Sequence[Reply | bytes]) -> Reply:
     """Return the reply function of EXEC. Parts that are bytes were known before execution."""
 
     def render(results: Sequence[bytes]) -> bytes:
         of = iter(results)
         return array([part if type(part) is bytes else part(next(of)) for part in parts])  # type: ignore[operator]
 
-    return _of(render)
+    return _reply(render)

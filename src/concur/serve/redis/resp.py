@@ -35,7 +35,7 @@ class RequestLimits(msgspec.Struct, frozen=True):
     drop_bulk_bytes_max: int = 512 << 20
 
 
-STRANGER = RequestLimits(10, 16 << 10, 64 << 10, 0, 0)
+PRE_AUTH_LIMITS = RequestLimits(10, 16 << 10, 64 << 10, 0, 0)
 """Limits before authentication: just enough for AUTH or HELLO."""
 
 
@@ -43,8 +43,8 @@ class ProtocolError(Exception):
     """The input is not RESP or exceeds a hard limit. Messages use Redis's wording."""
 
 
-def _end(words: str) -> None:
-    raise ProtocolError(words)
+def _raise_error(message: str) -> None:
+    raise ProtocolError(message)
 
 
 class Parser:
@@ -55,17 +55,25 @@ class Parser:
     """
 
     __slots__ = (
-        "_begun", "_bytes", "_chunks", "_dropping", "_left", "_missing", "_needed", "held",
-        "limits", "refuse",
+        "_bytes",
+        "_chunks",
+        "_dropping",
+        "_left",
+        "_missing",
+        "_needed",
+        "_partial",
+        "held",
+        "limits",
+        "reject",
     )  # fmt: skip
 
-    def __init__(self, limits: RequestLimits, refuse: Callable[[str], None] = _end) -> None:
+    def __init__(self, limits: RequestLimits, reject: Callable[[str], None] = _raise_error) -> None:
         self.limits = limits
-        self.refuse = refuse
+        self.reject = reject
         self.held = 0  # bytes buffered for an incomplete request
         self._chunks: list[bytes] | None = None
         self._needed = 0  # bytes that must be buffered before parsing can continue
-        self._begun: list[bytes] | None = None  # the arguments of an incomplete request
+        self._partial: list[bytes] | None = None  # the arguments of an incomplete request
         self._missing = 0  # number of its arguments still to come
         self._bytes = 0  # total length of its arguments so far
         self._dropping = ""  # why the current request is being discarded
@@ -74,9 +82,9 @@ class Parser:
     @property
     def memory(self) -> int:
         """Approximate memory used by the incomplete request, in bytes."""
-        return self.held + OBJECT_BYTES * len(self._begun or ())
+        return self.held + OBJECT_BYTES * len(self._partial or ())
 
-    def alone(self, data: bytes) -> list[bytes] | None:
+    def parse_single(self, data: bytes) -> list[bytes] | None:
         """Return the arguments if `data` is exactly one small request with two or three of them.
 
         This is the fast path for clients that do not pipeline. If it returns None, the caller must
@@ -122,25 +130,25 @@ class Parser:
         find = data.find
         length_of, count_of = _LENGTHS.get, _COUNTS.get
         size, at, needed = len(data), 0, 0
-        arguments, missing, total = self._begun, self._missing, self._bytes
-        self._begun, self._missing, self._bytes, self.held = None, 0, 0, 0
-        enough: object = False
-        while at < size and not enough:
+        arguments, missing, total = self._partial, self._missing, self._bytes
+        self._partial, self._missing, self._bytes, self.held = None, 0, 0, 0
+        pause: object = False
+        while at < size and not pause:
             if arguments is None:
                 if data[at] != _STAR:
                     line_end = find(b"\n", at)
                     if line_end < 0:
-                        _bound_line(size - at, "too big inline request")
+                        _check_line_length(size - at, "too big inline request")
                         break
-                    _bound_line(line_end - at, "too big inline request")
+                    _check_line_length(line_end - at, "too big inline request")
                     words = split_inline(data[at:line_end])
                     at = line_end + 1
                     if words:
-                        enough = take(words)
+                        pause = take(words)
                     continue
                 end = find(b"\r\n", at)
                 if end < 0:
-                    _bound_line(size - at, "too big mbulk count string")
+                    _check_line_length(size - at, "too big mbulk count string")
                     break
                 missing = count_of(data[at:end]) or self._count(data[at + 1 : end])
                 at = end + 2
@@ -157,7 +165,7 @@ class Parser:
                 if end < 0:
                     if at < size and data[at] != _DOLLAR:
                         raise _no_dollar(data, at)
-                    _bound_line(size - at, "too big bulk count string")
+                    _check_line_length(size - at, "too big bulk count string")
                     break
                 length = length_of(data[at:end], -1)
                 if length < 0:
@@ -178,12 +186,12 @@ class Parser:
                 at = stop + 2
                 missing -= 1
             else:
-                enough = take(arguments)
+                pause = take(arguments)
                 arguments, total = None, 0
                 continue
             break
         if at < size or arguments is not None:
-            self._begun, self._missing, self._bytes, self._needed = (
+            self._partial, self._missing, self._bytes, self._needed = (
                 arguments,
                 missing,
                 total,
@@ -191,7 +199,7 @@ class Parser:
             )
             self.held = total + size - at
             self._chunks = [data[at:]]
-        return bool(enough) and at < size
+        return bool(pause) and at < size
 
     def _drop(self, data: bytes, take: Callable[[list[bytes]], object]) -> bool:
         """Discard the rest of an oversized request, reject it at its end, and resume parsing."""
@@ -210,15 +218,15 @@ class Parser:
                 break
             end = data.find(b"\r\n", at)
             if end < 0:
-                _bound_line(len(data) - at, "too big bulk count string")
+                _check_line_length(len(data) - at, "too big bulk count string")
                 self._chunks = [data[at:]]
                 self.held = len(data) - at
                 return False
             self._left = self._length(data, at, end) + 2
             self._missing -= 1
             at = end + 2
-        words, self._dropping = self._dropping, ""
-        self.refuse(words)
+        reason, self._dropping = self._dropping, ""
+        self.reject(reason)
         return at < len(data) and self.feed(data[at:], take)
 
     def _too_large(self, length: int) -> str:
@@ -247,13 +255,13 @@ class Parser:
 
 _STAR, _DOLLAR, _CR = b"*$\r"
 _SMALL = 1024
-_COUNTS = {b"*%d" % count: count for count in range(1, STRANGER.arguments_max + 1)}
+_COUNTS = {b"*%d" % count: count for count in range(1, PRE_AUTH_LIMITS.arguments_max + 1)}
 _LENGTHS = {b"$%d" % length: length for length in range(_SMALL)}
 
 
-def _bound_line(length: int, words: str) -> None:
+def _check_line_length(length: int, message: str) -> None:
     if length > INLINE_MAX:
-        raise ProtocolError(words)
+        raise ProtocolError(message)
 
 
 def _no_dollar(data: bytes, at: int) -> ProtocolError:
@@ -344,13 +352,13 @@ NIL = (b"$-1\r\n", b"_\r\n")
 ERROR_LENGTH_MAX = 512
 
 
-def simple(words: str) -> bytes:
-    return b"+%b\r\n" % _one_line(words)
+def simple(message: str) -> bytes:
+    return b"+%b\r\n" % _one_line(message)
 
 
-def error(words: str) -> bytes:
+def error(message: str) -> bytes:
     """Encode an error reply. The message starts with a code such as ERR or WRONGTYPE."""
-    return b"-%b\r\n" % _one_line(words)
+    return b"-%b\r\n" % _one_line(message)
 
 
 def integer(value: int) -> bytes:
@@ -374,6 +382,6 @@ def mapping(protocol: int, replies: Sequence[bytes]) -> bytes:
     return b"%%%d\r\n%b" % (len(replies) // 2, b"".join(replies)) if protocol else array(replies)
 
 
-def _one_line(words: str) -> bytes:
-    line = words[:ERROR_LENGTH_MAX].encode("utf-8", "replace")
+def _one_line(message: str) -> bytes:
+    line = message[:ERROR_LENGTH_MAX].encode("utf-8", "replace")
     return line.replace(b"\r", b" ").replace(b"\n", b" ")

@@ -16,7 +16,7 @@ BACKLOG = 4096
 """Length of the kernel's queue of connections not yet accepted."""
 
 
-class _Sampled(RespConnection, asyncio.Protocol):
+class _ProfiledConnection(RespConnection, asyncio.Protocol):
     """Add a Python frame to a connection, so that `concur.serve.ops.profiler` can sample it.
 
     Compiled code has no frames of its own.
@@ -55,7 +55,7 @@ class RedisServer:
         """
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
-            lambda: _Sampled(self.gateway), host, port, ssl=tls, backlog=BACKLOG,
+            lambda: _ProfiledConnection(self.gateway), host, port, ssl=tls, backlog=BACKLOG,
             ssl_handshake_timeout=self.gateway.limits.stranger_s if tls else None,
         )  # fmt: skip
         self._tick()

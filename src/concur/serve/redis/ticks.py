@@ -16,7 +16,7 @@ TIMED = (SetWith, Expire)
 """Command types that may set an expiry relative to the current time."""
 
 _encode = msgspec.msgpack.Encoder().encode
-_WORDS = tuple([_encode(str(kind.__struct_config__.tag)) for kind in TIMED])
+_TIMED_TAGS = tuple([_encode(str(kind.__struct_config__.tag)) for kind in TIMED])
 
 
 def is_timed(machine: Any, command: Any) -> bool:
@@ -24,7 +24,7 @@ def is_timed(machine: Any, command: Any) -> bool:
     if type(machine) is not Redis:
         return False
     if type(command) is Exec:
-        return any(body[1:].startswith(_WORDS) for body in command.bodies)
+        return any(body[1:].startswith(_TIMED_TAGS) for body in command.bodies)
     return type(command) in TIMED
 
 
