@@ -106,10 +106,10 @@ def test_a_row_for_each_node(raft: Running) -> None:
     assert done.exit_code == 0, done.output
     heading, names, *rows = done.stdout.splitlines()
     assert heading == "orders: raft, machine kv"
-    assert names.split() == ["node", "state", "leader", "began", "executed", "journal", "MB", "up",
+    assert names.split() == ["node", "state", "leader", "start", "executed", "journal", "MB", "up",
                              "sync", "ms"]  # fmt: skip
     assert [row.split()[:2] for row in rows] == [[f"r{i}", "ready"] for i in (1, 2, 3)]
-    assert sum(" itself " in row for row in rows) == 1
+    assert sum(" self " in row for row in rows) == 1
     assert all(" new " in row and " 2.0 " in row for row in rows)
     assert max(map(len, done.stdout.splitlines())) <= 80
 
@@ -154,8 +154,8 @@ def test_a_node_that_is_not_ready_says_why(raft: Running, monkeypatch: pytest.Mo
 @pytest.mark.parametrize(
     ("answered", "said"),
     [
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", "no admin door of Concur answers"),
-        (b"", "hung up without an answer, expected the port of an admin door"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", "not a Concur admin endpoint"),
+        (b"", "closed the connection without a reply, expected an admin endpoint"),
     ],
 )
 def test_what_answers_may_be_something_else(answered: bytes, said: str) -> None:
@@ -178,8 +178,11 @@ def test_what_answers_may_be_something_else(answered: bytes, said: str) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        ((), "expected the ADDRESS of an admin door, or --dir"),
-        (("127.0.0.1:1", "--dir", "."), "expected the ADDRESS of an admin door, or --dir"),
+        ((), "expected either the ADDRESS of an admin endpoint or --dir"),
+        (
+            ("127.0.0.1:1", "--dir", "."),
+            "expected either the ADDRESS of an admin endpoint or --dir",
+        ),
         (("nowhere",), "expected host:port"),
         (("ftp://127.0.0.1:1",), "expected host:port, or http:// or https://"),
         (("--dir", "no-such-folder"), "no node.toml there"),
@@ -220,7 +223,7 @@ def test_a_certificate_is_checked(tmp_path: Path) -> None:
 def test_leadership_is_handed_over_by_any_node(raft: Running) -> None:
     for to in ("r3", "r1"):
         done = concur("admin", "leader", to, raft.addresses[1], "--token-file", str(raft.token(1)))
-        assert (done.exit_code, done.stdout) == (0, f"{raft.addresses[1]}: {to} leads\n")
+        assert (done.exit_code, done.stdout) == (0, f"{raft.addresses[1]}: the leader is {to}\n")
         nodes = concur_json("status", "--dir", str(raft.folder))["nodes"]
         assert [node["node"] for node in nodes if node["is_leader"]] == [to]
 
@@ -228,7 +231,7 @@ def test_leadership_is_handed_over_by_any_node(raft: Running) -> None:
 def test_members_are_named_to_any_node(raft: Running) -> None:
     folder = str(raft.folder)
     done = concur("admin", "members", "r1,r2,r3", "--dir", folder)
-    assert (done.exit_code, done.stdout) == (0, "r1: r1, r2, r3 vote\n"), done.output
+    assert (done.exit_code, done.stdout) == (0, "r1: the voters are r1, r2, r3\n"), done.output
     said = refused("admin", "members", "r1,r4", "--dir", folder)
     assert "to='r1,r4', expected some of r1, r2, r3" in said
 

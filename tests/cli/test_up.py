@@ -104,10 +104,10 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
         for port in ports:  # it is where it was
             assert answer_of_one_that_begins(cluster, port) == b"$5\r\nhello\r\n"
         assert cluster.stop(signal.SIGTERM)[0] == 128 + signal.SIGTERM
-    assert "replicas 5, but it was made with 3" in refused(
+    assert "replicas 5, but it was created with 3" in refused(
         "up", "raft", "--dir", str(directory), "--replicas", "5"
     )
-    assert "protocol multi-paxos, but it was made with raft" in refused(
+    assert "protocol multi-paxos, but it was created with raft" in refused(
         "up", "multi-paxos", "--dir", str(directory)
     )
 
@@ -122,7 +122,7 @@ def test_a_protocol_without_a_disk_says_what_is_lost_and_that_it_is(tmp_path: Pa
     log = (tmp_path / "data" / "r1" / "log").read_text()
     assert [line for line in log.splitlines() if "WARNING" in line and told in line]
     begun = time.monotonic()
-    assert "nobody is left to recover it from" in refused(
+    assert "the stopped cluster cannot be recovered" in refused(
         "up", "viewstamped-replication", "--dir", directory
     )
     assert time.monotonic() - begun < GENEROUS_S / 4, "at once, and not after waiting for it"
@@ -148,10 +148,10 @@ def test_a_node_that_cannot_begin_again_is_tried_again(tmp_path: Path) -> None:
         told.write_text(right + "[nonsense]\n")
         [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
         os.kill(pid, signal.SIGKILL)
-        said = cluster.hear("r2 does not start: ")
+        said = cluster.hear("r2 cannot start: ")
         assert "nonsense" in said
-        assert said.endswith("tried again in 0.5 s\n")
-        assert cluster.hear("r2 does not start: ").endswith("tried again in 1 s\n")
+        assert said.endswith("retrying in 0.5 s\n")
+        assert cluster.hear("r2 cannot start: ").endswith("retrying in 1 s\n")
         assert cluster.ask("SET", "greeting", "hello") == b"+OK\r\n"
         told.write_text(right)
         port = int(re.findall(r'redis = "127.0.0.1:(\d+)"', right)[0])
@@ -171,9 +171,9 @@ def test_why_a_node_stopped_is_said(tmp_path: Path) -> None:
         [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
         resource.prlimit(pid, resource.RLIMIT_FSIZE, (1 << 16, 1 << 16))
         assert cluster.ask("SET", "a", "x" * (1 << 17)) == b"+OK\r\n"
-        said = cluster.hear("r2 ended (status 1: ")
+        said = cluster.hear("r2 exited (status 1: ")
         assert "writing the journal failed" in said
-        assert said.endswith("it starts again\n")
+        assert said.endswith("restarting it\n")
 
 
 def answer_of_one_that_begins(cluster: Up, port: int) -> bytes:
@@ -230,7 +230,7 @@ def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
 def test_a_folder_is_for_one_at_a_time_and_killing_it_leaves_no_nodes(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     with up("unreplicated", "--dir", str(directory)) as cluster:
-        assert "another concur up runs there" in refused(
+        assert "in use by another concur up" in refused(
             "up", "unreplicated", "--dir", str(directory)
         )
         assert cluster.ask("SET", "a", "1") == b"+OK\r\n"

@@ -135,13 +135,13 @@ class NoStorage:
     dirty = False
 
     def append(self, place: str, persist: Persist) -> None:
-        raise AssertionError(f"{place} persists {persist}, and clients have nowhere to")
+        raise AssertionError(f"{place} persists {persist}, but clients have no storage")
 
     def sync(self) -> None:
         raise AssertionError("nothing was appended")
 
     def save(self, place: str, save: SaveSnapshot, done: Any) -> None:
-        raise AssertionError(f"{place} saves a snapshot, and clients have nowhere to")
+        raise AssertionError(f"{place} saves a snapshot, but clients have no storage")
 
 
 class Request:
@@ -357,7 +357,7 @@ class AsyncClient:
         if consistency != LINEARIZABLE:
             raise BadInput(f"consistency {consistency!r}: expected {LINEARIZABLE} or {LOCAL}")
         if node:
-            raise BadInput(f"node {node!r}: who answers a linearizable read is not yours to say")
+            raise BadInput(f"node {node!r}: only a read with consistency='local' can name a node")
         return await self._submit(command, True, deadline_s)
 
     def _encode(self, command: Any) -> bytes:
@@ -389,7 +389,7 @@ class AsyncClient:
             timeout_s -= await self._sync_clock(timeout_s)
         lane = self._reads if read else self._writes
         if len(lane.waiting) >= WAITING_MAX:
-            raise DefiniteError(f"{WAITING_MAX} commands wait already")
+            raise DefiniteError(f"the client's queue is full: {WAITING_MAX:,} commands")
         request = Request(body, read, timed, self._loop.create_future())
         lane.join(request)
         timer = self._loop.call_later(timeout_s, self._on_deadline, request, timeout_s)
@@ -413,7 +413,9 @@ class AsyncClient:
                 if self._clock is None or uptime_ns() - self._clock[0] > CLOCK_AGE_NS_MAX:
                     await self._read_local(DbSize(), "", timeout_s)
         except TimeoutError:
-            raise DefiniteError(f"no node told the time within {timeout_s:g} s") from None
+            raise DefiniteError(
+                f"could not get the time from any node within {timeout_s:g} s"
+            ) from None
         return self._loop.time() - began
 
     def _now_ms(self) -> int:

@@ -25,7 +25,7 @@ STATUS_BYTES_MAX = 1 << 20
 STATUS_S_MAX = 10.0
 EXPECTED = (
     "expected the admin address of a node, such as http://127.0.0.1:8001, its configuration, or "
-    "the folder of concur up --dir"
+    "the directory of concur up --dir"
 )
 
 
@@ -48,7 +48,7 @@ class Description(msgspec.Struct, frozen=True):
             return as_protocol(known)
         if ":" in self.protocol:
             raise BadInput(
-                f"the cluster runs {self.protocol}, expected it as protocol=, with its parameters"
+                f"the cluster runs {self.protocol}: pass that protocol, configured, as protocol="
             )
         config = NodeConfig(
             cluster=self.cluster, node="", protocol=self.protocol, nodes=self.nodes, directory="",

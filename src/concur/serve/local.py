@@ -224,12 +224,12 @@ def locked(directory: Path) -> Iterator[None]:
         make_directories(directory)
         file = (directory / LOCK).open("a")
     except OSError as error:
-        raise BadInput(f"--dir {directory}: {error.strerror}, expected a folder to use") from None
+        raise BadInput(f"--dir {directory}: {error.strerror}, expected a writable folder") from None
     with file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            raise BadInput(f"--dir {directory}: another concur up runs there") from None
+            raise BadInput(f"--dir {directory}: in use by another concur up") from None
         yield
 
 
@@ -239,8 +239,8 @@ def load(
     """Load the cluster in `directory`. Raises BadInput unless it matches the arguments."""
     if not protocol.tags.durable:
         raise BadInput(
-            f"--dir {directory}: its nodes have stopped, and {protocol.label} kept what they knew "
-            "in memory only, so nobody is left to recover it from; expected a new or empty folder"
+            f"--dir {directory}: {protocol.label} keeps its state in memory only, so the stopped "
+            "cluster cannot be recovered; expected a new or empty folder"
         )
     plan = _read_plan(directory)
     names = [f"r{i + 1}" for i in range(plan.replicas + plan.spares)]
@@ -259,10 +259,12 @@ def load(
         ("protocol", first.protocol, name_of(protocol)),
     ):
         if existing != wanted:
-            raise BadInput(f"--dir {directory}: {what} {wanted}, but it was made with {existing}")
+            raise BadInput(
+                f"--dir {directory}: {what} {wanted}, but it was created with {existing}"
+            )
     if port and first.listen.redis.rpartition(":")[2] != str(port):
         raise BadInput(
-            f"--port {port}: the cluster in {directory} is at {first.listen.redis}, expected none"
+            f"--port {port}: the cluster in {directory} uses {first.listen.redis}; omit --port"
         )
     return configs
 
@@ -271,7 +273,7 @@ def restore_config(folder: Path, listen: dict[str, str]) -> None:
     """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left."""
     others = sorted(folder.parent.glob("r*/node.toml"))
     if not others:
-        raise BadInput(f"--dir {folder.parent}: no node is left there, expected a new folder")
+        raise BadInput(f"--dir {folder.parent}: no node.toml is left, expected a new folder")
     shared = read_toml(others[0], str(others[0]))
     make_directories(folder)
     _write_toml(folder / "node.toml", shared | {"node": folder.name, "listen": listen})
@@ -304,7 +306,7 @@ def free_ports(count: int) -> list[int]:
             return ports
         with suppress(OSError), socket.create_server(("127.0.0.1", port)):
             ports.append(port)
-    raise BadInput(f"127.0.0.1: {len(ports)} free ports from {PORTS.start} on, expected {count}")
+    raise BadInput(f"127.0.0.1: {len(ports)} free ports above {PORTS.start}, expected {count}")
 
 
 def toml(values: dict[str, Any]) -> str:
@@ -387,13 +389,13 @@ class Cluster:
                 return
             if status == CANNOT_START:
                 why = _last_line(config)
-                self._report(f"{config.node} does not start: {why}; tried again in {delay_s:g} s")
+                self._report(f"{config.node} cannot start: {why}; retrying in {delay_s:g} s")
                 await asyncio.sleep(delay_s)
                 delay_s = min(2 * delay_s, RESTART_AFTER_S_MAX)
             else:
                 how = f"signal {-status}" if status < 0 else f"status {status}"
                 why = f": {_last_line(config)}" if status > 0 else ""
-                self._report(f"{config.node} ended ({how}{why}); it starts again")
+                self._report(f"{config.node} exited ({how}{why}); restarting it")
                 await asyncio.sleep(RESTART_AFTER_S)
                 delay_s = RESTART_AFTER_S
             while not self._stopping:
@@ -401,9 +403,7 @@ class Cluster:
                     await self._spawn(config)
                     break
                 except (OSError, BadInput) as error:
-                    self._report(
-                        f"{config.node} does not start: {error}; tried again in {delay_s:g} s"
-                    )
+                    self._report(f"{config.node} cannot start: {error}; retrying in {delay_s:g} s")
                     await asyncio.sleep(delay_s)
                     delay_s = min(2 * delay_s, RESTART_AFTER_S_MAX)
             if self._stopping:
@@ -422,9 +422,7 @@ class Cluster:
             if self.failed.done():
                 raise BadInput(self.failed.result())
             if not all_ready.done():
-                raise BadInput(
-                    f"no answer within {READY_S_MAX:g} s; {self.configs[0].base}/log says why"
-                )
+                raise BadInput(f"not ready after {READY_S_MAX:g} s; see {self.configs[0].base}/log")
             all_ready.result()
             self._started = True
         finally:
@@ -464,7 +462,7 @@ def _last_line(config: NodeConfig) -> str:
             lines = file.read().decode("utf-8", "replace").splitlines()
     except OSError:
         lines = []
-    return lines[-1].removeprefix("concur: ") if lines else f"{config.node} said nothing"
+    return lines[-1].removeprefix("concur: ") if lines else f"{config.node} logged nothing"
 
 
 async def wait_for_read(address: str) -> None:

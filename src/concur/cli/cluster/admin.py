@@ -37,8 +37,8 @@ concur admin snapshot --dir ./data --node r2
 
 concur admin snapshot 127.0.0.1:8001 --token-file r1/storage/admin-token
 
-Exit status: 0 if it is done, 1 if it was refused or a node is down, 2 for bad input, 3 if nobody
-knows."""
+Exit status: 0 on success, 1 if the request was rejected or a node is down, 2 for bad input, 3 if
+the outcome is unknown."""
 
 LEADER_EXAMPLES = """Examples:
 
@@ -46,17 +46,17 @@ concur admin leader r2 --dir ./data
 
 concur admin leader r2 127.0.0.1:8001 --token-file r1/storage/admin-token
 
-Exit status: 0 if it leads, 1 if that was refused or no node answers, 2 for bad input, 3 if nobody
-knows."""
+Exit status: 0 on success, 1 if the request was rejected or no node replies, 2 for bad input, 3 if
+the outcome is unknown."""
 
 MEMBERS_EXAMPLES = """Examples:
 
-concur admin members r1,r2,r3,r4 --dir ./data      # r4, a spare, is to vote too
+concur admin members r1,r2,r3,r4 --dir ./data      # make the spare r4 a voter
 
 concur admin members r2,r3,r4 127.0.0.1:8001 --token-file r1/storage/admin-token
 
-Exit status: 0 if it is so, 1 if that was refused or no node answers, 2 for bad input, 3 if nobody
-knows: ask again, which does no harm."""
+Exit status: 0 on success, 1 if the request was rejected or no node replies, 2 for bad input, 3 if
+the outcome is unknown (it is safe to repeat the command)."""
 
 BAD_INPUT = (400, 401, 404, 421, 501)
 UNDECIDED = 504
@@ -64,7 +64,7 @@ UNDECIDED = 504
 Node = Annotated[
     str,
     typer.Option(
-        "--node", help="Only this one of those in --dir.", rich_help_panel=NODES, show_default=False
+        "--node", help="Select one node of --dir.", rich_help_panel=NODES, show_default=False
     ),
 ]
 
@@ -89,7 +89,7 @@ def snapshot(
     if not chosen:
         names = (
             ", ".join(endpoint.node for endpoint in endpoints if endpoint.node)
-            or "no name, with an ADDRESS"
+            or "--dir, not an ADDRESS"
         )
         raise BadInput(f"--node {node}: expected {names}")
     rows = [post(endpoint, "/snapshot") for endpoint in chosen]
@@ -97,7 +97,7 @@ def snapshot(
 
 
 def leader(
-    to: Annotated[str, typer.Argument(metavar="NODE", help="Who shall lead, such as r2.")],
+    to: Annotated[str, typer.Argument(metavar="NODE", help="The new leader, such as r2.")],
     addresses: Addresses = None,
     directory: Directory = None,
     token_file: TokenFile = None,
@@ -107,18 +107,18 @@ def leader(
     """Transfer leadership. The request may go to any node, which finds the leader."""
     endpoints = find_endpoints(addresses, directory, token_file, authority)
     row = post_to_any(endpoints, f"/leader?to={quote(to, safe='')}")
-    return _report([row], json, lambda row: f"{row['leader']} leads")
+    return _report([row], json, lambda row: f"the leader is {row['leader']}")
 
 
 def members(
     to: Annotated[
-        str, typer.Argument(metavar="NODE,...", help="Who shall vote, such as r1,r2,r4.")
+        str, typer.Argument(metavar="NODE,...", help="The new voters, such as r1,r2,r4.")
     ],
     addresses: Addresses = None,
     learners: Annotated[
         str,
         typer.Option(
-            metavar="NODE,...", help="Who shall follow without a vote.", show_default=False
+            metavar="NODE,...", help="Members that replicate without voting.", show_default=False
         ),
     ] = "",
     directory: Directory = None,
@@ -130,7 +130,7 @@ def members(
     endpoints = find_endpoints(addresses, directory, token_file, authority)
     target = f"/members?to={quote(to, safe=',')}&learners={quote(learners, safe=',')}"
     row = post_to_any(endpoints, target)
-    return _report([row], json, lambda row: f"{', '.join(row['members'])} vote")
+    return _report([row], json, lambda row: f"the voters are {', '.join(row['members'])}")
 
 
 def post_to_any(endpoints: list[Endpoint], target: str) -> dict[str, Any]:
@@ -154,9 +154,7 @@ def post(endpoint: Endpoint, target: str) -> dict[str, Any]:
 
     row: dict[str, Any] = {"node": endpoint.node, "address": endpoint.address}
     if not endpoint.token:
-        raise BadInput(
-            f"{endpoint.address}: needs its token, expected --token-file FILE or --dir DIR"
-        )
+        raise BadInput(f"{endpoint.address}: no token, expected --token-file FILE or --dir DIR")
     try:
         code, body = endpoint.request("POST", target, ACTION_S_MAX)
     except Unreachable as error:

@@ -24,7 +24,7 @@ concur bench redis://127.0.0.1:6379 redis://127.0.0.1:6380 --connections 256 --r
 
 concur bench redis://127.0.0.1:6379 --seconds 60 --history history.jsonl --json"""
 
-LOAD = "The load"
+LOAD = "Workload"
 UNDECIDED = 3
 INTERRUPTED = 130
 BUSY = 0.9
@@ -37,43 +37,43 @@ def bench(
         typer.Argument(
             metavar="TARGET",
             help="Nodes of a cluster, redis://[[USER]:PASSWORD@]HOST:PORT, or rediss:// for TLS; "
-            "connections go to them in turn. The password may be in REDISCLI_AUTH.",
+            "connections are spread round-robin. REDISCLI_AUTH may hold the password.",
             show_default=False,
         ),
     ],
     connections: Annotated[
         int,
-        typer.Option(help="How many, with one request outstanding on each.", rich_help_panel=LOAD),
+        typer.Option(help="Connections, each with one request in flight.", rich_help_panel=LOAD),
     ] = 64,
     reads: Annotated[
-        float, typer.Option(help="The share of reads; the rest writes.", rich_help_panel=LOAD)
+        float, typer.Option(help="Fraction of requests that are reads.", rich_help_panel=LOAD)
     ] = 0.5,
     keys: Annotated[
         int,
         typer.Option(
-            help="How many, all equally likely. They are new, and deleted in the end.",
+            help="Number of keys, chosen uniformly. They are new, and deleted afterwards.",
             rich_help_panel=LOAD,
         ),
     ] = 10_000,
     value_bytes: Annotated[
-        int, typer.Option(help="The size of a value.", rich_help_panel=LOAD)
+        int, typer.Option(help="Size of each value.", rich_help_panel=LOAD)
     ] = 128,
     seconds: Annotated[
-        float, typer.Option(help="How long it is measured.", rich_help_panel=RUN)
+        float, typer.Option(help="Length of the measurement.", rich_help_panel=RUN)
     ] = 10.0,
     warmup: Annotated[
         float,
-        typer.Option(help="Seconds before that, which figures leave out.", rich_help_panel=RUN),
+        typer.Option(help="Seconds of load before measuring.", rich_help_panel=RUN),
     ] = 1.0,
     timeout_s: Annotated[
         float,
         typer.Option(
-            help="After so many seconds without an answer a connection is given up and made again.",
+            help="Reconnect after this many seconds without a reply.",
             rich_help_panel=RUN,
         ),
     ] = 5.0,
     seed: Annotated[
-        int, typer.Option(help="Decides what is asked.", rich_help_panel=RUN, min=0)
+        int, typer.Option(help="Seed of the random requests.", rich_help_panel=RUN, min=0)
     ] = 0,
     ca: Annotated[
         Path | None,
@@ -82,7 +82,7 @@ def bench(
             "--authority",
             metavar="FILE",
             help="For rediss://, the authority that signed the servers' certificates; host names "
-            "are not compared then. Default: the system's authorities.",
+            "are then not checked. Default: the system's authorities.",
             rich_help_panel=LOAD,
             show_default=False,
         ),
@@ -97,11 +97,11 @@ def bench(
     ] = True,
     check_s_max: Annotated[
         float,
-        typer.Option(help="Seconds that the check may take.", rich_help_panel=RUN),
+        typer.Option(help="Time limit of the check, in seconds.", rich_help_panel=RUN),
     ] = 60.0,
     history: Annotated[
         Path | None,
-        typer.Option(help="Write the history, .jsonl.", rich_help_panel=OUTPUT, metavar="FILE"),
+        typer.Option(help="Save the history as .jsonl.", rich_help_panel=OUTPUT, metavar="FILE"),
     ] = None,
     json: Json = False,
 ) -> int:
@@ -137,7 +137,7 @@ def bench(
     with progress("loading") as advance:
         total = math.ceil(warmup + seconds)
         result = _run(
-            plan, lambda at, done: advance(min(int(at), total), total, f"{done:,} answers")
+            plan, lambda at, done: advance(min(int(at), total), total, f"{done:,} replies")
         )
     if history is not None:
         result.history.write_jsonl(str(history))
@@ -151,7 +151,7 @@ def bench(
     else:
         _print(plan, result, verdict)
     if not result.complete:
-        err().print("concur: stopped before the end", style="yellow")
+        err().print("concur: interrupted; the results are partial", style="yellow")
         return INTERRUPTED
     if verdict is None:
         return 1 if result.corruption else 0
@@ -256,10 +256,10 @@ def _print(plan: "Plan", result: "Bench", verdict: "Verdict | None") -> None:
         for line in verdict.details():
             console.print(plain(line), soft_wrap=True)
     if result.lost:
-        console.print(f"connections that broke and were made again: {result.lost:,}")
+        console.print(f"reconnections: {result.lost:,}")
     cores = result.metrics.get("generator_cores")
     if cores is not None and cores >= BUSY:
         console.print(
-            f"this program needed {cores:.0%} of a core: it may be what was measured",
+            f"the load generator used {cores:.0%} of a core and may be the bottleneck",
             style="yellow",
         )

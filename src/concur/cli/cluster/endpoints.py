@@ -19,13 +19,13 @@ snapshot may wait for a slow disk.
 ANSWER_BYTES_MAX = 4 << 20
 TOKEN_BYTES_MAX = 4096
 
-NODES = "Which nodes"
+NODES = "Nodes"
 
 Addresses = Annotated[
     list[str] | None,
     typer.Argument(
         metavar="[ADDRESS]...",
-        help="Of admin doors: 127.0.0.1:8001, or https://db1:8001.",
+        help="Admin endpoints, such as 127.0.0.1:8001 or https://db1:8001.",
         show_default=False,
     ),
 ]
@@ -33,8 +33,8 @@ Directory = Annotated[
     Path | None,
     typer.Option(
         "--dir",
-        help="The folder of a cluster that concur up runs, or of one node, or a node's "
-        "configuration file: addresses and tokens are read there.",
+        help="Read addresses and tokens from the directory of concur up or of one node, "
+        "or from a node's configuration file.",
         rich_help_panel=NODES,
         show_default=False,
     ),
@@ -43,8 +43,7 @@ TokenFile = Annotated[
     Path | None,
     typer.Option(
         metavar="FILE",
-        help="Holds the token of the nodes: their token_file, or the admin-token in their "
-        "directory.",
+        help="The nodes' admin token: their token_file, or admin-token in their directory.",
         rich_help_panel=NODES,
         show_default=False,
     ),
@@ -53,8 +52,8 @@ Authority = Annotated[
     Path | None,
     typer.Option(
         metavar="FILE",
-        help="Who signs the certificates of the nodes, for https. Their names are not compared "
-        "then. Default: the authorities that this machine trusts.",
+        help="For https, the authority that signed the nodes' certificates; host names are then "
+        "not checked. Default: the system's authorities.",
         rich_help_panel=NODES,
         show_default=False,
     ),
@@ -107,7 +106,7 @@ class Endpoint(msgspec.Struct, frozen=True):
             body = response.read(ANSWER_BYTES_MAX)
         except http.client.RemoteDisconnected:  # a Redis port does this, for example
             raise Unreachable(
-                f"{self.address}: hung up without an answer, expected the port of an admin door"
+                f"{self.address}: closed the connection without a reply, expected an admin endpoint"
             ) from None
         except (OSError, http.client.HTTPException) as error:
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
@@ -117,7 +116,7 @@ class Endpoint(msgspec.Struct, frozen=True):
         try:
             return response.status, parse_json(body, self.address, dict[str, Any])
         except BadInput:
-            raise Unreachable(f"{self.address}: no admin door of Concur answers") from None
+            raise Unreachable(f"{self.address}: not a Concur admin endpoint") from None
 
 
 def find_endpoints(
@@ -130,7 +129,7 @@ def find_endpoints(
     from concur.serve.system.paths import expand
 
     if bool(addresses) == (directory is not None):
-        raise BadInput("expected the ADDRESS of an admin door, or --dir with a cluster's folder")
+        raise BadInput("expected either the ADDRESS of an admin endpoint or --dir DIR")
     token = "" if token_file is None else read_token(expand(token_file))
     if directory is not None:
         paths = _configurations(expand(directory))
@@ -145,9 +144,9 @@ def read_token(path: Path) -> str:
         token = lines[0].removeprefix(codecs.BOM_UTF8).strip().decode("ascii")
     except (OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or "not ASCII"
-        raise BadInput(f"token file {path}: {reason}, expected a token in a line") from None
+        raise BadInput(f"token file {path}: {reason}, expected a token on line 1") from None
     if not token:
-        raise BadInput(f"token file {path}: empty, expected a token in a line")
+        raise BadInput(f"token file {path}: empty, expected a token on line 1")
     return token
 
 
@@ -158,10 +157,7 @@ def _from_address(text: str, token: str, authority: Path | None) -> Endpoint:
     if not mark:
         scheme, rest = "http", text
     if scheme not in ("http", "https"):
-        raise BadInput(
-            f"address {text!r}, expected host:port, or http:// or https:// before it, where a node "
-            "has its admin door"
-        )
+        raise BadInput(f"address {text!r}, expected host:port, or http:// or https://host:port")
     host, port = split_address(rest.rstrip("/"))
     return Endpoint(host, port, "", token, scheme == "https", authority)
 
@@ -183,10 +179,10 @@ def _from_config(path: Path, token: str, authority: Path | None) -> Endpoint:
 
     config = read(path)
     if not config.listen.admin:
-        raise BadInput(f"{path}: listen.admin is not set, so nobody can be asked there")
+        raise BadInput(f"{path}: listen.admin is not set, so the node has no admin endpoint")
     host, port = split_address(config.listen.admin, f"{path}: listen.admin")
     if not port:
-        raise BadInput(f"{path}: listen.admin has port 0; ask at the address that the log names")
+        raise BadInput(f"{path}: listen.admin has port 0; use the address in the node's log")
     security = config.security
     token_path = config.path(config.directory) / "admin-token"
     if not token and security.token_file:

@@ -10,7 +10,7 @@ from concur.errors import BadInput
 
 EXAMPLES = """Examples:
 
-concur serve --config r1.toml --init      # once, when the cluster is made
+concur serve --config r1.toml --init      # once, when the cluster is created
 
 concur serve --config r1.toml
 
@@ -23,7 +23,7 @@ def serve(
         typer.Option(
             "--config",
             metavar="FILE",
-            help="What this node is told: see docs/cluster.md.",
+            help="The node's configuration file; see docs/cluster.md.",
             show_default=False,
         ),
     ],
@@ -31,14 +31,14 @@ def serve(
         bool,
         typer.Option(
             "--init",
-            help="The cluster is new: make this node's storage. Without it, storage that is "
-            "missing was lost, and the node recovers from the others.",
+            help="Create this node's storage, for a new cluster. Without this option, missing "
+            "storage counts as lost and the node recovers from its peers.",
         ),
     ] = False,
     group: Annotated[
         str | None,
         typer.Option(
-            help="With --init: only this group of the file is new, and the cluster is not.",
+            help="With --init: create only this group's storage, in an existing cluster.",
             show_default=False,
         ),
     ] = None,
@@ -46,20 +46,19 @@ def serve(
         bool,
         typer.Option(
             "--insecure",
-            help="Let other machines reach this node without certificates and passwords, as "
-            "something else guards it; the same as insecure = true in the file.",
+            help="Accept other machines without certificates or passwords, on a network that is "
+            "protected otherwise. The same as insecure = true in the file.",
         ),
     ] = False,
     while_stdin: Annotated[
         bool,
         typer.Option(
             "--while-stdin",
-            help="Also stop when standard input ends, as it does when whoever started this node "
-            "has gone, killed or not.",
+            help="Also stop when standard input closes, as when the parent process dies.",
         ),
     ] = False,
     verbose: Annotated[
-        bool, typer.Option("--verbose", "-v", help="Log more.", rich_help_panel=OUTPUT)
+        bool, typer.Option("--verbose", "-v", help="Log in more detail.", rich_help_panel=OUTPUT)
     ] = False,
 ) -> None:
     """Run one node of a real cluster, until Ctrl-C or SIGTERM."""
@@ -70,7 +69,7 @@ def serve(
         from concur.serve.system.process import run
 
         if group is not None and not init:
-            raise BadInput(f"--group {group}: expected --init with it, to make its storage")
+            raise BadInput(f"--group {group}: expected --init as well, to create its storage")
         settings = read(config)
         if insecure:
             security = replace(settings.security, insecure=True)

@@ -20,11 +20,11 @@ concur status --dir ./data
 
 concur status 127.0.0.1:8001 127.0.0.1:8002 --json
 
-Exit status: 0 if all are ready, 1 if one is not or does not answer, 2 for bad input."""
+Exit status: 0 if all nodes are ready, 1 if any is not ready or is down, 2 for bad input."""
 
 THREADS_MAX = 16
 
-COLUMNS = ("node", "state", "leader", "began", "executed", "journal MB", "up", "sync ms")
+COLUMNS = ("node", "state", "leader", "start", "executed", "journal MB", "up", "sync ms")
 
 
 def status(
@@ -74,9 +74,7 @@ def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
     except Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
-        raise BadInput(
-            f"{endpoint.address}: wants another token, expected --token-file with its own"
-        )
+        raise BadInput(f"{endpoint.address}: wrong or missing token, expected --token-file FILE")
     if code != 200 or "node" not in body:
         return row | {"why": f"{endpoint.address}: {body.get('error', f'status {code}')}"}
     why = body.pop("why_not_ready", "")
@@ -101,7 +99,7 @@ def _cells(node: dict[str, Any]) -> tuple[str, ...]:
     name = node["node"] or node["address"]
     if node["state"] == "down":
         return name, "down"
-    leader = "itself" if node.get("is_leader") else node.get("leader") or "none"
+    leader = "self" if node.get("is_leader") else node.get("leader") or "none"
     p50 = node.get("sync_ms_p50")
     return (
         name,

@@ -25,7 +25,7 @@ concur up multi-paxos --replicas 5 --port 6400 --dir ./data
 
 redis-cli -p 6400 set greeting hello"""
 
-CLUSTER = "The cluster"
+CLUSTER = "Cluster"
 PORT_MAX = 65_000
 
 
@@ -38,18 +38,18 @@ def up(
             "parameters may follow, as in raft:reads=lease.",
         ),
     ],
-    replicas: Annotated[int, typer.Option(help="How many nodes.", rich_help_panel=CLUSTER)] = 3,
+    replicas: Annotated[int, typer.Option(help="Voting nodes.", rich_help_panel=CLUSTER)] = 3,
     spares: Annotated[
         int,
         typer.Option(
-            help="Nodes beside those, without a vote until concur admin members gives them one.",
+            help="Extra nodes, which do not vote until concur admin members adds them.",
             rich_help_panel=CLUSTER,
         ),
     ] = 0,
     port: Annotated[
         int,
         typer.Option(
-            help="Where the first node takes Redis clients; the next ones follow. 0: free ports.",
+            help="Redis port of the first node; the others count up from it. 0: free ports.",
             rich_help_panel=CLUSTER,
         ),
     ] = 0,
@@ -57,8 +57,8 @@ def up(
         Path | None,
         typer.Option(
             "--dir",
-            help="Where data and logs are kept; a cluster that is there goes on. Default: a "
-            "temporary folder, which is removed in the end.",
+            help="Directory for data and logs; an existing cluster there is restarted. Default: a "
+            "temporary directory, removed on exit.",
             rich_help_panel=CLUSTER,
             show_default=False,
         ),
@@ -114,7 +114,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
     if not protocol.tags.durable:
         report(only_in_memory(protocol))
     if not protocol.tags.log:
-        report(f"{protocol.label} decides one value: one command is executed, and never another")
+        report(f"{protocol.label} decides a single value, so only one write is ever executed")
     loop = asyncio.get_running_loop()
     signalled: asyncio.Future[int] = loop.create_future()
 

@@ -166,7 +166,7 @@ class _Mix(Asker):
                 raise CorruptValue(f"a read returned {answer!r}")
             result = self.run.number(answer)
         elif not self.reading and answer is not True:
-            raise CorruptValue(f"a write was answered {answer!r}")
+            raise CorruptValue(f"a write returned {answer!r}")
         self.end("ok", result, now_ns, None)
         self.run.answers.add(asked_ns, now_ns)
 

@@ -114,15 +114,15 @@ class _Connection(asyncio.Protocol):
     def _on_error_reply(self, refusal: Refusal, sent_ns: int, now: int) -> None:
         self.asker.answered(refusal, sent_ns, now)
         if refusal.kind == "fatal":
-            raise Refused(f"it said {refusal.text!r}")
+            raise Refused(f"the server replied {refusal.text!r}")
         self.load.loop.call_later(BACK_OFF_S, self.begin)
 
     def _on_unsolicited(self, answer: Answer) -> None:
         """Handle a reply without a request: either the reply to the greeting, or an error."""
         if isinstance(answer, Refusal):
-            raise Refused(f"it said {answer.text!r}")
+            raise Refused(f"the server replied {answer.text!r}")
         if self.ready is None or self.ready.done():
-            raise Garbled(f"it said {answer!r}, unasked")
+            raise Garbled(f"the server sent {answer!r} without a request")
         self.ready.set_result(None)
 
     def _fail(self, error: ConcurError) -> None:
@@ -183,7 +183,7 @@ class _Connection(asyncio.Protocol):
         self.transport = None
         load = self.load
         if self.ready is not None and not self.ready.done():
-            self.ready.set_exception(ConnectionResetError(0, "it closed the connection"))
+            self.ready.set_exception(ConnectionResetError(0, "the server closed the connection"))
             return
         if self.done or load.closed:
             return

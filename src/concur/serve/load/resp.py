@@ -97,4 +97,4 @@ def _number(text: bytes, data: bytes) -> int:
 
 
 def _garbled(data: bytes) -> Garbled:
-    return Garbled(f"it answered {data[:SHOWN_BYTES_MAX]!r}, expected what a Redis server says")
+    return Garbled(f"the server sent {data[:SHOWN_BYTES_MAX]!r}, expected a Redis reply")

@@ -174,7 +174,7 @@ class RespConnection:
             return True
         entry = TABLE.get(args[0]) or TABLE.get(args[0].upper())
         if entry is None and args[0].upper() in HTTP:
-            self._gateway.log(f"client {self.id} speaks HTTP, perhaps a web page does: closed")
+            self._gateway.log(f"closed client {self.id}: it sent HTTP, possibly from a web page")
             self.abort()
             return True
         if entry is None:
@@ -392,7 +392,7 @@ class RespConnection:
             unread = self._transport.get_write_buffer_size()
             held += unread
             if unread > self._gateway.limits.output_bytes_max:
-                self._gateway.log(f"client {self.id} does not read its replies: closed")
+                self._gateway.log(f"closed client {self.id}: it is not reading its replies")
                 self.abort()
         if held != self.held:
             self._gateway.holds(self, held)

@@ -133,7 +133,7 @@ class Gateway:
         if self.held > self.limits.held_bytes_max:
             largest = max(self.connections.values(), key=lambda each: each.held)
             self.counters["evicted"] += 1
-            self.log(f"client {largest.id} holds {largest.held} of {self.held} bytes: closed")
+            self.log(f"closed client {largest.id}: it held {largest.held:,} of {self.held:,} bytes")
             self.forget(largest)
             largest.abort()
 
@@ -266,5 +266,5 @@ def _non_batch_reply(result: bytes) -> bytes:
     except BadInput as exc:
         return error(f"ERR {exc}")
     return (
-        error_reply(value) if type(value) is MachineError else error("ERR a result of another kind")
+        error_reply(value) if type(value) is MachineError else error("ERR unexpected result type")
     )

@@ -213,7 +213,7 @@ def _discard(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 
 def _watch(conn: "RespConnection", args: list[bytes]) -> bytes:
-    raise CommandError("ERR WATCH is not supported here: compare and set with CAS")
+    raise CommandError("ERR WATCH is not supported: use CAS for compare-and-set")
 
 
 def _unwatch(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -329,7 +329,7 @@ def _command_info(entry: "CommandSpec | LocalCommand | None", protocol: int) -> 
 def _unknown_subcommand(args: list[bytes]) -> CommandError:
     return CommandError(
         f"ERR unknown subcommand or wrong number of arguments for '{_printable(args[1])}'. "
-        f"See docs/redis.md for what {_printable(args[0]).upper()} knows here."
+        f"See docs/redis.md for the supported forms of {_printable(args[0]).upper()}."
     )
 
 
@@ -338,25 +338,23 @@ def _printable(word: bytes) -> str:
 
 
 LOCAL_COMMANDS = (
-    LocalCommand("ping", -1, _ping, "PONG"),
-    LocalCommand("echo", 2, _echo, "what was said"),
-    LocalCommand("auth", -2, _auth, "give the password", before_auth=True),
+    LocalCommand("ping", -1, _ping, "check the connection"),
+    LocalCommand("echo", 2, _echo, "return the argument"),
+    LocalCommand("auth", -2, _auth, "authenticate", before_auth=True),
     LocalCommand("hello", -1, _hello, "choose RESP2 or RESP3", before_auth=True),
-    LocalCommand("client", -2, _client, "names and numbers of the connection"),
-    LocalCommand("select", 2, _select, "database 0 is the only one"),
+    LocalCommand("client", -2, _client, "get or set the connection's name and id"),
+    LocalCommand("select", 2, _select, "select database 0, the only one"),
     LocalCommand("quit", -1, _quit, "close the connection", before_auth=True, immediate=True),
-    LocalCommand(
-        "reset", 1, _reset, "as if the connection were new", before_auth=True, immediate=True
-    ),
+    LocalCommand("reset", 1, _reset, "reset the connection", before_auth=True, immediate=True),
     LocalCommand("multi", 1, _multi, "begin a transaction", immediate=True),
     LocalCommand("exec", 1, _exec, "execute a transaction", immediate=True),
-    LocalCommand("discard", 1, _discard, "forget a transaction", immediate=True),
+    LocalCommand("discard", 1, _discard, "discard a transaction", immediate=True),
     LocalCommand("watch", -2, _watch, "not supported: use cas", immediate=True),
-    LocalCommand("unwatch", 1, _unwatch, "nothing is watched", immediate=True),
-    LocalCommand("role", 1, _role, "master, on every node"),
-    LocalCommand("info", -1, _info, "about this server", slow=True),
-    LocalCommand("config", -2, _config, "what some clients ask for", slow=True),
-    LocalCommand("command", -1, _command, "the commands that there are", slow=True),
+    LocalCommand("unwatch", 1, _unwatch, "no effect", immediate=True),
+    LocalCommand("role", 1, _role, "get the role: always master"),
+    LocalCommand("info", -1, _info, "get server information", slow=True),
+    LocalCommand("config", -2, _config, "get a few settings", slow=True),
+    LocalCommand("command", -1, _command, "describe the supported commands", slow=True),
 )
 
 ENTRIES: tuple[CommandSpec | LocalCommand, ...] = (*COMMANDS, *LOCAL_COMMANDS)

@@ -182,7 +182,7 @@ class Parser:
                     break
                 arguments.append(data[end + 2 : stop])
                 if data[stop] != _CR:
-                    raise ProtocolError("expected CRLF behind a bulk string")
+                    raise ProtocolError("expected CRLF after a bulk string")
                 at = stop + 2
                 missing -= 1
             else:
