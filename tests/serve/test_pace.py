@@ -26,7 +26,7 @@ def test_a_batch_lingers_on_only_while_its_crowd_streams_in(
         lambda: batches.append(len(lane.waiting)),
         lambda go: go(),
         lambda after_s, ring: timers.append((after_s, ring)),
-        in_flight_max=1,
+        limit=1,
     )
     for _ in range(REACHED_MIN):
         lane.expect(200)

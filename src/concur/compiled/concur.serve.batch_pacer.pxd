@@ -5,7 +5,7 @@ cdef class Pacer:
     cdef readonly Py_ssize_t awaited
     cdef dict _in_flight
     cdef object _send, _soon, _later
-    cdef Py_ssize_t _in_flight_max, _number
+    cdef Py_ssize_t _limit, _number
     cdef bint _scheduled, _gathering
 
     cpdef stop_lingering(self)

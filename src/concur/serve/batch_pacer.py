@@ -48,15 +48,13 @@ PASS_MAX = IN_FLIGHT_MAX - 2
 class Pacer:
     """Calls `send` when a batch is due. If commands are waiting, `send` must call `left`."""
 
-    def __init__(
-        self, send: Callable[[], None], soon: Soon, later: Later, in_flight_max: int
-    ) -> None:
-        """Allow `in_flight_max` batches in flight. `soon` and `later` schedule callbacks."""
+    def __init__(self, send: Callable[[], None], soon: Soon, later: Later, limit: int) -> None:
+        """Allow `limit` batches in flight. `soon` and `later` schedule callbacks."""
         self._in_flight: dict[int, None] = {}  # numbers of the batches in flight, in order
         self._send = send
         self._soon = soon
         self._later = later
-        self._in_flight_max = in_flight_max
+        self._limit = limit
         self._number = 0
         self._scheduled = False
         self._gathering = False
@@ -115,10 +113,8 @@ class Pacer:
         return on_outcome
 
     def _has_room(self) -> bool:
-        return (
-            len(self._in_flight) < self._in_flight_max
-            and self._number - next(iter(self._in_flight)) < PASS_MAX
-        )
+        oldest = next(iter(self._in_flight))
+        return len(self._in_flight) < self._limit and self._number - oldest < PASS_MAX
 
     def _send_if_idle(self) -> None:
         self._scheduled = False
@@ -138,11 +134,9 @@ class Lane(Generic[W]):
 
     __slots__ = ("_demand", "pace", "waiting")
 
-    def __init__(
-        self, send: Callable[[], None], soon: Soon, later: Later, in_flight_max: int
-    ) -> None:
+    def __init__(self, send: Callable[[], None], soon: Soon, later: Later, limit: int) -> None:
         self.waiting: deque[W] = deque()
-        self.pace = Pacer(send, soon, later, in_flight_max)
+        self.pace = Pacer(send, soon, later, limit)
         self._demand: deque[int] = deque(maxlen=WINDOW)
 
     def join(self, client: W) -> None:

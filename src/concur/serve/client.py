@@ -24,7 +24,6 @@ import threading
 from collections.abc import Coroutine
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
@@ -144,19 +143,14 @@ class NoStorage:
         raise AssertionError(f"{place} saves a snapshot, but clients have no storage")
 
 
-class Request:
+class Request(msgspec.Struct, eq=False):
     """A command that is waiting for a batch or is in flight."""
 
-    __slots__ = ("body", "future", "read", "sent", "timed")
-
-    def __init__(
-        self, body: bytes, read: bool, timed: bool, future: "asyncio.Future[bytes]"
-    ) -> None:
-        self.body = body
-        self.read = read
-        self.timed = timed  # may set a TTL
-        self.future = future
-        self.sent = False
+    body: bytes
+    read: bool
+    timed: bool  # may set a TTL
+    future: "asyncio.Future[bytes]"
+    sent: bool = False
 
 
 class AsyncClient:
@@ -199,13 +193,9 @@ class AsyncClient:
         self._loop = asyncio.get_running_loop()
         self._codec = Codec(self.protocol.messages())
         self._id = f"{name}:{secrets.token_hex(8)}"  # unique across clients and restarts
-        loop = self._loop
-        self._writes: Lane[Request] = Lane(
-            self._send_writes, loop.call_soon, loop.call_later, WRITES_MAX
-        )
-        self._reads: Lane[Request] = Lane(
-            self._send_reads, loop.call_soon, loop.call_later, READS_MAX
-        )
+        soon, later = self._loop.call_soon, self._loop.call_later
+        self._writes: Lane[Request] = Lane(self._send_writes, soon, later, WRITES_MAX)
+        self._reads: Lane[Request] = Lane(self._send_reads, soon, later, READS_MAX)
         self._closed = False
         self._local: dict[int, asyncio.Future[LocalResult]] = {}
         self._clock_lock = asyncio.Lock()
@@ -424,12 +414,9 @@ class AsyncClient:
         return now_ms + (uptime_ns() - at_ns) // 1_000_000
 
     def _on_deadline(self, request: Request, timeout_s: float) -> None:
-        if request.future.done():
-            return
-        if request.sent and not request.read:
-            request.future.set_exception(IndefiniteError(f"no answer within {timeout_s:g} s"))
-        else:
-            request.future.set_exception(DefiniteError(f"no answer within {timeout_s:g} s"))
+        if not request.future.done():
+            error = IndefiniteError if request.sent and not request.read else DefiniteError
+            request.future.set_exception(error(f"no answer within {timeout_s:g} s"))
 
     # --- batches ----------------------------------------------------------------------------------
 
@@ -475,14 +462,11 @@ class AsyncClient:
             lane.waiting.extendleft(reversed(rest))
         else:
             assert isinstance(outcome, Definite | Indefinite)
-            error: type[ConcurError] = DefiniteError
-            if type(outcome) is Indefinite and not batch[0].read:
-                error = IndefiniteError
-            message = (
-                rejection_message(outcome, self._batch)
-                if type(outcome) is Definite
-                else outcome.error
-            )
+            if isinstance(outcome, Definite):
+                definite, message = True, rejection_message(outcome, self._batch)
+            else:
+                definite, message = batch[0].read, outcome.error
+            error = DefiniteError if definite else IndefiniteError
             for request in batch:
                 if not request.future.done():
                     request.future.set_exception(error(message))
@@ -562,10 +546,7 @@ class AsyncClient:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:  # fmt: skip
+    async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
 
 
@@ -625,10 +606,9 @@ class Client:
         deadline_s: float | None = None,
     ) -> Any:
         """Execute the read-only `command` and return its result. See `AsyncClient.read`."""
-        reading = self._client.read(
-            command, consistency=consistency, node=node, deadline_s=deadline_s
+        return self._wait(
+            self._client.read(command, consistency=consistency, node=node, deadline_s=deadline_s)
         )
-        return self._wait(reading)
 
     def close(self) -> None:
         """Close all links and stop the background thread."""
@@ -650,8 +630,5 @@ class Client:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:  # fmt: skip
+    def __exit__(self, *exc_info: object) -> None:
         self.close()

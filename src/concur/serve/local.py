@@ -21,7 +21,7 @@ import shutil
 import socket
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -247,9 +247,8 @@ def load(
     for name, redis_port in zip(names, plan.ports or free_ports(len(names)), strict=True):
         if not (directory / name / "node.toml").exists():
             redis = f"127.0.0.1:{redis_port}" if plan.machine == "redis" else ""
-            restore_config(
-                directory / name, {"redis": redis, "admin": f"127.0.0.1:{free_ports(1)[0]}"}
-            )
+            admin = f"127.0.0.1:{free_ports(1)[0]}"
+            restore_config(directory / name, {"redis": redis, "admin": admin})
     configs = [read(directory / name / "node.toml") for name in names]
     first = configs[0]
     for what, existing, wanted in (
@@ -388,10 +387,7 @@ class Cluster:
                     self.failed.set_result(_last_line(config))
                 return
             if status == CANNOT_START:
-                why = _last_line(config)
-                self._report(f"{config.node} cannot start: {why}; retrying in {delay_s:g} s")
-                await asyncio.sleep(delay_s)
-                delay_s = min(2 * delay_s, RESTART_AFTER_S_MAX)
+                delay_s = await self._back_off(config, _last_line(config), delay_s)
             else:
                 how = f"signal {-status}" if status < 0 else f"status {status}"
                 why = f": {_last_line(config)}" if status > 0 else ""
@@ -403,11 +399,15 @@ class Cluster:
                     await self._spawn(config)
                     break
                 except (OSError, BadInput) as error:
-                    self._report(f"{config.node} cannot start: {error}; retrying in {delay_s:g} s")
-                    await asyncio.sleep(delay_s)
-                    delay_s = min(2 * delay_s, RESTART_AFTER_S_MAX)
+                    delay_s = await self._back_off(config, str(error), delay_s)
             if self._stopping:
                 return
+
+    async def _back_off(self, config: NodeConfig, reason: str, delay_s: float) -> float:
+        """Report a failed start, wait for `delay_s`, and return the next delay."""
+        self._report(f"{config.node} cannot start: {reason}; retrying in {delay_s:g} s")
+        await asyncio.sleep(delay_s)
+        return min(2 * delay_s, RESTART_AFTER_S_MAX)
 
     async def ready(self) -> None:
         """Wait until every node answers a read, which requires a leader.
@@ -416,9 +416,8 @@ class Cluster:
         """
         all_ready = asyncio.create_task(self._wait_for_all())
         either: list[asyncio.Future[Any]] = [all_ready, self.failed]
-        first = asyncio.FIRST_COMPLETED
         try:
-            await asyncio.wait(either, timeout=READY_S_MAX, return_when=first)
+            await asyncio.wait(either, timeout=READY_S_MAX, return_when=asyncio.FIRST_COMPLETED)
             if self.failed.done():
                 raise BadInput(self.failed.result())
             if not all_ready.done():
@@ -469,18 +468,10 @@ async def wait_for_read(address: str) -> None:
     """Wait until the Redis endpoint at `address` answers a read."""
     host, _, port = address.rpartition(":")
     while True:
-        try:
+        with suppress(OSError):
             reader, writer = await asyncio.open_connection(host, int(port))
-        except OSError:
-            await asyncio.sleep(0.05)
-            continue
-        try:
-            writer.write(b"*2\r\n$3\r\nGET\r\n$1\r\n-\r\n")
-            answer = await reader.readline()
-            if answer.startswith(b"$"):
-                return
-        except OSError:
-            pass
-        finally:
-            writer.close()
+            with closing(writer):
+                writer.write(b"*2\r\n$3\r\nGET\r\n$1\r\n-\r\n")
+                if (await reader.readline()).startswith(b"$"):
+                    return
         await asyncio.sleep(0.05)

@@ -18,6 +18,4 @@ def rejection_message(outcome: Definite, machine: Batch[Any]) -> str:
         return outcome.error
     chosen = [repr(each) for each in machine.decode(outcome.chosen) if type(each) is not Tick]
     message = ", ".join(chosen)
-    if len(message) > SHOWN_MAX:
-        message = f"{message[:SHOWN_MAX]}..."
-    return f"{outcome.error}: {message}"
+    return f"{outcome.error}: {message[:SHOWN_MAX]}{'...' if len(message) > SHOWN_MAX else ''}"

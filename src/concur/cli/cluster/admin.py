@@ -29,7 +29,10 @@ concur admin members r1,r2,r4 --dir ./data
 
 concur admin snapshot 127.0.0.1:8001 --token-file r1/storage/admin-token"""
 
-SNAPSHOT_EXAMPLES = """Examples:
+EXIT_STATUS = """Exit status: 0 on success, 1 if the request was rejected or could not be delivered,
+2 for bad input, 3 if the outcome is unknown."""
+
+SNAPSHOT_EXAMPLES = f"""Examples:
 
 concur admin snapshot --dir ./data             # every node
 
@@ -37,26 +40,23 @@ concur admin snapshot --dir ./data --node r2
 
 concur admin snapshot 127.0.0.1:8001 --token-file r1/storage/admin-token
 
-Exit status: 0 on success, 1 if the request was rejected or a node is down, 2 for bad input, 3 if
-the outcome is unknown."""
+{EXIT_STATUS}"""
 
-LEADER_EXAMPLES = """Examples:
+LEADER_EXAMPLES = f"""Examples:
 
 concur admin leader r2 --dir ./data
 
 concur admin leader r2 127.0.0.1:8001 --token-file r1/storage/admin-token
 
-Exit status: 0 on success, 1 if the request was rejected or no node replies, 2 for bad input, 3 if
-the outcome is unknown."""
+{EXIT_STATUS}"""
 
-MEMBERS_EXAMPLES = """Examples:
+MEMBERS_EXAMPLES = f"""Examples:
 
 concur admin members r1,r2,r3,r4 --dir ./data      # make the spare r4 a voter
 
 concur admin members r2,r3,r4 127.0.0.1:8001 --token-file r1/storage/admin-token
 
-Exit status: 0 on success, 1 if the request was rejected or no node replies, 2 for bad input, 3 if
-the outcome is unknown (it is safe to repeat the command)."""
+{EXIT_STATUS} It is safe to repeat the command."""
 
 BAD_INPUT = (400, 401, 404, 421, 501)
 UNDECIDED = 504
@@ -87,10 +87,7 @@ def snapshot(
     endpoints = find_endpoints(addresses, directory, token_file, authority)
     chosen = [endpoint for endpoint in endpoints if not node or endpoint.node == node]
     if not chosen:
-        names = (
-            ", ".join(endpoint.node for endpoint in endpoints if endpoint.node)
-            or "--dir, not an ADDRESS"
-        )
+        names = ", ".join(each.node for each in endpoints if each.node) or "--dir, not an ADDRESS"
         raise BadInput(f"--node {node}: expected {names}")
     rows = [post(endpoint, "/snapshot") for endpoint in chosen]
     return _report(rows, json, lambda row: f"snapshot of {row['snapshot']:,} commands saved")

@@ -143,8 +143,7 @@ def bench(
         result.history.write_jsonl(str(history))
     verdict: Verdict | None = None
     if check:
-        console = err()
-        with console.status("checking the history"):
+        with err().status("checking the history"):
             verdict = result.verdict(check_s_max)
     if json:
         print_json(_as_json(plan, result, verdict))
@@ -159,16 +158,12 @@ def bench(
 
 
 def _targets(urls: list[str]) -> "tuple[Target, ...]":
-    import msgspec
+    from msgspec.structs import replace
 
     from concur.serve.load.target import target
 
-    result = [target(url) for url in urls]
     secret = os.environ.get("REDISCLI_AUTH", "")
-    return tuple(
-        each if each.password or not secret else msgspec.structs.replace(each, password=secret)
-        for each in result
-    )
+    return tuple(replace(each, password=each.password or secret) for each in map(target, urls))
 
 
 def _run(plan: "Plan", progress: Any) -> "Bench":

@@ -191,5 +191,4 @@ def _from_config(path: Path, token: str, authority: Path | None) -> Endpoint:
         token = read_token(token_path)
     if authority is None and security.authority:
         authority = config.path(security.authority)
-    https = bool(security.certificate)
-    return Endpoint(host, port, config.node, token, https, authority)
+    return Endpoint(host, port, config.node, token, bool(security.certificate), authority)

@@ -70,13 +70,10 @@ def serve(
 
         if group is not None and not init:
             raise BadInput(f"--group {group}: expected --init as well, to create its storage")
-        settings = read(config)
+        node = read(config)
         if insecure:
-            security = replace(settings.security, insecure=True)
-            settings = replace(settings, security=security)
-        status = run(
-            settings, initialise=init, group=group, verbose=verbose, while_stdin=while_stdin
-        )
+            node = replace(node, security=replace(node.security, insecure=True))
+        status = run(node, initialise=init, group=group, verbose=verbose, while_stdin=while_stdin)
     except ImportError as error:
         raise BadInput(
             f"concur serve: {error.name} is not installed, expected: pip install "

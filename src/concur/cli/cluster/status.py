@@ -74,7 +74,7 @@ def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
     except Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
-        raise BadInput(f"{endpoint.address}: wrong or missing token, expected --token-file FILE")
+        raise BadInput(f"{endpoint.address}: wrong or missing token, expected --token-file")
     if code != 200 or "node" not in body:
         return row | {"why": f"{endpoint.address}: {body.get('error', f'status {code}')}"}
     why = body.pop("why_not_ready", "")

@@ -128,9 +128,8 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
     try:
         await cluster.start()
         starting = asyncio.create_task(cluster.ready())
-        first = asyncio.FIRST_COMPLETED
         either: list[asyncio.Future[Any]] = [starting, signalled]
-        await asyncio.wait(either, return_when=first)
+        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
             for config in configs:
@@ -139,10 +138,10 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
             report(f"data and logs in {folder}")
             print(f"ready redis://{configs[0].listen.redis}", flush=True)
             either = [signalled, cluster.failed]
-            await asyncio.wait(either, return_when=first)
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         starting.cancel()
         if not signalled.done():
             raise BadInput(cluster.failed.result())
-        return 130 if signalled.result() == signal.SIGINT else 128 + signalled.result()
+        return 128 + signalled.result()
     finally:
         await cluster.stop()

@@ -12,6 +12,7 @@ import secrets
 import ssl
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any
 
@@ -99,11 +100,9 @@ class _Run:
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.keys = [
-            name.encode() for name in map(f"bench:{secrets.token_hex(4)}:%d".__mod__,
-                                          range(plan.keys))
-        ]  # fmt: skip
-        self.names = [key.decode() for key in self.keys]
+        prefix = f"bench:{secrets.token_hex(4)}"
+        self.names = [f"{prefix}:{number}" for number in range(plan.keys)]
+        self.keys = [name.encode() for name in self.names]
         self.history = History("kv")
         self.answers = Answers()
         self.values = count()
@@ -205,12 +204,6 @@ class _Delete(Asker):
         some, self.left = self.left[:DELETED_AT_ONCE], self.left[DELETED_AT_ONCE:]
         return command(b"DEL", *some) if some else None
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
-        pass
-
-    def lost(self, why: str, now_ns: int) -> None:
-        pass
-
 
 async def bench(plan: Plan, progress: Progress = lambda seconds, operations: None) -> Bench:
     """Run `plan`. If the task is cancelled, as by Ctrl-C, return the partial result.
@@ -243,27 +236,25 @@ Measured = tuple[dict[str, Any], str, int, bool]
 async def _server_info(plan: Plan) -> dict[str, str]:
     """Return the INFO fields of the first reachable target."""
     for target in plan.targets[:-1]:
-        try:
+        with suppress(Unreachable):
             return await who(target, plan.tls)
-        except Unreachable:
-            continue
     return await who(plan.targets[-1], plan.tls)
 
 
-def _load(plan: Plan, askers: Sequence[Asker], *, reconnect: bool) -> Load:
+def _load(plan: Plan, askers: Sequence[Asker]) -> Load:
     first = plan.targets[0]
     return Load(
         [each.address for each in plan.targets],
         lambda: RespWire(first.password, first.user),
         askers,
-        reconnect=reconnect,
+        reconnect=True,
         timeout_s=plan.timeout_s,
         tls=plan.tls,
     )
 
 
 async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
-    load = _load(plan, [_Mix(run, i) for i in range(plan.connections)], reconnect=True)
+    load = _load(plan, [_Mix(run, i) for i in range(plan.connections)])
     complete = True
     gc.disable()  # the history has no cycles, and collections slow down as it grows
     try:
@@ -303,12 +294,13 @@ async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
     finally:
         gc.enable()
         await load.close()
-        await _clean(plan, run)
+        with suppress(ConcurError):  # the servers may be unreachable by now
+            await _run_to_completion(plan, [_Delete(run.keys)])
 
 
 async def _run_to_completion(plan: Plan, askers: Sequence[Asker]) -> None:
     """Run finite request sources until they are exhausted or time out."""
-    load = _load(plan, askers, reconnect=True)
+    load = _load(plan, askers)
     try:
         await load.connect()
         load.begin()
@@ -317,11 +309,3 @@ async def _run_to_completion(plan: Plan, askers: Sequence[Asker]) -> None:
         await load.ended()
     finally:
         await load.close()
-
-
-async def _clean(plan: Plan, run: _Run) -> None:
-    """Delete the keys of the run, if the servers are still reachable."""
-    try:
-        await _run_to_completion(plan, [_Delete(run.keys)])
-    except ConcurError:
-        return

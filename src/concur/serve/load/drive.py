@@ -45,11 +45,9 @@ class Asker(ABC):
     def ask(self, wire: Wire, now_ns: int) -> bytes | None:
         """Return the next request, or None if there are no more."""
 
-    @abstractmethod
     def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
         """Handle the reply, which may be a definite or indefinite `Refusal`."""
 
-    @abstractmethod
     def lost(self, why: str, now_ns: int) -> None:
         """Handle a request whose outcome is unknown because of a disconnect or a timeout."""
 
@@ -137,8 +135,7 @@ class _Connection(asyncio.Protocol):
             self.load.one_done()
 
     def _where(self) -> str:
-        host, port = self.address
-        return f"{host}:{port}"
+        return f"{self.address[0]}:{self.address[1]}"
 
     # --- connecting -------------------------------------------------------------------------------
 

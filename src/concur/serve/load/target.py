@@ -66,9 +66,6 @@ class _Once(Asker):
     def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
         self.answer = answer
 
-    def lost(self, why: str, now_ns: int) -> None:
-        pass
-
 
 async def who(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
     """Return the fields of a server's INFO reply. Raises Unreachable, Refused or Garbled."""

@@ -61,6 +61,7 @@ INTEGER = f"ERR {m.NOT_AN_INTEGER}"
 
 
 def parse_int(digits: bytes) -> int:
+    """Parse a 64-bit integer in canonical form, as Redis does. Raises `CommandError`."""
     try:
         value = int(digits) if len(digits) <= 20 else None
     except ValueError:
@@ -201,9 +202,8 @@ def _expire(unit_ms: int, absolute: bool) -> Callable[[list[bytes], Clock], Tran
     def translate(args: list[bytes], clock: Clock) -> Translation:
         only = _expire_condition(args[3:])
         time_ms = _time(args[2], unit_ms, args[0].decode("latin-1").lower())
-        if absolute:
-            return m.Expire(args[1], time_ms, None, only), r.FLAG  # type: ignore[arg-type]
-        return m.Expire(args[1], None, time_ms, only), r.FLAG  # type: ignore[arg-type]
+        at_ms, ttl_ms = (time_ms, None) if absolute else (None, time_ms)
+        return m.Expire(args[1], at_ms, ttl_ms, only), r.FLAG  # type: ignore[arg-type]
 
     return translate
 

@@ -254,17 +254,15 @@ def _failure_reply(outcome: Definite | Indefinite | Any, writes: bool) -> bytes:
     if type(outcome) is Indefinite and writes:
         return error(f"INDEFINITE the command may have been executed: {outcome.error}")
     if type(outcome) is Definite and outcome.chosen is not None:
-        return error(
-            f"ERR {rejection_message(outcome, MACHINE)}"
-        )  # not TRYAGAIN: retries cannot succeed
+        # Not TRYAGAIN, because a retry cannot succeed.
+        return error(f"ERR {rejection_message(outcome, MACHINE)}")
     return error(f"TRYAGAIN the command was not executed: {outcome.error}")
 
 
 def _non_batch_reply(result: bytes) -> bytes:
+    """Return the error reply for a result that is not a list of results."""
     try:
         value = MACHINE.decode_result(result)
     except BadInput as exc:
         return error(f"ERR {exc}")
-    return (
-        error_reply(value) if type(value) is MachineError else error("ERR unexpected result type")
-    )
+    return error_reply(value) if type(value) is MachineError else error("ERR unexpected result")

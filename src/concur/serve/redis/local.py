@@ -8,6 +8,7 @@ import fnmatch
 import hmac
 from collections.abc import Callable
 from functools import cache
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -113,15 +114,11 @@ def _hello(conn: "RespConnection", args: list[bytes]) -> bytes:
     _reject_in_transaction(conn, args)
     for word in words:
         option = word.upper()
-        if option == b"AUTH":
-            user, password = next(words, None), next(words, None)
-            if user is None or password is None:
-                raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
-            _log_in(conn, user, password)
-        elif option == b"SETNAME":
-            name = next(words, None)
-            if name is None:
-                raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
+        values = list(islice(words, 2 if option == b"AUTH" else 1))
+        if option == b"AUTH" and len(values) == 2:
+            _log_in(conn, *values)
+        elif option == b"SETNAME" and values:
+            name = values[0]
         else:
             raise CommandError(f"ERR Syntax error in HELLO option '{_printable(word)}'")
     if not conn.authenticated:
@@ -232,7 +229,8 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
     gateway = conn.gateway
     sections = {
         "server": {
-            "redis_version": VERSION, "redis_mode": "standalone", "concur_version": _version(),
+            "redis_version": VERSION, "redis_mode": "standalone",
+            "concur_version": concur.__version__,
         },
         "clients": {
             "connected_clients": str(len(gateway.connections)),
@@ -255,10 +253,6 @@ def _info(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 def _role(conn: "RespConnection", args: list[bytes]) -> bytes:
     return array([text(ROLE), integer(0), array([])])
-
-
-def _version() -> str:
-    return str(getattr(concur, "__version__", "unknown"))
 
 
 def _config(conn: "RespConnection", args: list[bytes]) -> bytes:
@@ -288,10 +282,7 @@ def _command(conn: "RespConnection", args: list[bytes]) -> bytes:
         return integer(len(ENTRIES))
     if word == b"DOCS":
         chosen = [_entry(name) for name in args[2:]] if len(args) > 2 else list(ENTRIES)
-        pairs: list[bytes] = []
-        for entry in chosen:
-            if entry is not None:
-                pairs += _command_docs(entry, conn.protocol)
+        pairs = [part for entry in chosen if entry for part in _command_docs(entry, conn.protocol)]
         return mapping(conn.protocol, pairs)
     if word == b"LIST":
         return array([text(entry.name) for entry in ENTRIES])
@@ -315,10 +306,9 @@ def _command_docs(entry: "CommandSpec | LocalCommand", protocol: int) -> tuple[b
 def _command_info(entry: "CommandSpec | LocalCommand | None", protocol: int) -> bytes:
     if entry is None:
         return (b"*-1\r\n", NIL[1])[protocol]
-    keys = entry.keys if isinstance(entry, CommandSpec) else (0, 0, 0)
-    flags = []
+    keys, flags = (0, 0, 0), []
     if isinstance(entry, CommandSpec):
-        flags = [simple("write" if entry.writes else "readonly")]
+        keys, flags = entry.keys, [simple("write" if entry.writes else "readonly")]
     # redis-py expects four more fields: ACL categories, tips, key specifications and subcommands.
     nothing = [array([])] * 4
     return array(

@@ -155,8 +155,8 @@ class Parser:
                 if missing <= 0:
                     continue
                 if missing > self.limits.arguments_max:
-                    most = self.limits.arguments_max
-                    self._dropping = f"{missing} arguments, expected at most {most}"
+                    limit = self.limits.arguments_max
+                    self._dropping = f"{missing} arguments, expected at most {limit}"
                     self._missing = missing
                     return self._drop(data[at:], take)
                 arguments, total = [], 0
@@ -191,12 +191,8 @@ class Parser:
                 continue
             break
         if at < size or arguments is not None:
-            self._partial, self._missing, self._bytes, self._needed = (
-                arguments,
-                missing,
-                total,
-                needed,
-            )
+            self._partial, self._missing = arguments, missing
+            self._bytes, self._needed = total, needed
             self.held = total + size - at
             self._chunks = [data[at:]]
         return bool(pause) and at < size
