@@ -1,4 +1,4 @@
-"""`concur bench`: what it prints, with which status, about a server that is right or wrong."""
+"""`concur bench`: its output and exit status for correct and incorrect servers."""
 
 import json
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from concur.score.compare import ROW_METRICS
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.fake_redis import FakeRedis, serving
-from tests.serve.test_load import Forgetful, Mangles
+from tests.serve.test_load import Corrupts, Forgetful
 
 QUICK = ("--seconds", "0.2", "--warmup", "0", "--keys", "20", "--connections", "4")
 
@@ -45,7 +45,7 @@ def test_the_history_is_written_and_can_be_checked_again(tmp_path: Path) -> None
     assert concur_json("check", str(file), "--model", "kv")["valid"] is True
 
 
-@pytest.mark.parametrize("kind", [Forgetful, Mangles])
+@pytest.mark.parametrize("kind", [Forgetful, Corrupts])
 def test_a_server_that_is_wrong_has_status_1(kind: type[FakeRedis]) -> None:
     with serving(kind()) as server:
         found = concur_json("bench", at(server), *QUICK, status=1)

@@ -1,4 +1,4 @@
-"""`concur status` and `concur admin`: what they print, and with which status."""
+"""`concur status` and `concur admin`: their output and exit status."""
 
 import asyncio
 import json
@@ -21,7 +21,7 @@ QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02,
 
 
 class Running:
-    """Three nodes in a thread, each with a door, and the folder that `concur up` would leave."""
+    """Three nodes in a thread, with admin endpoints and the folder that `concur up` would leave."""
 
     def __init__(self, folder: Path, protocol: Any, **listen: str) -> None:
         self.folder = folder
@@ -63,9 +63,9 @@ class Running:
     def token(self, at: int) -> Path:
         return self.folder / f"r{at + 1}" / "storage" / "admin-token"
 
-    def close_door(self, at: int) -> None:
-        door = self.standing.doors[at]
-        asyncio.run_coroutine_threadsafe(door.stop(), self.loop).result(GENEROUS_S)
+    def stop_admin(self, at: int) -> None:
+        endpoint = self.standing.doors[at]
+        asyncio.run_coroutine_threadsafe(endpoint.stop(), self.loop).result(GENEROUS_S)
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self._end.set)
@@ -93,7 +93,7 @@ def paxos(tmp_path: Path) -> Iterator[Running]:
 
 
 def _silent_port() -> int:
-    """One where nobody listens."""
+    """Return a port without a listener."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         return int(server.getsockname()[1])
 
@@ -114,7 +114,7 @@ def test_a_row_for_each_node(raft: Running) -> None:
     assert max(map(len, done.stdout.splitlines())) <= 80
 
 
-def test_addresses_do_without_a_folder_and_json_says_all(raft: Running) -> None:
+def test_addresses_need_no_directory_and_json_has_all_fields(raft: Running) -> None:
     found = concur_json("status", raft.addresses[1], f"http://{raft.addresses[0]}/")
     assert found["ready"] is True
     assert [node["node"] for node in found["nodes"]] == ["r2", "r1"]
@@ -138,7 +138,9 @@ def test_a_node_that_is_down_has_a_row_and_gives_status_1(raft: Running) -> None
     }  # fmt: skip
 
 
-def test_a_node_that_is_not_ready_says_why(raft: Running, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_is_not_ready_reports_why(
+    raft: Running, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from concur.serve.ops.readiness import Readiness
 
     async def why_not(self: Readiness) -> str:
@@ -152,13 +154,13 @@ def test_a_node_that_is_not_ready_says_why(raft: Running, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(
-    ("answered", "said"),
+    ("answered", "message"),
     [
         (b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", "not a Concur admin endpoint"),
         (b"", "closed the connection without a reply, expected an admin endpoint"),
     ],
 )
-def test_what_answers_may_be_something_else(answered: bytes, said: str) -> None:
+def test_a_server_that_is_not_a_node_is_reported(answered: bytes, message: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def answer() -> None:
@@ -172,11 +174,11 @@ def test_what_answers_may_be_something_else(answered: bytes, said: str) -> None:
         done = concur("status", f"127.0.0.1:{server.getsockname()[1]}")
         other.join(GENEROUS_S)
     assert done.exit_code == 1
-    assert said in done.stderr
+    assert message in done.stderr
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         ((), "expected either the ADDRESS of an admin endpoint or --dir"),
         (
@@ -190,8 +192,8 @@ def test_what_answers_may_be_something_else(answered: bytes, said: str) -> None:
         (("https://127.0.0.1:1", "--authority", "none"), "--authority none: cannot be read"),
     ],
 )
-def test_bad_input_is_refused_in_one_line(arguments: tuple[str, ...], said: str) -> None:
-    assert said in refused("status", *arguments)
+def test_bad_input_gets_one_line(arguments: tuple[str, ...], message: str) -> None:
+    assert message in refused("status", *arguments)
 
 
 def test_a_certificate_is_checked(tmp_path: Path) -> None:
@@ -228,12 +230,12 @@ def test_leadership_is_handed_over_by_any_node(raft: Running) -> None:
         assert [node["node"] for node in nodes if node["is_leader"]] == [to]
 
 
-def test_members_are_named_to_any_node(raft: Running) -> None:
+def test_any_node_accepts_a_membership_change(raft: Running) -> None:
     folder = str(raft.folder)
     done = concur("admin", "members", "r1,r2,r3", "--dir", folder)
     assert (done.exit_code, done.stdout) == (0, "r1: the voters are r1, r2, r3\n"), done.output
-    said = refused("admin", "members", "r1,r4", "--dir", folder)
-    assert "to='r1,r4', expected some of r1, r2, r3" in said
+    message = refused("admin", "members", "r1,r4", "--dir", folder)
+    assert "to='r1,r4', expected some of r1, r2, r3" in message
 
 
 def test_snapshots_are_taken_of_all_or_one(raft: Running) -> None:
@@ -246,12 +248,12 @@ def test_snapshots_are_taken_of_all_or_one(raft: Running) -> None:
 
 
 def test_what_a_protocol_cannot_do_is_bad_input(paxos: Running) -> None:
-    said = refused("admin", "leader", "r2", "--dir", str(paxos.folder))
-    assert "multi-paxos does not hand over leadership" in said
+    message = refused("admin", "leader", "r2", "--dir", str(paxos.folder))
+    assert "multi-paxos does not hand over leadership" in message
 
 
-def test_a_node_that_is_down_is_passed_over_or_told_of(paxos: Running) -> None:
-    paxos.close_door(0)
+def test_a_node_that_is_down_is_skipped_or_reported(paxos: Running) -> None:
+    paxos.stop_admin(0)
     assert "multi-paxos" in refused("admin", "leader", "r2", "--dir", str(paxos.folder))
     done = concur("admin", "snapshot", "--dir", str(paxos.folder))
     assert done.exit_code == 1
@@ -259,11 +261,11 @@ def test_a_node_that_is_down_is_passed_over_or_told_of(paxos: Running) -> None:
     assert len(done.stdout.splitlines()) == 2
 
 
-def test_a_wrong_token_is_refused(raft: Running) -> None:
+def test_a_wrong_token_is_rejected(raft: Running) -> None:
     wrong = raft.folder / "wrong"
     wrong.write_text("wrong\n")
-    said = refused("admin", "snapshot", raft.addresses[0], "--token-file", str(wrong))
-    assert "expected the header Authorization" in said
+    message = refused("admin", "snapshot", raft.addresses[0], "--token-file", str(wrong))
+    assert "expected the header Authorization" in message
     assert "expected --token-file FILE" in refused("admin", "snapshot", raft.addresses[0])
     assert "expected one of r1, r2, r3" in refused("admin", "leader", "x y", "--dir",
                                                    str(raft.folder))  # fmt: skip
@@ -273,13 +275,13 @@ def test_a_wrong_token_is_refused(raft: Running) -> None:
 @pytest.mark.parametrize(
     ("error", "code"), [("definite", 1), ("indefinite", 3), ("down", 1)], ids=str
 )
-def test_what_did_not_happen_and_what_nobody_knows_differ(
+def test_definite_and_indefinite_failures_have_different_statuses(
     raft: Running, monkeypatch: pytest.MonkeyPatch, error: str, code: int
 ) -> None:
     from concur.cli.cluster import admin
 
-    monkeypatch.setattr(admin, "post", lambda door, target: {
-        "node": "r1", "address": door.address, "outcome": error, "error": "why"})  # fmt: skip
+    monkeypatch.setattr(admin, "post", lambda endpoint, target: {
+        "node": "r1", "address": endpoint.address, "outcome": error, "error": "why"})  # fmt: skip
     done = concur("admin", "leader", "r2", raft.addresses[0])
     assert (done.exit_code, done.stderr) == (code, f"concur: r1: {error}: why\n")
 
@@ -307,11 +309,11 @@ def test_admin_without_a_subcommand_prints_help_and_no_error():
     assert all(word in done.stdout for word in ("Usage", "leader", "members", "snapshot"))
 
 
-def test_what_a_node_says_stays_text(monkeypatch):
+def test_text_from_a_node_is_escaped(monkeypatch):
     text = "[/bold]\x1b[2J"
-    said = {"node": text, "cluster": text, "leader": text, "why_not_ready": text}
+    message = {"node": text, "cluster": text, "leader": text, "why_not_ready": text}
     monkeypatch.setattr(
-        "concur.cli.cluster.endpoints.Endpoint.request", lambda *_: (200, dict(said))
+        "concur.cli.cluster.endpoints.Endpoint.request", lambda *_: (200, dict(message))
     )
     done = concur("status", "127.0.0.1:1")
     assert "\x1b" not in done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""`concur up` and `concur serve` as a person meets them: processes, sockets, signals."""
+"""`concur up` and `concur serve` end to end, with real processes, sockets and signals."""
 
 import contextlib
 import os
@@ -41,13 +41,13 @@ class Up:
             connection.sendall(request.encode())
             return connection.recv(4096)
 
-    def hear(self, words: str) -> str:
+    def wait_for_line(self, words: str) -> str:
         """The next line on stderr with these words."""
         assert self.process.stderr is not None
         return next(line for line in self.process.stderr if words in line)
 
     def stop(self, number: int = signal.SIGINT) -> tuple[int, str]:
-        """Its status, and what it had said on stderr."""
+        """Send a signal, and return the exit status and stderr."""
         self.process.send_signal(number)
         _, errors = self.process.communicate(timeout=GENEROUS_S)
         return self.process.returncode, errors
@@ -102,7 +102,7 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
     shutil.rmtree(directory / "r3")  # a disk is lost: the others know all that it held
     with up("raft", "--dir", str(directory)) as cluster:
         for port in ports:  # it is where it was
-            assert answer_of_one_that_begins(cluster, port) == b"$5\r\nhello\r\n"
+            assert read_once_started(cluster, port) == b"$5\r\nhello\r\n"
         assert cluster.stop(signal.SIGTERM)[0] == 128 + signal.SIGTERM
     assert "replicas 5, but it was created with 3" in refused(
         "up", "raft", "--dir", str(directory), "--replicas", "5"
@@ -112,15 +112,15 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
     )
 
 
-def test_a_protocol_without_a_disk_says_what_is_lost_and_that_it_is(tmp_path: Path) -> None:
+def test_an_in_memory_protocol_warns_and_cannot_restart(tmp_path: Path) -> None:
     directory = str(tmp_path / "data")
     with up("viewstamped-replication", "--dir", directory) as cluster:
         assert cluster.ask("SET", "greeting", "hello") == b"+OK\r\n"
         _, errors = cluster.stop()
-    told = "keeps data in memory only: it is lost when a majority of the nodes stops at once"
-    assert len([line for line in errors.splitlines() if told in line]) == 1
+    config = "keeps data in memory only: it is lost when a majority of the nodes stops at once"
+    assert len([line for line in errors.splitlines() if config in line]) == 1
     log = (tmp_path / "data" / "r1" / "log").read_text()
-    assert [line for line in log.splitlines() if "WARNING" in line and told in line]
+    assert [line for line in log.splitlines() if "WARNING" in line and config in line]
     begun = time.monotonic()
     assert "the stopped cluster cannot be recovered" in refused(
         "up", "viewstamped-replication", "--dir", directory
@@ -128,61 +128,61 @@ def test_a_protocol_without_a_disk_says_what_is_lost_and_that_it_is(tmp_path: Pa
     assert time.monotonic() - begun < GENEROUS_S / 4, "at once, and not after waiting for it"
 
 
-def test_damage_is_told_on_the_terminal(tmp_path: Path) -> None:
+def test_storage_damage_is_reported_on_the_terminal(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     with up("raft", "--dir", str(directory)) as cluster:
         [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
         for journal in (directory / "r2").rglob("journal-*.log"):
             journal.unlink()
         os.kill(pid, signal.SIGKILL)
-        assert cluster.hear("journal").endswith("the journal is missing\n")
-        assert "r2 begins as wiped" in cluster.hear("wiped")
+        assert cluster.wait_for_line("journal").endswith("the journal is missing\n")
+        assert "r2 begins as wiped" in cluster.wait_for_line("wiped")
 
 
-def test_a_node_that_cannot_begin_again_is_tried_again(tmp_path: Path) -> None:
+def test_a_node_that_cannot_start_is_retried(tmp_path: Path) -> None:
     """While the others serve: what hinders it may be gone in a while."""
     directory = tmp_path / "data"
     with up("raft", "--dir", str(directory)) as cluster:
-        told = directory / "r2" / "node.toml"
-        right = told.read_text()
-        told.write_text(right + "[nonsense]\n")
+        config = directory / "r2" / "node.toml"
+        right = config.read_text()
+        config.write_text(right + "[nonsense]\n")
         [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
         os.kill(pid, signal.SIGKILL)
-        said = cluster.hear("r2 cannot start: ")
-        assert "nonsense" in said
-        assert said.endswith("retrying in 0.5 s\n")
-        assert cluster.hear("r2 cannot start: ").endswith("retrying in 1 s\n")
+        line = cluster.wait_for_line("r2 cannot start: ")
+        assert "nonsense" in line
+        assert line.endswith("retrying in 0.5 s\n")
+        assert cluster.wait_for_line("r2 cannot start: ").endswith("retrying in 1 s\n")
         assert cluster.ask("SET", "greeting", "hello") == b"+OK\r\n"
-        told.write_text(right)
+        config.write_text(right)
         port = int(re.findall(r'redis = "127.0.0.1:(\d+)"', right)[0])
-        assert answer_of_one_that_begins(cluster, port) == b"$5\r\nhello\r\n"
+        assert read_once_started(cluster, port) == b"$5\r\nhello\r\n"
         [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
         shutil.rmtree(directory / "r2")
         os.kill(pid, signal.SIGKILL)
-        assert answer_of_one_that_begins(cluster, port) == b"$5\r\nhello\r\n"
+        assert read_once_started(cluster, port) == b"$5\r\nhello\r\n"
         assert cluster.stop()[0] == 130
 
 
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="no prlimit here")
-def test_why_a_node_stopped_is_said(tmp_path: Path) -> None:
+def test_the_reason_for_an_exit_is_reported(tmp_path: Path) -> None:
     """Its disk, for example, takes no more."""
     directory = tmp_path / "data"
     with up("raft", "--dir", str(directory)) as cluster:
         [pid] = [pid for pid in pids(directory) if b"r2/node.toml" in command(pid)]
         resource.prlimit(pid, resource.RLIMIT_FSIZE, (1 << 16, 1 << 16))
         assert cluster.ask("SET", "a", "x" * (1 << 17)) == b"+OK\r\n"
-        said = cluster.hear("r2 exited (status 1: ")
-        assert "writing the journal failed" in said
-        assert said.endswith("restarting it\n")
+        line = cluster.wait_for_line("r2 exited (status 1: ")
+        assert "writing the journal failed" in line
+        assert line.endswith("restarting it\n")
 
 
-def answer_of_one_that_begins(cluster: Up, port: int) -> bytes:
+def read_once_started(cluster: Up, port: int) -> bytes:
     end = time.monotonic() + GENEROUS_S
     while time.monotonic() < end:
         with contextlib.suppress(OSError):
-            said = cluster.ask("GET", "greeting", port=port)
-            if said[:1] == b"$":
-                return said
+            line = cluster.ask("GET", "greeting", port=port)
+            if line[:1] == b"$":
+                return line
     return b""
 
 
@@ -227,7 +227,7 @@ def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr
 
 
-def test_a_folder_is_for_one_at_a_time_and_killing_it_leaves_no_nodes(tmp_path: Path) -> None:
+def test_the_directory_is_locked_and_nodes_exit_with_the_supervisor(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     with up("unreplicated", "--dir", str(directory)) as cluster:
         assert "in use by another concur up" in refused(
@@ -242,7 +242,7 @@ def test_a_folder_is_for_one_at_a_time_and_killing_it_leaves_no_nodes(tmp_path: 
         assert pids(directory) == []
 
 
-def test_a_secret_that_is_missing_is_said_before_anything_is_opened(tmp_path: Path) -> None:
+def test_a_missing_password_file_is_reported_at_startup(tmp_path: Path) -> None:
     config = tmp_path / "r1.toml"
     config.write_text(
         'cluster = "c"\nnode = "r1"\nprotocol = "unreplicated"\ndirectory = "s"\n'
@@ -258,12 +258,14 @@ def test_a_secret_that_is_missing_is_said_before_anything_is_opened(tmp_path: Pa
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.parametrize("door", ["peers", "redis", "admin"])
-def test_a_node_with_an_unguarded_door_makes_no_storage(door: str, tmp_path: Path) -> None:
-    told = tmp_path / "node.toml"
-    told.write_text(
+@pytest.mark.parametrize("listener", ["peers", "redis", "admin"])
+def test_a_node_with_an_unprotected_listener_creates_no_storage(
+    listener: str, tmp_path: Path
+) -> None:
+    config = tmp_path / "node.toml"
+    config.write_text(
         'cluster = "c"\nnode = "r1"\nprotocol = "raft"\nmachine = "redis"\ndirectory = "storage"\n'
-        f'[nodes]\nr1 = "127.0.0.1:7001"\n[listen]\n{door} = "0.0.0.0:7002"\n'
+        f'[nodes]\nr1 = "127.0.0.1:7001"\n[listen]\n{listener} = "0.0.0.0:7002"\n'
     )
-    assert "other machines can reach it" in refused("serve", "--config", str(told), "--init")
-    assert list(tmp_path.iterdir()) == [told]
+    assert "other machines can reach it" in refused("serve", "--config", str(config), "--init")
+    assert list(tmp_path.iterdir()) == [config]

@@ -1,4 +1,4 @@
-"""A small server that speaks RESP, right or wrong on purpose, in a thread and loop of its own."""
+"""A small RESP server in its own thread. Subclasses make it misbehave on purpose."""
 
 import asyncio
 import threading
@@ -9,11 +9,11 @@ DEADLINE_S = 10.0
 
 
 class FakeRedis:
-    """A dictionary. A subclass says what is wrong with it by overriding `answer`."""
+    """A key-value store. Subclasses inject faults by overriding `answer`."""
 
     def __init__(self) -> None:
         self.held: dict[bytes, bytes] = {}
-        self.asked = 0
+        self.requests = 0
         self.outstanding_max = 0
         """The most requests that came together on one connection."""
         self.connections: list[asyncio.Transport] = []
@@ -21,7 +21,7 @@ class FakeRedis:
         self.port = 0
 
     def answer(self, connection: asyncio.Transport, words: list[bytes]) -> bytes:
-        """What is said to a command; nothing for silence."""
+        """Return the reply to a command, or b"" for none."""
         name = words[0].upper()
         if name == b"SET":
             self.held[words[1]] = words[2]
@@ -58,7 +58,7 @@ class _Connection(asyncio.Protocol):
         requests = 0
         while (request := self._request()) is not None:
             requests += 1
-            self.server.asked += 1
+            self.server.requests += 1
             self.server.outstanding_max = max(self.server.outstanding_max, requests)
             self.transport.write(self.server.answer(self.transport, request))
 

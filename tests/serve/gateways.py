@@ -1,4 +1,4 @@
-"""A gateway without sockets and without a cluster: the test decides what is answered, and when."""
+"""A gateway without sockets or a cluster. The test decides when batches execute and complete."""
 
 import time
 from collections.abc import Callable
@@ -13,7 +13,7 @@ Done = Callable[[Outcome], None]
 
 
 def request(*words: str | bytes | int) -> bytes:
-    """The bytes by which a client asks for it."""
+    """Encode a request."""
     parts = [w if isinstance(w, bytes) else str(w).encode() for w in words]
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(p), p) for p in parts)
 
@@ -77,7 +77,7 @@ class Wire:
 
 
 class Client:
-    """One connection; `said` is what it was told since last asked."""
+    """One connection. `received` returns the replies since its previous call."""
 
     def __init__(self, rig: "Rig") -> None:
         self.rig = rig
@@ -94,9 +94,9 @@ class Client:
         """Send one request, let everything happen, and tell the reply."""
         self.send(request(*words))
         self.rig.run()
-        return self.said()
+        return self.received()
 
-    def said(self) -> bytes:
+    def received(self) -> bytes:
         new = bytes(self.wire.written[self._seen :])
         self._seen = len(self.wire.written)
         return new
@@ -112,13 +112,13 @@ class Rig:
     def __init__(self, **options: Any) -> None:
         self.state = MACHINE.initial()
         self.now_ms = 1_700_000_000_000
-        self.asked: list[tuple[bytes, Done]] = []
+        self.submitted: list[tuple[bytes, Done]] = []
         self.soon: list[Callable[[], None]] = []
         self.later: list[Callable[[], None]] = []
         options.setdefault("clock_ms", lambda: self.now_ms)
         options.setdefault("info", lambda: {"leader": "r1"})
         self.gateway = Gateway(
-            lambda body, done: self.asked.append((body, done)),
+            lambda body, done: self.submitted.append((body, done)),
             self.soon.append,
             lambda delay_s, action: self.later.append(action),
             due=lambda now_ms: due(self.state, now_ms),
@@ -134,26 +134,26 @@ class Rig:
         for action in soon:
             action()
 
-    def gathered(self) -> None:
-        """What waited for a batch under way has waited long enough."""
+    def fire_timers(self) -> None:
+        """Fire all pending timers."""
         later, self.later[:] = list(self.later), []
         for action in later:
             action()
 
     def execute(self, index: int = 0) -> Callable[[], None]:
         """Execute a batch; the answer travels until what is returned is called."""
-        body, done = self.asked.pop(index)
+        body, done = self.submitted.pop(index)
         self.state, result = MACHINE.run(self.state, body)
         return lambda: done(Ok(result))
 
     def fail(self, outcome: Definite | Indefinite, index: int = 0) -> None:
-        self.asked.pop(index)[1](outcome)
+        self.submitted.pop(index)[1](outcome)
 
     def run(self) -> None:
         """Until nothing happens any more."""
-        while self.soon or self.asked:
+        while self.soon or self.submitted:
             self.turn()
-            if self.asked:
+            if self.submitted:
                 self.execute()()
 
     def wait(self, ms: int) -> None:

@@ -1,4 +1,4 @@
-"""Servers whose hosts are those of `tests.serve.memory`: no journal, no links, and a real door."""
+"""Servers with real admin endpoints on the in-memory hosts of `tests.serve.memory`."""
 
 import asyncio
 from collections import Counter
@@ -37,7 +37,7 @@ class Store:
 
 
 class Standing:
-    """The nodes of a cluster, and the doors that were opened to them."""
+    """The nodes of a cluster, and their open admin endpoints."""
 
     def __init__(self, protocol: Protocol, folder: Path, **listen: Any) -> None:
         names = universe(protocol, 3).members  # one, where one is all there ever is
@@ -108,7 +108,7 @@ async def ask(
 
 
 async def send(address: str, data: bytes, *, end: bool = False) -> bytes:
-    """All that comes back until the other side has said everything."""
+    """Send `data` and return all that arrives until the server closes the connection."""
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     try:

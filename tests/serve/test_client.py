@@ -1,4 +1,4 @@
-"""Python clients of real nodes: results, errors, deadlines, and nothing twice."""
+"""Python clients against real nodes: results, errors, deadlines and exactly-once execution."""
 
 import asyncio
 import http.server
@@ -73,13 +73,13 @@ def test_every_log_that_runs_on_tcp_serves_clients(name: str, tmp_path: Path) ->
     runs(main)
 
 
-def test_what_the_machine_refuses_is_a_definite_error(tmp_path: Path) -> None:
+def test_a_machine_error_is_definite(tmp_path: Path) -> None:
     async def main() -> None:
         async with nodes(tmp_path), await AsyncClient.connect(tmp_path / "cluster") as c:
             await c.propose(Put("x", 1))
-            with pytest.raises(CommandRefused, match="append of str to int") as refused:
+            with pytest.raises(CommandRefused, match="append of str to int") as raised:
                 await c.propose(Append("x", "a"))
-            assert isinstance(refused.value, DefiniteError)
+            assert isinstance(raised.value, DefiniteError)
             with pytest.raises(BadInput, match="expected at most 1024"):
                 await c.propose(Put("x" * 2000, 1))
             with pytest.raises(BadInput, match="Put: not read-only, expected propose"):
@@ -90,7 +90,7 @@ def test_what_the_machine_refuses_is_a_definite_error(tmp_path: Path) -> None:
     runs(main)
 
 
-def test_nothing_happens_twice_though_the_leader_crashes(tmp_path: Path) -> None:
+def test_commands_execute_once_across_leader_crashes(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
             nodes(tmp_path, machine="counter") as cluster,
@@ -135,7 +135,7 @@ def test_without_a_majority_a_write_is_indefinite_and_a_read_definite(tmp_path: 
     runs(main)
 
 
-def test_with_nobody_there_what_was_never_sent_is_definite(tmp_path: Path) -> None:
+def test_requests_fail_when_all_nodes_are_down(tmp_path: Path) -> None:
     async def main() -> None:
         async with nodes(tmp_path):
             pass
@@ -171,7 +171,7 @@ def test_threads_share_a_client_that_has_its_own_loop(tmp_path: Path) -> None:
     runs(main)
 
 
-def test_what_no_leader_would_take_is_not_sent_and_what_is_large_travels(tmp_path: Path) -> None:
+def test_large_commands_are_sent_and_oversized_ones_rejected(tmp_path: Path) -> None:
     # On a busy machine large messages take longer than elections on loopback wait.
     patient = Raft(
         deadline_s=GENEROUS_S, retry_s=5.0, heartbeat_s=0.5, election_timeout_s=(5.0, 10.0)
@@ -187,15 +187,15 @@ def test_what_no_leader_would_take_is_not_sent_and_what_is_large_travels(tmp_pat
             with pytest.raises(BadInput, match=r"MSet: 16,777,2.. bytes, expected at most 16,777"):
                 await c.propose(MSet(pairs))
             await asyncio.gather(*[c.propose(MSet(pairs[:6])) for _ in range(2)])
-            asked = [c.propose(Set(b"k%d" % i, bytes(1 << 18))) for i in range(20)]
-            asked += [c.propose(GetDelete(b"k%d" % i)) for i in range(20)]
-            results = await asyncio.gather(*asked)
+            pending = [c.propose(Set(b"k%d" % i, bytes(1 << 18))) for i in range(20)]
+            pending += [c.propose(GetDelete(b"k%d" % i)) for i in range(20)]
+            results = await asyncio.gather(*pending)
             assert [len(r or b"") for r in results] == [0] * 20 + [1 << 18] * 20
 
     runs(main)
 
 
-def test_lifetimes_count_from_when_they_are_asked_for(tmp_path: Path) -> None:
+def test_a_ttl_counts_from_the_request(tmp_path: Path) -> None:
     """No gateway tells this cluster the time."""
 
     async def main() -> None:
@@ -219,9 +219,7 @@ def test_lifetimes_count_from_when_they_are_asked_for(tmp_path: Path) -> None:
     runs(main)
 
 
-def test_the_time_is_that_of_the_nodes_whatever_a_client_believes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_ttl_uses_the_clock_of_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One clock that is two days ahead would end the lifetimes of everybody's keys."""
     ahead = SimpleNamespace(time_ns=lambda: time.time_ns() + 2 * 86_400 * 10**9)
     monkeypatch.setattr(client_module, "time", ahead, raising=False)
@@ -231,15 +229,15 @@ def test_the_time_is_that_of_the_nodes_whatever_a_client_believes(
             nodes(tmp_path, machine="redis"),
             await AsyncClient.connect(tmp_path / "cluster") as c,
         ):
-            asked = [c.propose(SetWith(b"k%d" % i, b"1", ttl_ms=86_400_000)) for i in range(20)]
-            assert all(await asyncio.gather(*asked))
+            pending = [c.propose(SetWith(b"k%d" % i, b"1", ttl_ms=86_400_000)) for i in range(20)]
+            assert all(await asyncio.gather(*pending))
             at_ms = await c.read(ExpireTime(b"k0"))
             assert abs(at_ms - 86_400_000 - time.time_ns() // 1_000_000) < GENEROUS_S * 1000
 
     runs(main)
 
 
-class Door(http.server.BaseHTTPRequestHandler):
+class StatusHandler(http.server.BaseHTTPRequestHandler):
     """The admin address of a node, as far as `describe` asks."""
 
     status = b'{"cluster": "c", "protocol": "raft", "machine": "kv", "nodes": {"r1": "h:1"}}'
@@ -254,15 +252,15 @@ class Door(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_a_guarded_address_is_asked_with_its_token_and_authority(tmp_path: Path) -> None:
+def test_describe_uses_the_token_and_authority(tmp_path: Path) -> None:
     files = Authority(tmp_path / "ours").certify("r1")
     others = Authority(tmp_path / "theirs").certify("r1")
-    with http.server.HTTPServer(("127.0.0.1", 0), Door) as door:
-        door.socket = door_context(*files).wrap_socket(door.socket, server_side=True)
-        thread = threading.Thread(target=door.serve_forever, kwargs={"poll_interval": 0.01})
+    with http.server.HTTPServer(("127.0.0.1", 0), StatusHandler) as server:
+        server.socket = door_context(*files).wrap_socket(server.socket, server_side=True)
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:
-            where = f"https://127.0.0.1:{door.server_address[1]}"
+            where = f"https://127.0.0.1:{server.server_address[1]}"
             assert describe(where, files, "secret\n").nodes == {"r1": "h:1"}
             with pytest.raises(BadInput, match="Unauthorized"):
                 describe(where, files)
@@ -272,7 +270,7 @@ def test_a_guarded_address_is_asked_with_its_token_and_authority(tmp_path: Path)
             with pytest.raises(BadInput, match="expected the admin address"):
                 describe(where, files, "two\nlines")
         finally:
-            door.shutdown()
+            server.shutdown()
             thread.join()
 
 
@@ -289,10 +287,10 @@ def test_a_guarded_address_is_asked_with_its_token_and_authority(tmp_path: Path)
         (6379, "6379: expected the admin address of a node"),
     ],
 )
-def test_who_cannot_be_described_is_refused_in_one_line(where: Any, words: str) -> None:
-    with pytest.raises(BadInput, match=words) as refused:
+def test_an_invalid_address_gets_one_line(where: Any, words: str) -> None:
+    with pytest.raises(BadInput, match=words) as raised:
         describe(where)
-    assert "\n" not in str(refused.value)
+    assert "\n" not in str(raised.value)
 
 
 @pytest.mark.parametrize(
@@ -307,17 +305,17 @@ def test_who_cannot_be_described_is_refused_in_one_line(where: Any, words: str) 
     ],
     ids=str,
 )
-def test_what_a_client_is_told_wrong_is_said_in_one_line(
+def test_an_invalid_client_argument_gets_one_line(
     tmp_path: Path, named: dict[str, Any], words: str
 ) -> None:
     make(tmp_path / "cluster", Raft(), 3, "redis", 0)
-    with pytest.raises(BadInput, match=words) as refused:
+    with pytest.raises(BadInput, match=words) as raised:
         Client(tmp_path / "cluster", **named)
-    assert "\n" not in str(refused.value)
+    assert "\n" not in str(raised.value)
 
 
-def test_what_is_asked_wrong_is_said_in_one_line_and_nothing_is_sent(tmp_path: Path) -> None:
-    make(tmp_path / "cluster", Raft(), 3, "redis", 0)  # and nobody is started
+def test_an_invalid_request_gets_one_line(tmp_path: Path) -> None:
+    make(tmp_path / "cluster", Raft(), 3, "redis", 0)  # no node is started
     wrong: list[tuple[Any, str]] = [
         (Set("a", b"1"), r"command redis: Set\.key: Expected `bytes`, got `str`"),  # type: ignore[arg-type]
         (Set(b"a", 1), r"command redis: Set\.value: Expected `bytes`, got `int`"),  # type: ignore[arg-type]
@@ -336,7 +334,7 @@ def test_what_is_asked_wrong_is_said_in_one_line_and_nothing_is_sent(tmp_path: P
                     ask(StrLen(b"a"), deadline_s=deadline_s)
 
 
-def test_where_one_command_is_chosen_for_ever_every_other_one_hears_which(tmp_path: Path) -> None:
+def test_single_decree_paxos_reports_the_chosen_command(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
             nodes(tmp_path, Paxos(), machine="redis") as cluster,
@@ -348,8 +346,8 @@ def test_where_one_command_is_chosen_for_ever_every_other_one_hears_which(tmp_pa
             host, port = cluster.servers["r1"].addresses["redis"].split(":")
             reader, writer = await asyncio.open_connection(host, int(port))
             writer.write(b"SET leader y\r\n")
-            said = await reader.readline()
-            assert said.startswith(b"-ERR another command was chosen, for ever: Set(key=b'leader'")
+            reply = await reader.readline()
+            assert reply.startswith(b"-ERR another command was chosen, for ever: Set(key=b'leader'")
             writer.write(b"GET leader\r\n")
             assert await reader.readline() == b"$1000\r\n"
             writer.close()
@@ -357,7 +355,7 @@ def test_where_one_command_is_chosen_for_ever_every_other_one_hears_which(tmp_pa
     runs(main)
 
 
-def test_a_client_writes_to_nobody_who_has_not_asked(tmp_path: Path) -> None:
+def test_a_client_prints_nothing_unless_logging_is_configured(tmp_path: Path) -> None:
     """Of links that fail it logs, which reaches stderr where no handler is."""
     make(tmp_path, Raft(retry_s=0.2), 3, "kv", 0)
     lines = "import sys; from concur.serve.client import Client; Client(sys.argv[1]).close()"

@@ -1,4 +1,4 @@
-"""The generator of load: what it understands, how it asks, and that it finds out who is wrong."""
+"""The load generator: reply parsing, the request loop, and detection of incorrect servers."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -37,7 +37,7 @@ def benched(server: FakeRedis, *others: FakeRedis, **changed: Any) -> Bench:
 
 
 @pytest.mark.parametrize(
-    ("said", "meant"),
+    ("reply", "expected"),
     [
         (b"+OK\r\n", True),
         (b"$5\r\nv\r\nv2\r\n", b"v\r\nv2"),
@@ -50,25 +50,25 @@ def benched(server: FakeRedis, *others: FakeRedis, **changed: Any) -> Bench:
          Refusal("fatal", "NOAUTH Authentication required.")),
     ],
 )  # fmt: skip
-def test_an_answer_is_understood_wherever_it_is_split(said: bytes, meant: Answer) -> None:
-    for at in range(1, len(said)):
+def test_a_reply_is_parsed_wherever_it_is_split(reply: bytes, expected: Answer) -> None:
+    for at in range(1, len(reply)):
         wire = RespWire()
-        assert wire.receive(said[:at]) is MORE
-        assert wire.receive(said[at:]) == meant
-        assert wire.receive(said) == meant
+        assert wire.receive(reply[:at]) is MORE
+        assert wire.receive(reply[at:]) == expected
+        assert wire.receive(reply) == expected
 
 
 @pytest.mark.parametrize(
-    "said",
+    "reply",
     [b"HTTP/1.1 400 Bad Request\r\n", b"\x15\x03\x01", b"$x\r\n", b"$99999999999\r\n",
      b"+OK\r\n+OK\r\n", b"$1\r\nvv\r\n", b"+" + b"a" * 70_000],
 )  # fmt: skip
-def test_what_is_no_answer_is_refused(said: bytes) -> None:
+def test_an_invalid_reply_is_rejected(reply: bytes) -> None:
     with pytest.raises(Garbled):
-        RespWire().receive(said)
+        RespWire().receive(reply)
 
 
-def test_figures_are_of_the_measured_time_and_add_up_gaps() -> None:
+def test_metrics_cover_the_measured_interval_and_sum_its_gaps() -> None:
     answers = Answers()
     for end_ms in (5, 10, 20, 30, 1030, 1040, 9000):
         answers.add((end_ms - 5) * 1_000_000, end_ms * 1_000_000)
@@ -106,8 +106,8 @@ class Counting(Asker):
 
 async def loaded(servers: list[FakeRedis], askers: list[Counting], **options: Any) -> Load:
     """Let askers ask all that they have."""
-    doors = [("127.0.0.1", server.port) for server in servers]
-    load = Load(doors, RespWire, askers, **options)
+    addresses = [("127.0.0.1", server.port) for server in servers]
+    load = Load(addresses, RespWire, askers, **options)
     try:
         await load.connect()
         load.begin()
@@ -121,7 +121,7 @@ def test_a_connection_has_one_request_outstanding_and_its_answers_are_its_own() 
     askers = [Counting(50) for _ in range(3)]
     with serving(FakeRedis()) as server:
         run(lambda: loaded([server], askers))
-        assert (server.ever, server.asked, server.outstanding_max) == (3, 150, 1)
+        assert (server.ever, server.requests, server.outstanding_max) == (3, 150, 1)
     assert all(asker.answers == [True] * 50 for asker in askers)
 
 
@@ -131,7 +131,7 @@ class Hangs(FakeRedis):
     closes = False
 
     def answer(self, connection: asyncio.Transport, words: list[bytes]) -> bytes:
-        if self.asked != 3:
+        if self.requests != 3:
             return super().answer(connection, words)
         if self.closes:
             connection.abort()
@@ -143,13 +143,13 @@ class Closes(Hangs):
 
 
 @pytest.mark.parametrize("kind", [Hangs, Closes])
-def test_what_is_lost_is_said_and_the_connection_goes_on_at_the_next_address(
+def test_a_lost_request_is_reported_and_the_connection_fails_over(
     kind: type[FakeRedis],
 ) -> None:
     asker = Counting(5)
     with serving(kind()) as first, serving(FakeRedis()) as second:
         load = run(lambda: loaded([first, second], [asker], reconnect=True, timeout_s=0.2))
-        assert (first.asked, second.asked) == (3, 2)
+        assert (first.requests, second.requests) == (3, 2)
     assert asker.answers == [True] * 4
     assert len(asker.losses) == load.lost == 1
 
@@ -164,7 +164,7 @@ class Busy(FakeRedis):
     """Cannot just now, twice."""
 
     def answer(self, connection: asyncio.Transport, words: list[bytes]) -> bytes:
-        if self.asked <= 2:
+        if self.requests <= 2:
             return b"-TRYAGAIN the command was not executed: no leader\r\n"
         return super().answer(connection, words)
 
@@ -174,7 +174,7 @@ class Full(FakeRedis):
         return b"-OOM command not allowed\r\n"
 
 
-def test_after_a_definite_refusal_it_asks_on_and_a_fatal_one_ends_the_load() -> None:
+def test_the_load_survives_a_definite_error_but_not_a_fatal_one() -> None:
     asker = Counting(4)
     with serving(Busy()) as server:
         run(lambda: loaded([server], [asker]))
@@ -190,7 +190,7 @@ class Locked(FakeRedis):
         return super().answer(connection, words)
 
 
-def test_the_password_is_said_first_and_a_wrong_one_is_reported() -> None:
+def test_the_password_is_sent_first_and_a_wrong_one_is_reported() -> None:
     with serving(Locked()) as server:
         url = f"redis://alice:open%20sesame@127.0.0.1:{server.port}"
         found = run(lambda: bench(Plan(targets=(target(url),), **QUICK)))
@@ -225,21 +225,21 @@ class Forgetful(FakeRedis):
         return super().answer(connection, words)
 
 
-def test_a_lost_write_is_found_also_when_nothing_is_read_but_in_the_end() -> None:
+def test_a_lost_write_is_found_even_by_the_final_reads_alone() -> None:
     for reads in (0.5, 0.0):
         with serving(Forgetful()) as server:
             found = benched(server, reads=reads, connections=1)
         assert found.verdict(10.0).valid is False
 
 
-class Mangles(FakeRedis):
+class Corrupts(FakeRedis):
     def answer(self, connection: asyncio.Transport, words: list[bytes]) -> bytes:
-        said = super().answer(connection, words)
-        return said.replace(b"v\r\n", b"w\r\n") if words[0] == b"GET" else said
+        reply = super().answer(connection, words)
+        return reply.replace(b"v\r\n", b"w\r\n") if words[0] == b"GET" else reply
 
 
-def test_a_value_that_nobody_wrote_is_found() -> None:
-    with serving(Mangles()) as server:
+def test_a_value_that_was_never_written_is_found() -> None:
+    with serving(Corrupts()) as server:
         found = benched(server, connections=1)
     assert "never written" in found.verdict(10.0).reason
     assert found.verdict(10.0).valid is False
@@ -265,7 +265,7 @@ def test_a_target_that_is_down_is_passed_over_and_none_at_all_is_reported() -> N
             benched(down)
 
 
-def test_when_cancelled_it_gives_what_there_is_so_far() -> None:
+def test_a_cancelled_run_returns_partial_results() -> None:
     async def main(server: FakeRedis) -> Bench:
         begun = asyncio.Event()
 
@@ -316,7 +316,7 @@ def test_a_target_is_written_as_for_other_clients(
 @pytest.mark.parametrize(
     "url", ["", "127.0.0.1:6379", "http://host", "redis://", "redis://host:x", "redis://host/3"]
 )
-def test_what_is_no_target_is_refused(url: str) -> None:
+def test_an_invalid_target_is_rejected(url: str) -> None:
     with pytest.raises(BadInput, match="expected redis://"):
         target(url)
 

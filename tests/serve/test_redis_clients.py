@@ -1,5 +1,4 @@
-"""Clients that people have talk to the gateway on a real socket: redis-py, and Debian's redis-cli
-and redis-benchmark; and what it says is what Debian's redis-server says."""
+"""Stock Redis clients against the gateway on a real socket, and a comparison with redis-server."""
 
 import asyncio
 import shutil
@@ -123,15 +122,15 @@ def test_redis_cli_talks_to_the_gateway() -> None:
     cli = tool("redis-cli")
 
     async def use(port: int) -> None:
-        said = await output(
+        reply = await output(
             cli, "-3", "-p", str(port),
             typed='SET a "x y"\nGET a\nMGET a b\nCAS a "x y" z\nHELLO 3\nGET\n'
             "MULTI\nINCR n\nEXEC\n",
         )  # fmt: skip
-        lines = said.splitlines()
+        lines = reply.splitlines()
         assert lines[:3] == ["OK", "x y", "x y"]
-        assert "server redis" in said
-        assert "wrong number of arguments for 'get' command" in said
+        assert "server redis" in reply
+        assert "wrong number of arguments for 'get' command" in reply
         assert "\n".join(lines).rstrip().endswith("OK\nQUEUED\n1")
         assert sorted((await output(cli, "-p", str(port), "--scan")).split()) == ["a", "n"]
 
@@ -142,19 +141,19 @@ def test_redis_benchmark_runs_against_the_gateway() -> None:
     benchmark = tool("redis-benchmark")
 
     async def use(port: int) -> None:
-        said = await output(
+        reply = await output(
             benchmark, "-p", str(port), "-n", "2000", "-c", "20", "-P", "4", "-r", "100", "--csv",
             "-t", "ping_inline,ping_mbulk,set,get,incr,mset",
         )  # fmt: skip
-        assert "ERR" not in said
-        names = [line.split(",")[0].strip('"') for line in said.splitlines() if line[:1] == '"']
+        assert "ERR" not in reply
+        names = [line.split(",")[0].strip('"') for line in reply.splitlines() if line[:1] == '"']
         measured = ["PING_INLINE", "PING_MBULK", "SET", "GET", "INCR", "MSET (10 keys)"]
         assert names[-6:] == measured
 
     serving(use)
 
 
-def test_garbage_half_frames_and_silence_on_real_sockets_hurt_nobody() -> None:
+def test_garbage_and_partial_requests_do_not_affect_other_clients() -> None:
     async def use(port: int) -> None:
         writers = []
         for data in (b"*3\r\n$3\r\nset\r\n", b"*1\r\n$2147483648\r\n", b"\x16\x03\x01\x02", b""):
@@ -218,12 +217,12 @@ class RealRedis:
         self.socket.settimeout(DEADLINE_S)
 
     def ask_all(self, requests: list[tuple[Any, ...]]) -> bytes:
-        """Everything that is said until a last word is echoed."""
+        """Send `requests` and a final ECHO, and return all replies."""
         self.socket.sendall(b"".join(request(*words) for words in requests) + request("echo", END))
-        said = b""
-        while not said.endswith(b"%b\r\n" % END):
-            said += self.socket.recv(1 << 16)
-        return said
+        reply = b""
+        while not reply.endswith(b"%b\r\n" % END):
+            reply += self.socket.recv(1 << 16)
+        return reply
 
 
 END = b"the end of it"
@@ -253,7 +252,7 @@ def with_options(name: str, *parts: st.SearchStrategy[Any]) -> st.SearchStrategy
 
 counts = st.sampled_from(["5", "0", "-1", "x"])
 expiry_words = st.lists(st.sampled_from(["nx", "XX", "GT", "lt", "zz"]), max_size=2)
-asked = st.one_of(
+any_request = st.one_of(
     words("get", keys), words("SET", keys, values), with_options("set", keys, values),
     words("set", keys, values, st.sampled_from(["EXAT", "exat"]), times),
     words("set", keys, values, st.just("pxat"), st.just(str(FUTURE * 1000 + 7))),
@@ -285,11 +284,11 @@ asked = st.one_of(
 @settings(
     max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
-@given(st.lists(asked, max_size=25), st.sampled_from([2, 3]))
-def test_what_it_says_is_what_redis_says(
+@given(st.lists(any_request, max_size=25), st.sampled_from([2, 3]))
+def test_replies_equal_those_of_redis(
     real: RealRedis, requests: list[tuple[Any, ...]], protocol: int
 ) -> None:
-    # Redis counts a key that was set to expire in the past until somebody looks at it.
+    # Redis counts a key that was set to expire in the past until it is accessed.
     looked = {("dbsize",): [("exists", "a", "b", "c"), ("dbsize",)]}
     requests = [each for one in requests for each in looked.get(one, [one])]
     real.ask_all([("reset",), ("flushall",), ("hello", protocol)])
@@ -297,8 +296,8 @@ def test_what_it_says_is_what_redis_says(
     rig = Rig(clock_ms=wall_ms)
     client = rig.client()
     client.ask("hello", protocol)
-    client.said()
+    client.received()
     client.send(b"".join(request(*words) for words in [*requests, ("discard",)]))
     client.send(request("echo", END))
     rig.run()
-    assert client.said().split(b"\r\n") == expected.split(b"\r\n")
+    assert client.received().split(b"\r\n") == expected.split(b"\r\n")

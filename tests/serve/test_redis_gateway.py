@@ -1,5 +1,4 @@
-"""The gateway, before a cluster that the test plays: what clients see, in which order, at which
-cost, and that nobody suffers from what another client does."""
+"""The gateway against a scripted cluster: replies, ordering, limits and client isolation."""
 
 import tracemalloc
 from typing import Any
@@ -19,7 +18,7 @@ from concur.serve.redis.local import ENTRIES
 from concur.serve.redis.resp import RequestLimits
 from tests.serve.gateways import Client, Rig, request
 
-NOWHERE = Indefinite("no answer to 3 requests")
+TIMED_OUT = Indefinite("no answer to 3 requests")
 
 
 @pytest.fixture
@@ -39,9 +38,9 @@ def test_a_pipeline_is_answered_in_order_and_sees_its_own_writes(rig: Rig) -> No
         client.send(request(*words))
     rig.turn()  # they began with a read, so they waited with those who read
     rig.turn()
-    assert len(rig.asked) == 1, "all in one batch"
+    assert len(rig.submitted) == 1, "all in one batch"
     rig.run()
-    assert client.said() == (
+    assert client.received() == (
         b"$-1\r\n+PONG\r\n+OK\r\n$1\r\n1\r\n$1\r\nx\r\n:2\r\n"
         b"-ERR unknown command 'nothing', with args beginning with: \r\n$1\r\n2\r\n"
     )
@@ -52,48 +51,48 @@ def test_all_connections_of_a_turn_share_a_batch_of_reads_and_one_of_writes(rig:
     for number, client in enumerate(clients):
         client.send(request("get", "a") if number % 2 else request("set", "a", number))
     rig.turn()
-    reads = [MACHINE.read_only(MACHINE.decode(body)) for body, _ in rig.asked]
+    reads = [MACHINE.read_only(MACHINE.decode(body)) for body, _ in rig.submitted]
     assert reads == [False, True]
     rig.run()
-    assert all(client.said() for client in clients)
+    assert all(client.received() for client in clients)
 
 
-def test_a_connection_waits_for_its_answer_before_it_asks_again(rig: Rig) -> None:
+def test_a_connection_has_one_segment_in_flight(rig: Rig) -> None:
     client, other = rig.client(), rig.client()
     client.send(request("set", "a", "1"))
     rig.turn()
     client.send(request("get", "a") + request("ping"))
     other.send(request("get", "a"))
     rig.turn()
-    assert len(rig.asked) == 2
+    assert len(rig.submitted) == 2
     rig.execute(1)()  # the other's read overtakes, as it may
-    assert other.said() == b"$-1\r\n"
-    assert client.said() == b""
+    assert other.received() == b"$-1\r\n"
+    assert client.received() == b""
     rig.run()
-    assert client.said() == b"+OK\r\n$1\r\n1\r\n+PONG\r\n"
+    assert client.received() == b"+OK\r\n$1\r\n1\r\n+PONG\r\n"
 
 
-def test_one_batch_is_under_way_and_others_only_for_those_who_have_waited() -> None:
+def test_a_second_batch_is_sent_only_after_the_gather_timeout() -> None:
     rig = Rig(limits=Limits(writes_max=2, batch_keys_max=10))
     clients = [rig.client() for _ in range(55)]
     for client in clients:
         client.send(request("incr", "n"))
     rig.turn()
-    assert [len(MACHINE.decode(body)) for body, _ in rig.asked] == [10]
-    rig.gathered()
-    assert [len(MACHINE.decode(body)) for body, _ in rig.asked] == [10, 10]
-    rig.gathered()
+    assert [len(MACHINE.decode(body)) for body, _ in rig.submitted] == [10]
+    rig.fire_timers()
+    assert [len(MACHINE.decode(body)) for body, _ in rig.submitted] == [10, 10]
+    rig.fire_timers()
     rig.turn()
-    assert len(rig.asked) == 2
+    assert len(rig.submitted) == 2
     batches = 0
-    while rig.asked or rig.soon:
-        assert len(rig.asked) <= 2
+    while rig.submitted or rig.soon:
+        assert len(rig.submitted) <= 2
         rig.execute()()
         rig.turn()
-        rig.gathered()
+        rig.fire_timers()
         batches += 1
     assert batches == 6
-    assert sorted(client.said() for client in clients) == sorted(
+    assert sorted(client.received() for client in clients) == sorted(
         b":%d\r\n" % n for n in range(1, 56)
     )
 
@@ -102,7 +101,7 @@ def test_one_batch_is_under_way_and_others_only_for_those_who_have_waited() -> N
     ("answered", "again", "waits"),
     [(GROUP_MIN, GROUP_MIN, False), (GROUP_MIN, GROUP_MIN - 1, True), (GROUP_MIN - 1, 1, False)],
 )
-def test_a_batch_lingers_for_a_crowd_that_was_just_answered_but_not_for_ever(
+def test_a_batch_lingers_briefly_for_a_closed_loop_group(
     rig: Rig, answered: int, again: int, waits: bool
 ) -> None:
     clients = [rig.client() for _ in range(answered)]
@@ -114,44 +113,44 @@ def test_a_batch_lingers_for_a_crowd_that_was_just_answered_but_not_for_ever(
         client.send(request("incr", "n"))
         rig.turn()
     if waits:
-        assert not rig.asked
-        rig.gathered()
+        assert not rig.submitted
+        rig.fire_timers()
         rig.turn()
-    assert [len(MACHINE.decode(body)) for body, _ in rig.asked] == [again]
+    assert [len(MACHINE.decode(body)) for body, _ in rig.submitted] == [again]
 
 
-def test_no_batch_lingers_for_clients_who_come_as_they_please(rig: Rig) -> None:
+def test_no_batch_lingers_for_independent_clients(rig: Rig) -> None:
     clients = [rig.client() for _ in range(30)]
     for count in (20, 12, 25, 20, 9, 20, 28, 14, 1):
         for client in clients[:count]:
             client.send(request("incr", "n"))
         rig.run()
-        assert all(client.said() for client in clients[:count])
+        assert all(client.received() for client in clients[:count])
 
 
-def test_only_so_many_batches_pass_a_late_one() -> None:
+def test_few_batches_overtake_a_late_one() -> None:
     """A session remembers the results of its last commands: what came after would be refused."""
     rig = Rig(limits=Limits(batch_keys_max=1))
     clients = [rig.client() for _ in range(20)]
     for client in clients:
         client.send(request("incr", "n"))
     rig.turn()
-    late = rig.asked.pop()
+    late = rig.submitted.pop()
     for _ in range(40):
-        rig.gathered()
-        if rig.asked:
+        rig.fire_timers()
+        if rig.submitted:
             rig.execute()()
         rig.turn()
-    assert sum(bool(client.said()) for client in clients) == PASS_MAX
-    rig.asked.append(late)
-    while rig.asked or rig.soon:
+    assert sum(bool(client.received()) for client in clients) == PASS_MAX
+    rig.submitted.append(late)
+    while rig.submitted or rig.soon:
         rig.execute()()
         rig.turn()
-        rig.gathered()
-    assert sum(bool(client.said()) for client in clients) == 20 - PASS_MAX
+        rig.fire_timers()
+    assert sum(bool(client.received()) for client in clients) == 20 - PASS_MAX
 
 
-def test_who_came_after_a_batch_had_left_waits_his_own_time() -> None:
+def test_the_gather_timeout_restarts_after_a_batch_is_sent() -> None:
     rig = Rig(limits=Limits(writes_max=3))
     first, second, third = rig.client(), rig.client(), rig.client()
     first.send(request("incr", "n"))
@@ -160,11 +159,11 @@ def test_who_came_after_a_batch_had_left_waits_his_own_time() -> None:
     rig.execute()()
     rig.turn()  # the second's has left, at once
     third.send(request("incr", "n"))
-    assert len(rig.asked) == 1
-    rig.gathered()  # this was the second's time
-    assert len(rig.asked) == 1
-    rig.gathered()
-    assert len(rig.asked) == 2
+    assert len(rig.submitted) == 1
+    rig.fire_timers()  # this was the second's time
+    assert len(rig.submitted) == 1
+    rig.fire_timers()
+    assert len(rig.submitted) == 2
 
 
 def test_a_pipeline_deeper_than_a_batch_goes_in_pieces() -> None:
@@ -172,16 +171,16 @@ def test_a_pipeline_deeper_than_a_batch_goes_in_pieces() -> None:
     client = rig.client()
     client.send(b"".join(request("incr", "n") + request("ping") for _ in range(35)))
     rig.run()
-    assert client.said() == b"".join(b":%d\r\n+PONG\r\n" % n for n in range(1, 36))
+    assert client.received() == b"".join(b":%d\r\n+PONG\r\n" % n for n in range(1, 36))
 
 
-def test_a_batch_whose_results_are_cut_goes_on_with_the_rest(
+def test_commands_beyond_the_result_limit_are_resubmitted(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch, "RESULT_BYTES_MAX", 100)
     clients = [rig.client() for _ in range(3)]
     clients[0].ask("set", "a", "x" * 60)
-    clients[0].said()
+    clients[0].received()
     for client in clients:
         client.send(
             request("get", "a") + request("ping") + request("incr", "n") + request("get", "a")
@@ -189,13 +188,13 @@ def test_a_batch_whose_results_are_cut_goes_on_with_the_rest(
     rig.run()
     value = b"$60\r\n" + b"x" * 60 + b"\r\n"
     for client in clients:
-        first, rest = client.said().split(b":")
+        first, rest = client.received().split(b":")
         assert first == value + b"+PONG\r\n"
         assert rest[1:] == b"\r\n" + value
     assert rig.client().ask("get", "n") == b"$1\r\n3\r\n"
 
 
-def test_who_was_left_out_of_a_batch_comes_before_whoever_filled_it(rig: Rig) -> None:
+def test_clients_left_out_of_a_batch_go_first_in_the_next(rig: Rig) -> None:
     greedy, modest = rig.client(), rig.client()
     greedy.ask("set", "large", bytes(batch.RESULT_BYTES_MAX))
     greedy.send(request("get", "large") * 5)
@@ -203,38 +202,38 @@ def test_who_was_left_out_of_a_batch_comes_before_whoever_filled_it(rig: Rig) ->
     for _ in range(2):
         rig.turn()
         rig.execute()()
-    assert modest.said() == b"$-1\r\n"
+    assert modest.received() == b"$-1\r\n"
 
 
-def test_a_batch_has_one_command_that_takes_long(rig: Rig) -> None:
+def test_a_batch_has_at_most_one_slow_command(rig: Rig) -> None:
     rig = Rig(limits=Limits(reads_max=100, writes_max=100))
     clients = [rig.client() for _ in range(2)]
     clients[0].ask("set", "a", "1")
-    clients[0].said()
+    clients[0].received()
     long = (("keys", "*"), ("scan", "0", "match", "*a*"), ("scan", "0", "count", "5000"))
     short = (("get", "a"), ("scan", "0", "match", "a*", "count", "1000"), ("incr", "a"))
     for client in clients:
         client.send(b"".join(request(*words) for words in (*short, *long, *short)))
         client.send(request("multi") + request("keys", "*") + request("exec") + request("get", "a"))
     batches: list[list[Any]] = []
-    while rig.soon or rig.asked or rig.later:
+    while rig.soon or rig.submitted or rig.later:
         rig.turn()
-        rig.gathered()
-        while rig.asked:
-            batches.append(list(MACHINE.decode(rig.asked[0][0])))
+        rig.fire_timers()
+        while rig.submitted:
+            batches.append(list(MACHINE.decode(rig.submitted[0][0])))
             rig.execute()()
     assert sum(map(len, batches)) == 2 * 11
     for batch_ in batches:
-        walks = [c for c in batch_ if type(c) in (redis.KeysLike, redis.Scan, redis.Exec)]
-        assert sum(map(is_slow, walks)) <= 1
-        assert not any(map(is_slow, walks)) or batch_[-1] is walks[-1]
-    one, other = (client.said() for client in clients)
+        scans = [c for c in batch_ if type(c) in (redis.KeysLike, redis.Scan, redis.Exec)]
+        assert sum(map(is_slow, scans)) <= 1
+        assert not any(map(is_slow, scans)) or batch_[-1] is scans[-1]
+    one, other = (client.received() for client in clients)
     assert one.count(b"$1\r\na\r\n") == other.count(b"$1\r\na\r\n") == 6
     assert rig.gateway.held == 0
 
 
-def test_a_batch_names_so_many_keys_and_those_of_one_command_more() -> None:
-    """Every replica executes it in one go, and nobody hears from a leader that does."""
+def test_a_batch_exceeds_the_key_limit_by_at_most_one_command() -> None:
+    """A leader sends no heartbeats while it executes a batch."""
     rig = Rig(limits=Limits(batch_keys_max=10))
     clients = [rig.client() for _ in range(3)]
     pairs = [word for number in range(4) for word in (f"k{number}", number)]
@@ -243,17 +242,17 @@ def test_a_batch_names_so_many_keys_and_those_of_one_command_more() -> None:
         client.send(request("multi") + request("mset", *pairs) * 2 + request("exec"))
         client.send(request("del", "k0", "k1", "k2") + request("get", "k3"))
     named = []
-    while rig.asked or rig.soon:
+    while rig.submitted or rig.soon:
         rig.turn()
-        for body, _ in rig.asked:
+        for body, _ in rig.submitted:
             named.append(body.count(b"k"))
         rig.execute()()
     assert sum(named) == 3 * (5 * 4 + 2 * 4 + 3 + 1)
     assert 10 <= max(named) < 10 + 8
     for client in clients:
-        said = client.said()
-        assert said.count(b"+OK") == 5 + 1 + 2
-        assert said.endswith(b"\r\n$1\r\n3\r\n")
+        received = client.received()
+        assert received.count(b"+OK") == 5 + 1 + 2
+        assert received.endswith(b"\r\n$1\r\n3\r\n")
 
 
 @pytest.mark.parametrize("transaction", [False, True])
@@ -264,7 +263,7 @@ def test_no_command_keeps_every_replica_busy_for_long(rig: Rig, transaction: boo
         client.send(request("multi") + request("mset", *pairs) + request("set", "a", 0))
         client.send(request("exec"))
         rig.run()
-        assert b"-ERR transaction is too large\r\n-EXECABORT" in client.said()
+        assert b"-ERR transaction is too large\r\n-EXECABORT" in client.received()
     else:
         assert client.ask("mset", *pairs) == b"+OK\r\n"
         assert client.ask("mset", *pairs, "a", "0") == b"-ERR more than 10000 keys in a command\r\n"
@@ -272,7 +271,7 @@ def test_no_command_keeps_every_replica_busy_for_long(rig: Rig, transaction: boo
     assert client.ask("exists", "a") == b":0\r\n"
 
 
-def test_no_batch_is_more_than_a_leader_takes_however_much_waits(rig: Rig) -> None:
+def test_no_batch_exceeds_the_leaders_size_limit(rig: Rig) -> None:
     """Of the real limits: pipelines and transactions, as large as a client may send them."""
     clients = [rig.client() for _ in range(4)]
     value = b"x" * (8 << 20)
@@ -282,19 +281,19 @@ def test_no_batch_is_more_than_a_leader_takes_however_much_waits(rig: Rig) -> No
     clients[0].send(request("multi") + request("set", "b", value))
     clients[0].send(request("set", "b", value[: 1 << 20]) + request("exec"))
     sizes = []
-    while rig.asked or rig.soon:
+    while rig.submitted or rig.soon:
         rig.turn()
-        sizes += [len(body) for body, _ in rig.asked]
+        sizes += [len(body) for body, _ in rig.submitted]
         rig.execute()()
     assert 8 << 20 < max(sizes) < COMMAND_BYTES_MAX
-    assert [client.said().count(b"+OK") for client in clients] == [7, 4, 4, 4]
+    assert [client.received().count(b"+OK") for client in clients] == [7, 4, 4, 4]
 
 
-def test_a_command_may_not_have_as_much_as_a_leader_takes(rig: Rig) -> None:
+def test_the_request_limit_is_below_the_leaders_limit(rig: Rig) -> None:
     client = rig.client()
     client.send(request("mset", "a", b"x" * (8 << 20), "b", b"x" * (8 << 20)) + request("ping"))
     rig.run()
-    assert client.said() == (
+    assert client.received() == (
         b"-ERR request too large: a request of more than 10485760 bytes\r\n+PONG\r\n"
     )
 
@@ -306,7 +305,7 @@ commands_of_one_key = st.sampled_from(
 
 @settings(max_examples=150, deadline=None)
 @given(st.data())
-def test_what_clients_see_has_an_order_however_answers_travel(data: st.DataObject) -> None:
+def test_histories_are_linearizable_despite_reordered_and_lost_replies(data: st.DataObject) -> None:
     """Batches are executed and answered in any order, some answers are lost: each connection has
     its replies in order, and the history of all is linearizable."""
     rig = Rig(limits=Limits(writes_max=3, reads_max=2, batch_keys_max=3))
@@ -315,22 +314,22 @@ def test_what_clients_see_has_an_order_however_answers_travel(data: st.DataObjec
     clients = [rig.client() for _ in range(3)]
     open_: list[list[tuple[int, Any]]] = [[] for _ in clients]
     processes = iter(range(1000))
-    travelling: list[Any] = []
+    in_transit: list[Any] = []
     time = 0
 
     def read_replies(number: int) -> None:
         nonlocal time
-        said = clients[number].said()
-        while said:
+        received = clients[number].received()
+        while received:
             op, command = open_[number].pop(0)
-            kind, _, rest = said.partition(b"\r\n")
+            kind, _, rest = received.partition(b"\r\n")
             time += 1
             if kind[:1] == b"$" and kind != b"$-1":
                 value: Any = rest[: int(kind[1:])]
                 rest = rest[int(kind[1:]) + 2 :]
             elif kind[:1] == b"-" and kind[:4] != b"-ERR":
                 history.complete(op, "info", None, time, None)
-                said = rest
+                received = rest
                 continue
             elif kind[:1] == b"-":
                 value = machine.decode_result(
@@ -341,9 +340,9 @@ def test_what_clients_see_has_an_order_however_answers_travel(data: st.DataObjec
                 if kind[:1] == b":":
                     value = int(kind[1:])
                     value = bool(value) if type(command) is redis.Cas else value
-            type_, told, why = machine.completion(command, value)
-            history.complete(op, type_, told, time, why)  # type: ignore[arg-type]
-            said = rest
+            type_, result, why = machine.completion(command, value)
+            history.complete(op, type_, result, time, why)  # type: ignore[arg-type]
+            received = rest
 
     def step() -> None:
         nonlocal time
@@ -367,25 +366,25 @@ def test_what_clients_see_has_an_order_however_answers_travel(data: st.DataObjec
         elif action == 2:
             rig.turn()
             if data.draw(st.booleans()):
-                rig.gathered()
-        elif action == 3 and rig.asked:
-            travelling.append(rig.execute(data.draw(st.integers(0, len(rig.asked) - 1))))
-        elif action == 4 and travelling:
-            travelling.pop(data.draw(st.integers(0, len(travelling) - 1)))()
-        elif action == 5 and rig.asked and data.draw(st.booleans()):
-            body, done = rig.asked.pop()
+                rig.fire_timers()
+        elif action == 3 and rig.submitted:
+            in_transit.append(rig.execute(data.draw(st.integers(0, len(rig.submitted) - 1))))
+        elif action == 4 and in_transit:
+            in_transit.pop(data.draw(st.integers(0, len(in_transit) - 1)))()
+        elif action == 5 and rig.submitted and data.draw(st.booleans()):
+            body, done = rig.submitted.pop()
             if data.draw(st.booleans()):
                 rig.state, _ = MACHINE.run(rig.state, body)
-            done(NOWHERE)
+            done(TIMED_OUT)
         for number in range(3):
             read_replies(number)
 
     for _ in range(40):
         step()
-    while travelling or rig.asked or rig.soon:
-        for answer in travelling:
+    while in_transit or rig.submitted or rig.soon:
+        for answer in in_transit:
             answer()
-        travelling.clear()
+        in_transit.clear()
         rig.run()
     for number in range(3):
         read_replies(number)
@@ -396,36 +395,38 @@ def test_what_clients_see_has_an_order_however_answers_travel(data: st.DataObjec
 # --- outcomes ------------------------------------------------------------------------------------
 
 
-def test_what_did_not_happen_and_what_may_have_are_told_apart(rig: Rig) -> None:
+def test_definite_and_indefinite_failures_have_different_codes(rig: Rig) -> None:
     client = rig.client()
     client.send(request("incr", "n") + request("ping"))
     rig.turn()
     rig.fail(Definite("overloaded: 8 commands outstanding"))
-    assert client.said() == (
+    assert client.received() == (
         b"-TRYAGAIN the command was not executed: overloaded: 8 commands outstanding\r\n+PONG\r\n"
     )
     client.send(request("incr", "n"))
     rig.turn()
     rig.fail(Indefinite("deadline\r\npassed"))
-    assert client.said() == b"-INDEFINITE the command may have been executed: deadline  passed\r\n"
+    assert (
+        client.received() == b"-INDEFINITE the command may have been executed: deadline  passed\r\n"
+    )
 
 
-def test_of_a_read_nothing_is_uncertain(rig: Rig) -> None:
+def test_a_read_never_fails_indefinitely(rig: Rig) -> None:
     client = rig.client()
     client.send(request("get", "n"))
     rig.turn()
-    rig.fail(NOWHERE)
-    assert client.said().startswith(b"-TRYAGAIN ")
+    rig.fail(TIMED_OUT)
+    assert client.received().startswith(b"-TRYAGAIN ")
 
 
-def test_a_result_that_is_no_batch_is_an_error_for_everybody(rig: Rig) -> None:
+def test_a_result_that_is_not_a_batch_fails_all_its_clients(rig: Rig) -> None:
     clients = [rig.client(), rig.client()]
     for client in clients:
         client.send(request("incr", "n"))
     rig.turn()
-    _, done = rig.asked.pop()
+    _, done = rig.submitted.pop()
     done(Ok(MACHINE.encode_error(ValueError("it is broken"))))
-    assert [client.said() for client in clients] == [b"-ERR ValueError: it is broken\r\n"] * 2
+    assert [client.received() for client in clients] == [b"-ERR ValueError: it is broken\r\n"] * 2
 
 
 # --- commands ------------------------------------------------------------------------------------
@@ -536,14 +537,14 @@ def test_resp3_has_a_null_of_its_own_and_maps(rig: Rig) -> None:
     assert client.ask("get", "a") == b"$-1\r\n"
 
 
-def test_info_tells_of_the_gateway_and_of_the_cluster(rig: Rig) -> None:
+def test_info_describes_the_gateway_and_the_cluster(rig: Rig) -> None:
     text = rig.client().ask("info")
     assert b"connected_clients:1\r\n" in text
     assert b"leader:r1\r\n" in text
     assert b"leader" not in rig.client().ask("info", "server")
 
 
-def test_commands_tell_what_they_are(rig: Rig) -> None:
+def test_command_describes_the_commands(rig: Rig) -> None:
     client = rig.client()
     count = int(client.ask("command", "count")[1:])
     assert client.ask("command").startswith(b"*%d\r\n" % count)
@@ -562,7 +563,7 @@ def test_a_transaction_is_one_command_whatever_else_goes_on(rig: Rig) -> None:
     )))  # fmt: skip
     other.send(request("set", "n", "10"))
     rig.run()
-    assert client.said() == (
+    assert client.received() == (
         b"+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n"
         b"*4\r\n:1\r\n-ERR value is not an integer or out of range\r\n+PONG\r\n$1\r\n1\r\n"
         b"$1\r\n1\r\n"
@@ -589,21 +590,21 @@ def test_a_transaction_can_be_discarded_empty_or_nested_by_mistake(rig: Rig) -> 
     assert client.ask("watch", "n").startswith(b"-ERR WATCH is not supported")
 
 
-def test_a_transaction_that_may_have_happened_says_so(rig: Rig) -> None:
+def test_a_transaction_can_fail_indefinitely(rig: Rig) -> None:
     client = rig.client()
     client.send(request("multi") + request("incr", "n") + request("exec"))
     rig.turn()
-    rig.fail(NOWHERE)
-    assert client.said().startswith(b"+OK\r\n+QUEUED\r\n-INDEFINITE ")
+    rig.fail(TIMED_OUT)
+    assert client.received().startswith(b"+OK\r\n+QUEUED\r\n-INDEFINITE ")
 
 
 def test_a_transaction_is_bounded() -> None:
     rig = Rig(limits=Limits(request=RequestLimits(100, 500, 1000)))
     client = rig.client()
     client.ask("multi")
-    said = [client.ask("set", "a", "x" * 300) for _ in range(5)]
-    assert said[:3] == [b"+QUEUED\r\n"] * 3
-    assert said[3] == b"-ERR transaction is too large\r\n"
+    received = [client.ask("set", "a", "x" * 300) for _ in range(5)]
+    assert received[:3] == [b"+QUEUED\r\n"] * 3
+    assert received[3] == b"-ERR transaction is too large\r\n"
     assert client.ask("exec").startswith(b"-EXECABORT ")
 
 
@@ -621,7 +622,7 @@ def test_keys_expire_when_the_server_lets_time_pass(rig: Rig) -> None:
     assert client.ask("dbsize") == b":0\r\n"
 
 
-def test_no_time_is_told_while_nothing_is_due(rig: Rig) -> None:
+def test_no_tick_is_sent_while_no_key_is_due(rig: Rig) -> None:
     client = rig.client()
     client.ask("set", "a", "1", "ex", "50")
     before = rig.gateway.counters["batches"]
@@ -630,7 +631,7 @@ def test_no_time_is_told_while_nothing_is_due(rig: Rig) -> None:
     assert rig.gateway.counters["batches"] == before
 
 
-def test_a_lifetime_counts_from_now_although_the_machine_last_heard_long_ago(rig: Rig) -> None:
+def test_a_ttl_counts_from_now_after_a_long_idle_period(rig: Rig) -> None:
     client = rig.client()
     client.ask("set", "a", "1")
     rig.wait(10_000_000)
@@ -652,7 +653,7 @@ def test_before_auth_nothing_is_done_and_little_is_held() -> None:
     assert client.ask("auth", "other", "secret").startswith(b"-WRONGPASS ")
     assert rig.gateway.counters["batches"] == 0
     client.send(b"*2\r\n$4\r\nauth\r\n$100000\r\n")
-    assert client.said() == b"-ERR Protocol error: invalid bulk length\r\n"
+    assert client.received() == b"-ERR Protocol error: invalid bulk length\r\n"
     assert client.wire.closing
 
 
@@ -669,7 +670,7 @@ def test_after_auth_everything_is_as_without(words: tuple[str, ...]) -> None:
     client = rig.client()
     client.send(request(*words) + request("set", "a", "x" * 50_000) + request("strlen", "a"))
     rig.run()
-    assert client.said().endswith(b"+OK\r\n:50000\r\n")
+    assert client.received().endswith(b"+OK\r\n:50000\r\n")
     assert client.ask("reset") == b"+RESET\r\n"
     assert client.ask("get", "a") == b"-NOAUTH Authentication required.\r\n"
 
@@ -681,19 +682,19 @@ def test_a_password_need_not_be_text() -> None:
     assert client.ask("auth", b"caf\xe9") == b"+OK\r\n"
 
 
-# --- nobody suffers from another ------------------------------------------------------------------
+# --- isolation of clients -------------------------------------------------------------------------
 
 
-def test_garbage_is_told_and_hung_up_on_after_what_came_before(rig: Rig) -> None:
+def test_a_protocol_error_closes_the_connection_after_earlier_replies(rig: Rig) -> None:
     client = rig.client()
     client.send(request("set", "a", "1") + b"*1\r\n:1\r\n")
-    assert not client.wire.closing, "its command is under way"
+    assert not client.wire.closing, "its command is in flight"
     rig.run()
-    assert client.said() == b"+OK\r\n-ERR Protocol error: expected '$', got ':'\r\n"
+    assert client.received() == b"+OK\r\n-ERR Protocol error: expected '$', got ':'\r\n"
     assert client.wire.closing
 
 
-meant = st.sampled_from(
+valid_requests = st.sampled_from(
     [
         request(*words)
         for words in (("GET", "a"), ("SET", "a", "1"), ("multi",), ("exec",), ("quit",))
@@ -702,13 +703,12 @@ meant = st.sampled_from(
 pieces = st.sampled_from(
     ["set", "get", "a", "ex", "1", "nx", "mset", "scan", "hello", "3", "client", "command", "docs"]
 )
+random_requests = st.lists(pieces, min_size=1, max_size=6).map(lambda words: request(*words))
 
 
 @settings(max_examples=200, deadline=None)
-@given(st.lists(st.binary(max_size=30) | meant | st.lists(pieces, min_size=1, max_size=6).map(
-    lambda words: request(*words)
-), max_size=12))  # fmt: skip
-def test_whatever_a_client_sends_hurts_nobody_else(chunks: list[bytes]) -> None:
+@given(st.lists(st.binary(max_size=30) | valid_requests | random_requests, max_size=12))
+def test_arbitrary_input_does_not_affect_other_clients(chunks: list[bytes]) -> None:
     rig = Rig()
     good = rig.client()
     bad = rig.client()
@@ -724,23 +724,23 @@ def test_whatever_a_client_sends_hurts_nobody_else(chunks: list[bytes]) -> None:
     assert rig.gateway.writes.pace.in_flight == rig.gateway.reads.pace.in_flight == 0
 
 
-def test_a_client_that_hangs_up_is_forgotten_and_its_commands_are_nobodys(rig: Rig) -> None:
+def test_a_disconnect_drops_the_unsent_commands(rig: Rig) -> None:
     client, other = rig.client(), rig.client()
     client.send(request("incr", "n"))
     rig.turn()
     client.send(request("incr", "n"))
     client.hang_up()
     rig.run()
-    assert other.ask("get", "n") == b"$1\r\n1\r\n", "what was under way; not what waited"
+    assert other.ask("get", "n") == b"$1\r\n1\r\n", "only the command in flight"
     assert len(rig.gateway.connections) == 1
 
 
-def test_a_client_that_has_said_all_is_answered_and_hung_up_on(rig: Rig) -> None:
+def test_a_half_closed_connection_is_answered_and_closed(rig: Rig) -> None:
     client = rig.client()
     client.send(request("set", "a", "1") + request("get", "a"))
     assert client.connection.eof_received()
     rig.run()
-    assert client.said() == b"+OK\r\n$1\r\n1\r\n"
+    assert client.received() == b"+OK\r\n$1\r\n1\r\n"
     assert client.wire.closing
 
 
@@ -748,15 +748,15 @@ def test_quit_is_the_last_thing_that_is_answered(rig: Rig) -> None:
     client = rig.client()
     client.send(request("get", "a") + request("quit") + request("set", "a", "1"))
     rig.run()
-    assert client.said() == b"$-1\r\n+OK\r\n"
+    assert client.received() == b"$-1\r\n+OK\r\n"
     assert client.wire.closing
     assert rig.client().ask("get", "a") == b"$-1\r\n"
 
 
-def test_too_many_connections_are_refused() -> None:
+def test_too_many_connections_are_rejected() -> None:
     rig = Rig(limits=Limits(connections_max=2))
     first, _, third = rig.client(), rig.client(), rig.client()
-    assert third.said() == b"-ERR max number of clients reached\r\n"
+    assert third.received() == b"-ERR max number of clients reached\r\n"
     assert third.wire.closing
     third.hang_up()
     first.hang_up()
@@ -786,7 +786,7 @@ def test_a_client_that_does_not_read_is_not_served_until_it_does() -> None:
     assert client.ask("ping").endswith(b"+PONG\r\n")
 
 
-def test_a_pipeline_of_large_replies_to_a_client_that_does_not_read_is_cut_off() -> None:
+def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
     rig = Rig(limits=Limits(output_low_bytes=10_000, output_bytes_max=200_000))
     client = rig.client()
     client.ask("set", "a", "x" * 1000)
@@ -810,7 +810,7 @@ def test_a_client_that_sends_more_than_is_answered_is_not_read_from() -> None:
         assert client.wire.reading
 
 
-def test_of_a_flood_in_one_chunk_so_much_is_looked_at_as_may_wait() -> None:
+def test_parsing_pauses_at_the_limit_of_pending_commands() -> None:
     rig = Rig(limits=Limits(pending_commands_max=100))
     client = rig.client()
     client.send(request("incr", "n") * 950 + request("get", "n")[:-5])
@@ -819,23 +819,23 @@ def test_of_a_flood_in_one_chunk_so_much_is_looked_at_as_may_wait() -> None:
     rig.run()
     assert client.wire.reading
     client.send(request("get", "n")[-5:] + b"PING\r\n" * 950)
-    assert client.said() == b"".join(b":%d\r\n" % n for n in range(1, 951))
+    assert client.received() == b"".join(b":%d\r\n" % n for n in range(1, 951))
     rig.run()
-    assert client.said() == b"$3\r\n950\r\n" + b"+PONG\r\n" * 950
+    assert client.received() == b"$3\r\n950\r\n" + b"+PONG\r\n" * 950
     assert client.wire.reading
     assert rig.gateway.held == 0
 
 
-def test_who_asks_for_long_answers_lets_others_go_first(rig: Rig) -> None:
+def test_a_slow_local_command_yields_to_other_clients(rig: Rig) -> None:
     client = rig.client()
     client.send(request("command") * 20 + request("quit") + request("command"))
-    answer = client.said()
+    answer = client.received()
     assert answer.startswith(b"*%d\r\n" % len(ENTRIES))
     assert answer.count(b"flushall") == 1
     rig.turn()
-    assert client.said() == answer
+    assert client.received() == answer
     rig.run()
-    assert client.said() == answer * 18 + b"+OK\r\n"
+    assert client.received() == answer * 18 + b"+OK\r\n"
     assert client.wire.closing
 
 
@@ -858,7 +858,7 @@ def test_replies_that_wait_for_those_before_them_are_held_and_bounded(transactio
     assert client.wire.reading is not transaction, "a transaction is asked for next"
     assert (rig.gateway.held >= 4 * 30_000) is transaction
     rig.run()
-    assert client.said().count(b"y" * 30_000) == sent
+    assert client.received().count(b"y" * 30_000) == sent
     assert client.wire.reading
     assert rig.gateway.held == 0
 
@@ -872,7 +872,7 @@ def test_replies_that_the_gateway_has_taken_are_held_too() -> None:
         assert 10_000 * left <= rig.gateway.held < 10_000 * left + 2000
         rig.execute()()
     assert rig.gateway.held == 0
-    assert client.said() == (b"$-1\r\n$10000\r\n" + b"y" * 10_000 + b"\r\n") * 5
+    assert client.received() == (b"$-1\r\n$10000\r\n" + b"y" * 10_000 + b"\r\n") * 5
 
 
 @pytest.mark.parametrize(
@@ -885,7 +885,7 @@ def test_replies_that_the_gateway_has_taken_are_held_too() -> None:
     ],
     ids=["short commands", "commands that need a clock", "a transaction", "half a request"],
 )
-def test_what_a_connection_holds_is_what_it_takes_of_memory(rig: Rig, sent: bytes) -> None:
+def test_accounted_bytes_approximate_the_memory_used(rig: Rig, sent: bytes) -> None:
     """Or thousands of them would hold many times what all together may."""
     clients = [rig.client() for _ in range(5)]
     clients[0].send(sent)  # what is made once for all
@@ -901,7 +901,7 @@ def test_what_a_connection_holds_is_what_it_takes_of_memory(rig: Rig, sent: byte
     assert 0.5 * taken < rig.gateway.held - before < 2 * taken
 
 
-def test_if_all_hold_too_much_the_largest_goes() -> None:
+def test_the_largest_connection_is_evicted_over_the_memory_limit() -> None:
     rig = Rig(limits=Limits(held_bytes_max=100_000))
     clients = [rig.client() for _ in range(20)]
     half = b"*3\r\n$3\r\nset\r\n$1\r\na\r\n$1000000\r\n"
@@ -914,15 +914,15 @@ def test_if_all_hold_too_much_the_largest_goes() -> None:
     assert rig.gateway.held <= 100_000
 
 
-def test_who_never_gives_the_password_does_not_stay() -> None:
+def test_an_unauthenticated_client_times_out() -> None:
     rig = Rig(password="secret")
     silent, known, again = rig.client(), rig.client(), rig.client()
     for client in (known, again):
         assert client.ask("auth", "secret") == b"+OK\r\n"
-    rig.gathered()
+    rig.fire_timers()
     assert [each.wire.aborted for each in (silent, known, again)] == [True, False, False]
     again.ask("reset")
-    rig.gathered()
+    rig.fire_timers()
     assert [each.wire.aborted for each in (known, again)] == [False, True]
 
 

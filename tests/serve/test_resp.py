@@ -1,4 +1,4 @@
-"""Requests come back from bytes cut anywhere; what is too large is refused before it is kept."""
+"""The RESP parser handles any split of its input, and rejects oversized requests unbuffered."""
 
 import itertools
 from typing import Any
@@ -22,7 +22,7 @@ from concur.serve.redis.resp import (
 from tests.serve.gateways import request
 
 LIMITS = RequestLimits(100, 5000, 8000, drop_arguments_max=0, drop_bulk_bytes_max=0)
-PATIENT = RequestLimits(3, 20, 30, drop_arguments_max=9, drop_bulk_bytes_max=90)
+DISCARDING = RequestLimits(3, 20, 30, drop_arguments_max=9, drop_bulk_bytes_max=90)
 
 
 def parsed(*chunks: bytes, limits: RequestLimits = LIMITS) -> list[list[bytes]]:
@@ -42,7 +42,7 @@ words = st.lists(
 
 
 @given(st.lists(words.filter(lambda w: sum(map(len, w)) < 8000), max_size=6), st.data())
-def test_requests_come_back_wherever_the_stream_is_cut(
+def test_requests_are_parsed_wherever_the_stream_is_split(
     requests: list[list[bytes]], data: st.DataObject
 ) -> None:
     stream = b"".join(request(*each) for each in requests)
@@ -52,13 +52,13 @@ def test_requests_come_back_wherever_the_stream_is_cut(
 
 
 @given(st.lists(words, max_size=3))
-def test_requests_come_back_byte_by_byte(requests: list[list[bytes]]) -> None:
+def test_requests_are_parsed_byte_by_byte(requests: list[list[bytes]]) -> None:
     requests = [each for each in requests if sum(map(len, each)) < 200]
     stream = b"".join(request(*each) for each in requests)
     assert parsed(*(stream[i : i + 1] for i in range(len(stream)))) == requests
 
 
-def test_what_is_held_of_half_a_request_is_told() -> None:
+def test_the_size_of_a_partial_request_is_reported() -> None:
     parser = Parser(LIMITS)
     parser.feed(b"*2\r\n$3\r\nGET\r\n$4000\r\n" + b"x" * 1000, lambda found: None)
     assert 1000 <= parser.held <= 1100
@@ -88,23 +88,23 @@ def test_what_is_held_of_half_a_request_is_told() -> None:
         (b'set "a"b\r\n', "unbalanced quotes in request"),
     ],
 )
-def test_what_is_too_much_or_no_request_is_refused(stream: bytes, words: str) -> None:
+def test_invalid_or_excessive_input_is_a_protocol_error(stream: bytes, words: str) -> None:
     found: list[list[bytes]] = []
     parser = Parser(LIMITS)
-    with pytest.raises(ProtocolError) as refused:
+    with pytest.raises(ProtocolError) as raised:
         parser.feed(request("ping") + stream, found.append)
-    assert words in str(refused.value)
+    assert words in str(raised.value)
     assert found == [[b"ping"]], "what came before is a request all the same"
 
 
 @given(st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=6), max_size=8), st.data())
-def test_what_is_too_large_is_read_out_and_refused_in_its_turn(
+def test_an_oversized_request_is_discarded_and_rejected_in_order(
     requests: list[list[bytes]], data: st.DataObject
 ) -> None:
     stream = b"".join(request(*words) for words in requests)
     cuts = sorted(data.draw(st.sets(st.integers(0, len(stream)), max_size=12)))
     found: list[Any] = []
-    parser = Parser(PATIENT, found.append)
+    parser = Parser(DISCARDING, found.append)
     for begin, end in itertools.pairwise([0, *cuts, len(stream)]):
         parser.feed(stream[begin:end], found.append)
         assert parser.held <= 30 + 20 + 40
@@ -161,11 +161,11 @@ def test_inline_commands_are_split_as_a_shell_would(line: bytes, words: list[byt
         assert split_inline(line) == words
 
 
-def test_empty_lines_and_empty_arrays_ask_for_nothing() -> None:
+def test_empty_lines_and_empty_arrays_are_ignored() -> None:
     assert parsed(b"\r\n*0\r\n*-1\r\n\n  \r\nping\r\n") == [[b"ping"]]
 
 
-def test_replies_are_what_the_specification_says() -> None:
+def test_replies_match_the_specification() -> None:
     assert array([bulk(b"a\r\n"), bulk(b"")]) == b"*2\r\n$3\r\na\r\n\r\n$0\r\n\r\n"
     assert mapping(0, [bulk(b"a"), bulk(b"b")]) == b"*2\r\n$1\r\na\r\n$1\r\nb\r\n"
     assert mapping(1, [bulk(b"a"), bulk(b"b")]) == b"%1\r\n$1\r\na\r\n$1\r\nb\r\n"

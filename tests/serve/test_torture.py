@@ -1,4 +1,4 @@
-"""Killed and stopped processes lose nothing that was acknowledged, and service comes back."""
+"""Killing and pausing processes loses no acknowledged write, and service resumes."""
 
 import asyncio
 from pathlib import Path
@@ -19,12 +19,12 @@ LOGS = [k for k in all_protocols() if k.tags.log and k.tags.crash_tolerant and n
 
 def go(kind: type[Protocol], directory: Path, rounds: int, seed: int) -> None:
     runs_on_tcp(kind())
-    ordeal = asyncio.run(torture(directory / "cluster", kind(snapshot_every=200), rounds, seed))
-    assert sum(ordeal.done.values()) == rounds
-    verdict = check(ordeal.history, "kv")
+    result = asyncio.run(torture(directory / "cluster", kind(snapshot_every=200), rounds, seed))
+    assert sum(result.done.values()) == rounds
+    verdict = check(result.history, "kv")
     assert verdict.valid is True, verdict.reason
-    assert max(ordeal.outages_s) < BACK_WITHIN_S, ordeal.outages_s
-    print(kind.name, len(ordeal.history.operations()), ordeal.done, sorted(ordeal.outages_s))
+    assert max(result.outages_s) < BACK_WITHIN_S, result.outages_s
+    print(kind.name, len(result.history.operations()), result.done, sorted(result.outages_s))
 
 
 @pytest.mark.xdist_group("processes")

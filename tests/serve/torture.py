@@ -36,8 +36,8 @@ PAUSE_S = (0.2, 1.0)
 """For how long a process is stopped, and how long a round goes on after what was done."""
 
 
-class Ordeal(msgspec.Struct):
-    """What a run came to. `outages_s` has one figure for each round."""
+class TortureResult(msgspec.Struct):
+    """The result of a run. `outages_s` has one value for each round."""
 
     history: History
     outages_s: list[float]
@@ -45,7 +45,7 @@ class Ordeal(msgspec.Struct):
     complaints: list[str]
 
 
-async def torture(directory: Path, protocol: Protocol, rounds: int, seed: int) -> Ordeal:
+async def torture(directory: Path, protocol: Protocol, rounds: int, seed: int) -> TortureResult:
     """Raises BadInput if the cluster does not start."""
     draws = Stream(seed, "torture")
     complaints: list[str] = []
@@ -101,7 +101,7 @@ async def torture(directory: Path, protocol: Protocol, rounds: int, seed: int) -
             raise AssertionError(f"a client ended: {wrong[0]!r}")
     finally:
         await cluster.stop()
-    return Ordeal(recorder.history, outages, done, complaints)
+    return TortureResult(recorder.history, outages, done, complaints)
 
 
 async def _caught_up(client: AsyncClient, node: str, number: int) -> None:
@@ -117,7 +117,7 @@ async def _caught_up(client: AsyncClient, node: str, number: int) -> None:
 
 
 async def _leader(client: AsyncClient, names: Sequence[str]) -> str:
-    """Whom the client believes to lead: it was right when it last got an answer."""
+    """Return the leader as of the client's last reply."""
     (place,) = client._host.places.values()
     return getattr(place.node, "leader", "") or names[0]
 
