@@ -7,10 +7,11 @@ import pytest
 
 from concur.score.compare import ROW_METRICS
 from tests.cli.helpers import concur, concur_json, refused
+from tests.scale import scaled
 from tests.serve.fake_redis import FakeRedis, serving
 from tests.serve.test_load import Corrupts, Forgetful
 
-QUICK = ("--seconds", "0.2", "--warmup", "0", "--keys", "20", "--connections", "4")
+QUICK = ("--seconds", scaled("0.1", "0.2"), "--warmup", "0", "--keys", "20", "--connections", "4")
 
 
 def at(server: FakeRedis) -> str:

@@ -19,6 +19,7 @@ import pytest
 from tests.cli.helpers import refused
 from tests.cli.test_process import CONCUR
 from tests.processes import hear_ctrl_c
+from tests.scale import scaled
 
 pytestmark = pytest.mark.xdist_group("processes")
 GENEROUS_S = 60
@@ -103,7 +104,14 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
     with up("raft", "--dir", str(directory)) as cluster:
         for port in ports:  # it is where it was
             assert read_once_started(cluster, port) == b"$5\r\nhello\r\n"
-        assert cluster.stop(signal.SIGTERM)[0] == 128 + signal.SIGTERM
+        assert "in use by another concur up" in refused("up", "raft", "--dir", str(directory))
+        assert cluster.ask("SET", "a", "1") == b"+OK\r\n"
+        cluster.process.kill()  # the nodes exit with their supervisor
+        cluster.process.wait()
+        deadline = time.monotonic() + GENEROUS_S
+        while pids(directory) and time.monotonic() < deadline:
+            time.sleep(0.01)
+        assert pids(directory) == []
     assert "replicas 5, but it was created with 3" in refused(
         "up", "raft", "--dir", str(directory), "--replicas", "5"
     )
@@ -113,21 +121,20 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
 
 
 def test_an_in_memory_protocol_warns_and_cannot_restart(tmp_path: Path) -> None:
-    directory = str(tmp_path / "data")
-    with up("viewstamped-replication", "--dir", directory) as cluster:
+    arguments = "viewstamped-replication", "--dir", str(tmp_path / "data")
+    with up(*arguments, "--replicas", scaled("1", "3")) as cluster:
         assert cluster.ask("SET", "greeting", "hello") == b"+OK\r\n"
         _, errors = cluster.stop()
-    config = "keeps data in memory only: it is lost when a majority of the nodes stops at once"
-    assert len([line for line in errors.splitlines() if config in line]) == 1
+    warning = "keeps data in memory only: it is lost when a majority of the nodes stops at once"
+    assert len([line for line in errors.splitlines() if warning in line]) == 1
     log = (tmp_path / "data" / "r1" / "log").read_text()
-    assert [line for line in log.splitlines() if "WARNING" in line and config in line]
+    assert [line for line in log.splitlines() if "WARNING" in line and warning in line]
     begun = time.monotonic()
-    assert "the stopped cluster cannot be recovered" in refused(
-        "up", "viewstamped-replication", "--dir", directory
-    )
+    assert "the stopped cluster cannot be recovered" in refused("up", *arguments)
     assert time.monotonic() - begun < GENEROUS_S / 4, "at once, and not after waiting for it"
 
 
+@pytest.mark.long
 def test_storage_damage_is_reported_on_the_terminal(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     with up("raft", "--dir", str(directory)) as cluster:
@@ -139,6 +146,7 @@ def test_storage_damage_is_reported_on_the_terminal(tmp_path: Path) -> None:
         assert "r2 begins as wiped" in cluster.wait_for_line("wiped")
 
 
+@pytest.mark.long
 def test_a_node_that_cannot_start_is_retried(tmp_path: Path) -> None:
     """While the others serve: what hinders it may be gone in a while."""
     directory = tmp_path / "data"
@@ -164,6 +172,7 @@ def test_a_node_that_cannot_start_is_retried(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="no prlimit here")
+@pytest.mark.long
 def test_the_reason_for_an_exit_is_reported(tmp_path: Path) -> None:
     """Its disk, for example, takes no more."""
     directory = tmp_path / "data"
@@ -189,7 +198,8 @@ def read_once_started(cluster: Up, port: int) -> bytes:
 def test_a_temporary_folder_is_gone_afterwards() -> None:
     with up("unreplicated") as cluster:
         assert cluster.ask("INCR", "n") == b":1\r\n"
-        _, errors = cluster.stop()
+        status, errors = cluster.stop(signal.SIGTERM)
+    assert status == 128 + signal.SIGTERM
     folder = re.findall(r"data and logs in (\S+)", errors)[0]
     assert not Path(folder).exists()
 
@@ -215,6 +225,7 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path: Path) -> Non
     assert [p.name for p in tmp_path.iterdir()] == ["thesis.tex"]
 
 
+@pytest.mark.long
 def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -225,21 +236,6 @@ def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
     assert done.returncode == 2
     assert str(port) in done.stderr
     assert "Traceback" not in done.stderr
-
-
-def test_the_directory_is_locked_and_nodes_exit_with_the_supervisor(tmp_path: Path) -> None:
-    directory = tmp_path / "data"
-    with up("unreplicated", "--dir", str(directory)) as cluster:
-        assert "in use by another concur up" in refused(
-            "up", "unreplicated", "--dir", str(directory)
-        )
-        assert cluster.ask("SET", "a", "1") == b"+OK\r\n"
-        cluster.process.kill()
-        cluster.process.wait()
-        deadline = time.monotonic() + GENEROUS_S
-        while pids(directory) and time.monotonic() < deadline:
-            time.sleep(0.01)
-        assert pids(directory) == []
 
 
 def test_a_missing_password_file_is_reported_at_startup(tmp_path: Path) -> None:

@@ -45,6 +45,7 @@ from concur.serve.client import (
 from concur.serve.config import runs_on_tcp
 from concur.serve.local import make
 from concur.serve.net.tls import door_context
+from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
 from tests.serve.test_tls import Authority
@@ -98,7 +99,7 @@ def test_commands_execute_once_across_leader_crashes(tmp_path: Path) -> None:
         ):
             total = 0
             adding = [asyncio.create_task(c.propose(Add(1))) for _ in range(50)]
-            for _ in range(3):
+            for _ in range(scaled(1, 3)):
                 await asyncio.sleep(0)
                 leader = await cluster.leader()
                 await cluster.crash(leader)
@@ -179,7 +180,7 @@ def test_large_commands_are_sent_and_oversized_ones_rejected(tmp_path: Path) -> 
 
     async def main() -> None:
         async with (
-            nodes(tmp_path, patient, machine="redis"),
+            nodes(tmp_path, patient, scaled(1, 3), machine="redis"),
             await AsyncClient.connect(tmp_path / "cluster") as c,
         ):
             value = bytes(4 << 20)
@@ -200,7 +201,7 @@ def test_a_ttl_counts_from_the_request(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with (
-            nodes(tmp_path, machine="redis"),
+            nodes(tmp_path, replicas=scaled(1, 3), machine="redis"),
             await AsyncClient.connect(tmp_path / "cluster") as c,
         ):
             before = time.time_ns() // 1_000_000
@@ -226,7 +227,7 @@ def test_a_ttl_uses_the_clock_of_the_nodes(tmp_path: Path, monkeypatch: pytest.M
 
     async def main() -> None:
         async with (
-            nodes(tmp_path, machine="redis"),
+            nodes(tmp_path, replicas=scaled(1, 3), machine="redis"),
             await AsyncClient.connect(tmp_path / "cluster") as c,
         ):
             pending = [c.propose(SetWith(b"k%d" % i, b"1", ttl_ms=86_400_000)) for i in range(20)]
@@ -308,7 +309,7 @@ def test_an_invalid_address_gets_one_line(where: Any, words: str) -> None:
 def test_an_invalid_client_argument_gets_one_line(
     tmp_path: Path, named: dict[str, Any], words: str
 ) -> None:
-    make(tmp_path / "cluster", Raft(), 3, "redis", 0)
+    make(tmp_path / "cluster", Raft(), 1, "redis", 0)
     with pytest.raises(BadInput, match=words) as raised:
         Client(tmp_path / "cluster", **named)
     assert "\n" not in str(raised.value)

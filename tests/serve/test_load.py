@@ -14,9 +14,11 @@ from concur.serve.load.measurements import Answers
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.target import target
 from concur.serve.load.wire import MORE, Answer, Garbled, Refusal, Wire
+from tests.scale import scaled
 from tests.serve.fake_redis import FakeRedis, serving
 
-QUICK: dict[str, Any] = {"seconds": 0.2, "warmup_s": 0.0, "keys": 20, "connections": 4}
+SECONDS = scaled(0.1, 0.2)
+QUICK: dict[str, Any] = {"seconds": SECONDS, "warmup_s": 0.0, "keys": 20, "connections": 4}
 
 
 def run(main: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
@@ -210,7 +212,9 @@ def test_a_right_server_is_found_linearizable_and_left_as_it_was() -> None:
         assert server.held == {b"mine": b"1"}
     assert (found.protocol, found.complete, found.lost) == ("fake", True, 0)
     assert found.metrics["commands"] > 20
-    assert found.metrics["throughput"] == pytest.approx(found.metrics["commands"] / 0.2, rel=0.2)
+    assert found.metrics["throughput"] == pytest.approx(
+        found.metrics["commands"] / SECONDS, rel=0.2
+    )
     verdict = found.verdict(10.0)
     assert verdict.valid is True
     assert verdict.operations == len(found.history) >= found.metrics["commands"] + 20

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from concur.effects import Ok
 from concur.machines.keyspace import due
 from concur.serve.redis import MACHINE, Gateway, RedisServer
+from tests.scale import scaled
 from tests.serve.gateways import Rig, request, wall_ms
 
 DEADLINE_S = 30.0
@@ -142,7 +143,8 @@ def test_redis_benchmark_runs_against_the_gateway() -> None:
 
     async def use(port: int) -> None:
         reply = await output(
-            benchmark, "-p", str(port), "-n", "2000", "-c", "20", "-P", "4", "-r", "100", "--csv",
+            benchmark, "-p", str(port), "-n", scaled("400", "2000"), "-c", "20", "-P", "4",
+            "-r", "100", "--csv",
             "-t", "ping_inline,ping_mbulk,set,get,incr,mset",
         )  # fmt: skip
         assert "ERR" not in reply
@@ -282,7 +284,9 @@ any_request = st.one_of(
 
 
 @settings(
-    max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    max_examples=scaled(60, 300),
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(st.lists(any_request, max_size=25), st.sampled_from([2, 3]))
 def test_replies_equal_those_of_redis(

@@ -16,6 +16,7 @@ from concur.serve.redis import MACHINE, Limits
 from concur.serve.redis.commands import is_slow
 from concur.serve.redis.local import ENTRIES
 from concur.serve.redis.resp import RequestLimits
+from tests.scale import scaled
 from tests.serve.gateways import Client, Rig, request
 
 TIMED_OUT = Indefinite("no answer to 3 requests")
@@ -303,7 +304,7 @@ commands_of_one_key = st.sampled_from(
 )
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(25, 150), deadline=None)
 @given(st.data())
 def test_histories_are_linearizable_despite_reordered_and_lost_replies(data: st.DataObject) -> None:
     """Batches are executed and answered in any order, some answers are lost: each connection has
@@ -706,7 +707,7 @@ pieces = st.sampled_from(
 random_requests = st.lists(pieces, min_size=1, max_size=6).map(lambda words: request(*words))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(40, 200), deadline=None)
 @given(st.lists(st.binary(max_size=30) | valid_requests | random_requests, max_size=12))
 def test_arbitrary_input_does_not_affect_other_clients(chunks: list[bytes]) -> None:
     rig = Rig()
@@ -887,7 +888,7 @@ def test_replies_that_the_gateway_has_taken_are_held_too() -> None:
 )
 def test_accounted_bytes_approximate_the_memory_used(rig: Rig, sent: bytes) -> None:
     """Or thousands of them would hold many times what all together may."""
-    clients = [rig.client() for _ in range(5)]
+    clients = [rig.client() for _ in range(scaled(2, 5))]
     clients[0].send(sent)  # what is made once for all
     before = rig.gateway.held
     tracemalloc.start()

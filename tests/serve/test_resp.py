@@ -19,6 +19,7 @@ from concur.serve.redis.resp import (
     simple,
     split_inline,
 )
+from tests.scale import scaled
 from tests.serve.gateways import request
 
 LIMITS = RequestLimits(100, 5000, 8000, drop_arguments_max=0, drop_bulk_bytes_max=0)
@@ -41,6 +42,7 @@ words = st.lists(
 )
 
 
+@settings(max_examples=scaled(25, 100))
 @given(st.lists(words.filter(lambda w: sum(map(len, w)) < 8000), max_size=6), st.data())
 def test_requests_are_parsed_wherever_the_stream_is_split(
     requests: list[list[bytes]], data: st.DataObject
@@ -51,6 +53,7 @@ def test_requests_are_parsed_wherever_the_stream_is_split(
     assert parsed(*filter(None, chunks)) == requests
 
 
+@settings(max_examples=scaled(25, 100))
 @given(st.lists(words, max_size=3))
 def test_requests_are_parsed_byte_by_byte(requests: list[list[bytes]]) -> None:
     requests = [each for each in requests if sum(map(len, each)) < 200]
@@ -97,6 +100,7 @@ def test_invalid_or_excessive_input_is_a_protocol_error(stream: bytes, words: st
     assert found == [[b"ping"]], "what came before is a request all the same"
 
 
+@settings(max_examples=scaled(25, 100))
 @given(st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=6), max_size=8), st.data())
 def test_an_oversized_request_is_discarded_and_rejected_in_order(
     requests: list[list[bytes]], data: st.DataObject
@@ -118,7 +122,7 @@ def test_an_oversized_request_is_discarded_and_rejected_in_order(
     ]
 
 
-@settings(max_examples=300)
+@settings(max_examples=scaled(60, 300))
 @given(
     st.lists(st.binary(max_size=60) | st.sampled_from([b"*2\r\n", b"$3\r\n", b"\r\n", b"*-1\r\n"]))
 )

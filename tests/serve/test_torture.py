@@ -28,7 +28,10 @@ def go(kind: type[Protocol], directory: Path, rounds: int, seed: int) -> None:
 
 
 @pytest.mark.xdist_group("processes")
-@pytest.mark.parametrize("kind", LOGS, ids=lambda kind: kind.name)
+@pytest.mark.parametrize(
+    "kind",
+    [pytest.param(k, id=k.name, marks=() if k.name == "raft" else pytest.mark.long) for k in LOGS],
+)
 def test_a_few_rounds(kind: type[Protocol], tmp_path: Path) -> None:
     go(kind, tmp_path, rounds=2, seed=1)
 

@@ -29,10 +29,11 @@ from concur.histories.record import Recorder
 from concur.machines.redis import Cas, Get, Set
 from concur.serve.client import AsyncClient, DefiniteError, IndefiniteError
 from concur.serve.local import Cluster, make
+from tests.scale import scaled
 
 KEYS = ("a", "b", "c", "d", "e")
 CLIENTS = 6
-PAUSE_S = (0.2, 1.0)
+PAUSE_S = scaled((0.3, 0.5), (0.2, 1.0))
 """For how long a process is stopped, and how long a round goes on after what was done."""
 
 
