@@ -112,10 +112,10 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
         while pids(directory) and time.monotonic() < deadline:
             time.sleep(0.01)
         assert pids(directory) == []
-    assert "replicas 5, but it was created with 3" in refused(
+    assert "replicas 5, but it was made with 3" in refused(
         "up", "raft", "--dir", str(directory), "--replicas", "5"
     )
-    assert "protocol multi-paxos, but it was created with raft" in refused(
+    assert "protocol multi-paxos, but it was made with raft" in refused(
         "up", "multi-paxos", "--dir", str(directory)
     )
 

@@ -258,9 +258,7 @@ def load(
         ("protocol", first.protocol, name_of(protocol)),
     ):
         if existing != wanted:
-            raise BadInput(
-                f"--dir {directory}: {what} {wanted}, but it was created with {existing}"
-            )
+            raise BadInput(f"--dir {directory}: {what} {wanted}, but it was made with {existing}")
     if port and first.listen.redis.rpartition(":")[2] != str(port):
         raise BadInput(
             f"--port {port}: the cluster in {directory} uses {first.listen.redis}; omit --port"
