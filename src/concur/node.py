@@ -197,6 +197,7 @@ class Node(Slotted, Generic[P]):
         else:
             self._pending = self._root._pending
         self._failed = False
+        self._has_turn_end = TurnEnd in self._events
         # Looked up in every step; as attributes of the class they would take thrice as long.
         self._handlers: dict[type, Callable[..., None]] = {
             **dict.fromkeys(_EVENTS, type(self)._dispatch),
@@ -243,7 +244,7 @@ class Node(Slotted, Generic[P]):
         if self._failed:
             raise RuntimeError(f"{self.id} failed in an earlier step and must not be used again")
         try:
-            node = self._at(path) if path else self
+            node = self.descendant_at(path) if path else self
             if node is not None:
                 handler = node._handlers.get(type(what))
                 if handler is not None:
@@ -295,7 +296,7 @@ class Node(Slotted, Generic[P]):
         if self._children or self._dropped:
             changes += [Change(path, "", None) for path in self._dropped]
             self._dropped.clear()
-            for _, node in self._below():
+            for node in self.with_descendants()[1:]:
                 changes += node._own_changes()
         return changes
 
@@ -318,7 +319,7 @@ class Node(Slotted, Generic[P]):
             if not pending:
                 return
             node, source, what = pending.pop(0)
-            if node is not self and self._at(node._path) is not node:
+            if node is not self and self.descendant_at(node._path) is not node:
                 continue  # dropped meanwhile
             if isinstance(what, Message):
                 node._handle(source, what)
@@ -333,6 +334,15 @@ class Node(Slotted, Generic[P]):
         """False only if a `TurnEnd` would change and say nothing here, so drivers may spare it."""
         return True
 
+    def needs_turn_end(self) -> bool:
+        """Return whether the driver must deliver `TurnEnd` now, for this node or a descendant."""
+        if self._has_turn_end and self.turn_end_due():
+            return True
+        for child in self._children.values():  # noqa: SIM110 - Cython allows no closure here
+            if child.needs_turn_end():
+                return True
+        return False
+
     def _dispatch(self, source: str, event: Event) -> None:
         kind = type(event)
         handler = self._events.get(kind)
@@ -340,7 +350,7 @@ class Node(Slotted, Generic[P]):
             handler(self, event.op, event.body)  # type: ignore[union-attr]
             return
         if kind is Timer:
-            node = self._at(event.path)  # type: ignore[union-attr]
+            node = self.descendant_at(event.path)  # type: ignore[union-attr]
             name: Any = event.name  # type: ignore[union-attr]
             if node is None:
                 return
@@ -350,7 +360,7 @@ class Node(Slotted, Generic[P]):
                 node._timers[name](node)
             return
         if kind is SnapshotSaved:
-            node = self._at(event.path)  # type: ignore[union-attr]
+            node = self.descendant_at(event.path)  # type: ignore[union-attr]
             if node is not None and SnapshotSaved in node._events:
                 node._events[SnapshotSaved](node, event.index)  # type: ignore[union-attr]
             return
@@ -558,19 +568,25 @@ class Node(Slotted, Generic[P]):
         """Ask this node, from its parent, to execute a command. Synchronous."""
         self._dispatch("", Invoke(op, body))
 
-    def _at(self, path: str) -> "Node[Any] | None":
+    def descendant_at(self, path: str) -> "Node[Any] | None":
+        """Return the descendant at `path` ("" is this node), or None if there is none."""
         node: Node[Any] | None = self
         if path:
             for name in path.split("/"):
                 node = node._children.get(name) if node is not None else None
         return node
 
-    def _below(self) -> "list[tuple[str, Node[Any]]]":
-        found: list[tuple[str, Node[Any]]] = []
+    def with_descendants(self) -> "list[Node[Any]]":
+        """Return this node and all its descendants, parents first."""
+        found: list[Node[Any]] = [self]
         for child in self._children.values():
-            found.append((child._path, child))
-            found += child._below()
+            found += child.with_descendants()
         return found
+
+    @classmethod
+    def has_handler(cls, kind: type) -> bool:
+        """Return whether this role has a handler for a message or event class."""
+        return kind in cls._messages or kind in cls._events
 
     # --- state --------------------------------------------------------------------------------
 
@@ -621,7 +637,7 @@ class Node(Slotted, Generic[P]):
         """All durable fields by (path, field): what a journal of this node must add up to."""
         return {key: value for key, value in self._image.items() if key[1]} | {
             (node._path, field): getattr(node, field)
-            for _, node in [("", self), *self._below()]
+            for node in self.with_descendants()
             for field in node.durable_
         }
 

@@ -28,7 +28,8 @@ def test_a_trace_is_still_drawn(tmp_path):
 
 def test_a_counterexample_is_still_replayed():
     done = concur("replay", str(DATA / "counterexample.json"))
-    assert done.exit_code == 1, done.output
+    assert done.exit_code == 0, done.output
+    assert "BROKEN agreement" in done.stdout
 
 
 def free_ports(count):

@@ -15,7 +15,7 @@ cdef class Node(Slotted):
     cdef tuple _persisted
     cdef readonly object _inputs, _execute
     cdef Py_ssize_t _ahead
-    cdef bint _failed
+    cdef bint _failed, _has_turn_end
 
     @cython.locals(node=Node)
     cpdef list deliver(self, source, what, path=*)
@@ -26,6 +26,8 @@ cdef class Node(Slotted):
     cdef list _own_changes(self)
     @cython.locals(child=Node)
     cdef bint _has_rebound(self) except -1
+    @cython.locals(child=Node)
+    cpdef bint needs_turn_end(self) except -1
     cdef _report(self, effect)
 
 cpdef change_of(path, field, old, new)

@@ -15,7 +15,6 @@ cdef class Place:
     cdef readonly object id, role, leader
     cdef readonly dict timers, routes, waiting
     cdef object last_op, _jitter, _choices
-    cdef bint turn_end
 
 @cython.final
 cdef class Host:

@@ -43,10 +43,12 @@ from concur.effects import (
 from concur.machines import Machine
 from concur.manual.reach import Reach
 from concur.messages import Message
-from concur.node import Config, Node, patch
+from concur.node import Config, Node
 from concur.parts.membership import OPERATOR
 from concur.properties import STANDARD, Broken, Property
 from concur.protocols import as_protocol
+from concur.runtime.addresses import address, placement, recipients
+from concur.runtime.durable import apply_record, loses_state, restored, start_kind
 
 Key = tuple[str, TimerName]
 """A timer: the path of the node below the root that set it, and its name."""
@@ -86,6 +88,7 @@ class Seat:
         self.host = host
         self.node: Node[Any] | None = None
         self.incarnation = 0
+        self.began = "new"
         self.image: dict[tuple[str, str], Any] = {}
         self.saved: dict[str, Snapshot] = {}
         self.timers: dict[Key, int] = {}
@@ -95,6 +98,21 @@ class Seat:
         self.tape: list[Any] = []
         self._jitter = Stream(seed, "jitter", id)
         self._choices = Stream(seed, "choose", id)
+
+    def wipe(self) -> None:
+        """Replace the disk with an empty one."""
+        self.image, self.saved, self.began = {}, {}, "wiped"
+
+    def create(self, incarnation: int) -> None:
+        """Create the node from the contents of its disk."""
+        cluster, role = self.cluster, self.role.node
+        role = role if cluster.reach is None else cluster.reach.counting(role)
+        durable = restored(self.image, self.saved)
+        self.incarnation, self.started_at = incarnation, cluster.now
+        self.node = role(
+            self.id, cluster.protocol, cluster.config, cluster.machine, durable=durable
+        )
+        self.node.bind(self)
 
     def _note(self, value: Any) -> Any:
         self.tape.append(value)
@@ -167,11 +185,9 @@ class Cluster:
         self._busy = False
         roles = self.protocol.roles()
         self.config = Config.of(roles, replicas, clients, spares)
-        self.seats: dict[str, Seat] = {}
-        for role in roles:
-            for i, id in enumerate(self.config.role(role.name)):
-                host = self.config.role(role.beside)[i] if role.beside else id
-                self.seats[id] = Seat(self, id, role, host, seed)
+        self.seats = {
+            id: Seat(self, id, role, host, seed) for id, role, host in placement(self.config, roles)
+        }
 
     # --- life ----------------------------------------------------------------------------------
 
@@ -215,26 +231,30 @@ class Cluster:
         for seat in self.on(host):
             seat.node, seat.timers, seat.turn_open = None, {}, False
             if wiped:
-                seat.image, seat.saved = {}, {}
-        if (wiped or not self.protocol.tags.durable) and host in self.config.universe:
+                seat.wipe()
+        if loses_state(self.protocol.tags, wiped=wiped) and host in self.config.universe:
             self.lost.add(host)
         self._break_streams(host, up=False)
 
     def restart(self, host: str, *, kind: str = "restart") -> None:
+        """Start the nodes of `host`. With `kind="wiped"` they get an empty disk.
+
+        By default `Start.kind` follows from the disk, as in every driver: a node that has
+        persisted nothing starts as "new" or "wiped" again.
+        """
         for seat in self.on(host):
-            seat.incarnation += 1
-            seat.started_at = self.now
-            role = seat.role.node
-            seat.node = (role if self.reach is None else self.reach.counting(role))(
-                seat.id,
-                self.protocol,
-                self.config,
-                self.machine,
-                durable=dict(seat.image) | {(p, ""): s for p, s in seat.saved.items() if p},
+            if kind == "wiped":
+                seat.wipe()
+            seat.create(seat.incarnation + 1)
+        for seat in self.on(host):
+            implied = start_kind(
+                seat.began,
+                durable=self.protocol.tags.durable,
+                has_records=bool(seat.image),
+                has_snapshot=bool(seat.saved),
             )
-            seat.node.bind(seat)
-        for seat in self.on(host):
-            self.step(seat, Start(kind, seat.incarnation, seat.saved.get("")))
+            its_kind = implied if kind == "restart" else kind
+            self.step(seat, Start(its_kind, seat.incarnation, seat.saved.get("")))
         if kind != "new":
             self.count["restarts"] += 1
             self._break_streams(host, up=True)
@@ -302,7 +322,8 @@ class Cluster:
     def end_turn(self, seat: Seat) -> None:
         if seat.turn_open and seat.node is not None:
             seat.turn_open = False
-            self._step(seat, TurnEnd())
+            if seat.node.needs_turn_end():
+                self._step(seat, TurnEnd())
             self._settle_locally()
 
     # --- steps ---------------------------------------------------------------------------------
@@ -355,42 +376,30 @@ class Cluster:
     def _carry_out(self, seat: Seat, effect: Effect) -> None:
         if self.on_effect is not None:
             self.on_effect(seat, effect)
-        kind = type(effect)
-        if kind is Send:
-            self._post(seat, effect.path, effect.to, effect.message)  # type: ignore[union-attr]
-        elif kind is Multicast:
-            group, path = effect.group, effect.path  # type: ignore[union-attr]
-            if isinstance(group, str):
-                ids = self.config.role(group)
-                group = tuple(f"{i}/{path}" for i in ids) if path else ids
-            for to in group:
-                if to != _address(seat.id, path):
-                    self._post(seat, path, to, effect.message)  # type: ignore[union-attr]
-        elif kind is Persist:
-            patch(seat.image, effect)  # type: ignore[arg-type]
-            for change in effect.changes:  # type: ignore[union-attr]
-                if not change.field:
-                    below = f"{change.path}/"
-                    gone = [p for p in seat.saved if f"{p}/".startswith(below)]
-                    for path in gone:
-                        del seat.saved[path]
+        if isinstance(effect, Send):
+            self._post(seat, effect.path, effect.to, effect.message)
+        elif isinstance(effect, Multicast):
+            for to in recipients(self.config, seat.id, effect):
+                self._post(seat, effect.path, to, effect.message)
+        elif isinstance(effect, Persist):
+            apply_record(seat.image, seat.saved, effect)
             seat.records += 1
-        elif kind is SetTimer:
-            due = self.now + max(effect.after_ns, 0)  # type: ignore[union-attr]
-            seat.timers[effect.path, effect.name] = due  # type: ignore[union-attr]
-        elif kind is CancelTimer:
-            seat.timers.pop((effect.path, effect.name), None)  # type: ignore[union-attr]
-        elif kind is SaveSnapshot:
-            path, snapshot = effect.path, effect.snapshot  # type: ignore[union-attr]
+        elif isinstance(effect, SetTimer):
+            due = self.now + max(effect.after_ns, 0)
+            seat.timers[effect.path, effect.name] = due
+        elif isinstance(effect, CancelTimer):
+            seat.timers.pop((effect.path, effect.name), None)
+        elif isinstance(effect, SaveSnapshot):
+            path, snapshot = effect.path, effect.snapshot
             seat.saved[path] = snapshot
             self.count["snapshots"] += 1
             self._local.append((seat, SnapshotSaved(snapshot.index, path)))
         else:
-            self._observe(seat, effect)  # type: ignore[arg-type]
+            self._observe(seat, effect)
 
     def _post(self, seat: Seat, path: str, to: str, message: Message) -> None:
         name, _, below = to.partition("/")
-        source = _address(seat.id, path)
+        source = address(seat.id, path)
         target = self.seats.get(name)
         if target is not None and target.host == seat.host:
             self._local.append((target, Deliver(source, message, below)))
@@ -481,7 +490,3 @@ class Cluster:
             if self.steps > last or not self.advance(end):
                 return False
         return True
-
-
-def _address(id: str, path: str) -> str:
-    return f"{id}/{path}" if path else id

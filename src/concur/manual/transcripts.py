@@ -255,7 +255,7 @@ class Transcript:
     def _do_show(self, address: str, *fields: str) -> None:
         name, _, path = address.partition("/")
         root = self._seat(name).node
-        node = root._at(path) if root is not None else None
+        node = root.descendant_at(path) if root is not None else None
         if node is None:
             self._lines.append(f"{address} is down")
             return

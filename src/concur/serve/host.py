@@ -54,6 +54,8 @@ from concur.effects import (
 from concur.errors import ConcurError
 from concur.messages import Message, encode
 from concur.node import Config, Node
+from concur.runtime.addresses import recipients
+from concur.runtime.durable import restored
 from concur.serve.ops.profiler import framed
 from concur.serve.ops.watchdog import Lookout
 from concur.serve.system.uptime import uptime_ns
@@ -120,7 +122,6 @@ class Place:
         self.routes: dict[str, tuple[Place | None, str, str]] = {}
         self.waiting: dict[int, Callable[[Outcome], None]] = {}
         self.last_op = 0
-        self.turn_end = node.wants_turn_end
         self.leader = ""  # whom its node followed at the end of the last turn
         self.thrift: Thrift | None = None
         self._jitter = Stream(seed, "jitter", self.id)
@@ -206,8 +207,7 @@ class Host:
         saved: "Mapping[str, Snapshot] | None" = None,
     ) -> Place:
         """A node with what its journal holds, which begins with `start` in the next turn."""
-        image = dict(durable or {})
-        image |= {(path, ""): snapshot for path, snapshot in (saved or {}).items() if path}
+        image = restored(durable or {}, saved or {})
         node = role.node(id, protocol, config, machine, durable=image)
         place = self.places[id] = Place(self, node, role, self._seed)
         if hasattr(node, "leader") and role.place == "replica":
@@ -323,7 +323,7 @@ class Host:
                     self._carry_out(place, effects)
             for place in self.places.values():
                 node = place.node
-                if node._children or (place.turn_end and node.turn_end_due()):
+                if node.needs_turn_end():
                     self._carry_out(place, node.deliver("", TURN_END))
             if not inbox or not left or self._dirty:
                 self.counters["steps"] += TURN_EVENTS_MAX - left
@@ -364,14 +364,8 @@ class Host:
         elif kind is Observe:
             self._note(place, effect)  # type: ignore[arg-type]
         elif kind is Multicast:
-            group = effect.group  # type: ignore[union-attr]
-            me = f"{place.id}/{effect.path}" if effect.path else place.id  # type: ignore[union-attr]
-            if isinstance(group, str):
-                ids = place.node.config.role(group)
-                group = [f"{id}/{effect.path}" if effect.path else id for id in ids]  # type: ignore[union-attr]
-            for to in group:
-                if to != me:
-                    self._send(place, to, effect)  # type: ignore[arg-type]
+            for to in recipients(place.node.config, place.id, effect):  # type: ignore[arg-type]
+                self._send(place, to, effect)  # type: ignore[arg-type]
         else:
             self._save(place, effect)  # type: ignore[arg-type]
 

@@ -410,7 +410,7 @@ class Server:
 
     def handles(self, kind: type[Message]) -> bool:
         """Whether this node's replica knows what to do with such a message."""
-        return kind in self.host.places[self.config.node].node._messages
+        return self.host.places[self.config.node].node.has_handler(kind)
 
     def order(self, order: Order) -> "asyncio.Future[Outcome]":
         """Have the operator of this node give an order. Raises BadInput if there is none."""

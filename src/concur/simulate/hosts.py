@@ -6,7 +6,6 @@ from concur._internal.rng import Stream
 from concur.base import Role
 from concur.effects import (
     CancelTimer,
-    Change,
     Complete,
     Decide,
     Deliver,
@@ -27,6 +26,7 @@ from concur.effects import (
 )
 from concur.messages import encode
 from concur.node import Node, patch
+from concur.runtime.durable import apply_record, restored, start_kind
 from concur.simulate.clocks import Synchronised
 from concur.simulate.costs import Cpu
 
@@ -82,21 +82,25 @@ class Place:
         self._jitter = Stream(world.seed, "jitter", id)
         self._choices = Stream(world.seed, "choose", id)
 
+    def wipe(self) -> None:
+        """Replace the disk with an empty one."""
+        self.image, self.base, self.saved, self.deltas, self.began = {}, {}, {}, [], "wiped"
+
+    def restart_kind(self) -> str:
+        """Return the `Start.kind` that the contents of the disk imply."""
+        durable = self.host.world.protocol.tags.durable
+        return start_kind(
+            self.began, durable=durable, has_records=bool(self.image), has_snapshot=bool(self.saved)
+        )
+
     def create(self, kind: str) -> Start:
         """A fresh node in this place, and the event that starts it."""
         world = self.host.world
         self.incarnation += 1
-        self.settle()
-        if kind != "restart":
-            self.image, self.saved = {}, {}
-            self.began = kind
-        elif not self.image and world.protocol.tags.durable:
-            kind = self.began  # nothing was written since: it begins as it did then
         self.base, self.deltas = dict(self.image), []
         self.timers = {}
         self.saved_at = 0
-        durable: dict[tuple[str, str], Any] = dict(self.image)
-        durable |= {(path, ""): saved for path, saved in self.saved.items() if path}
+        durable = restored(self.image, self.saved)
         self.node = self.role.node(
             self.id, world.protocol, world.config, world.machine, durable=durable
         )
@@ -120,7 +124,7 @@ class Place:
         if not (node._children or self.unsafe or persist.changes[-1].path):
             return node._persisted
         return {
-            (c.path, c.field): getattr(node._at(c.path) if c.path else node, c.field)
+            (c.path, c.field): getattr(node.descendant_at(c.path) if c.path else node, c.field)
             if c.field
             else None
             for c in persist.changes
@@ -137,10 +141,8 @@ class Place:
         self.settle()
         if type(values) is dict:
             self.image.update(values)
-            for path, field in values:
-                if not field:  # dropped: a child, its fields, its snapshot
-                    patch(self.image, Persist((Change(path, "", None),)))
-                    self.saved.pop(path, None)
+            drops = tuple([change for change in persist.changes if not change.field])
+            apply_record(self.image, self.saved, Persist(drops))
         if len(self.deltas) > DELTAS_MAX:
             self.base, self.deltas = dict(self.image), []
 
@@ -237,7 +239,6 @@ class Host:
         self.dirty = 0  # records that are not durable yet, and the bytes of those not in a sync
         self.dirty_bytes = 0
         self.tear = False  # crash in the middle of the next sync
-        self.wiped = False
         self._draws = Stream(world.seed, "crash", name)
 
     def add(self, place: Place) -> None:
@@ -257,17 +258,16 @@ class Host:
         self.up = True
         self.clock = self.started_at = world.now
         self.drifted_at_start = self.drifted()
-        if kind == "restart" and self.wiped and not any(p.image or p.saved for p in self.places):
-            kind = "wiped"
-        self.wiped = kind == "wiped"
         self.free_at = world.now
-        if kind == "restart":
-            world.count["client restarts" if self.kind == "client" else "restarts"] += 1
-        elif kind == "wiped":
+        for place in self.places if kind == "wiped" else ():
+            place.wipe()
+        kinds = [place.restart_kind() if kind == "restart" else kind for place in self.places]
+        if set(kinds) == {"wiped"}:
             world.count["wiped"] += 1
-        for place in self.places:
-            start = place.create(kind)
-            place.arrive(place.envelope(start))
+        elif kind == "restart":
+            world.count["client restarts" if self.kind == "client" else "restarts"] += 1
+        for place, its_kind in zip(self.places, kinds, strict=True):
+            place.arrive(place.envelope(place.create(its_kind)))
         if kind != "new":
             world.streams_of(self.name)
         return True
@@ -307,8 +307,7 @@ class Host:
                 self._check_journal(place)
             place.node = None
             if wiped:
-                place.image, place.base, place.saved, place.deltas = {}, {}, {}, []
-        self.wiped = self.wiped or wiped
+                place.wipe()
         world.streams_of(self.name)
         return True
 
@@ -407,7 +406,7 @@ class Host:
     def _end_turn(self) -> None:
         for place in self.places:
             node = place.node
-            if node is not None and (node._children or (place.turn_end and node.turn_end_due())):
+            if node is not None and node.needs_turn_end():
                 self._step((place, TURN_END, None, "", ""))
         self.cpu_ns += self.clock - self.world.now
         if self.clock > self.free_at:
@@ -571,7 +570,7 @@ class Host:
     def _saved(self, argument: tuple[Place, SaveSnapshot, int]) -> None:
         place, effect, epoch = argument
         node = place.node
-        if epoch == self.epoch and node is not None and node._at(effect.path) is not None:
+        if epoch == self.epoch and node is not None and node.descendant_at(effect.path) is not None:
             place.saved[effect.path] = effect.snapshot
             place.arrive(place.envelope(SnapshotSaved(effect.snapshot.index, effect.path)))
 

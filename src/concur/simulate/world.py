@@ -39,6 +39,8 @@ from concur.messages import encode
 from concur.node import SECOND, Config, seconds
 from concur.parts.membership import OPERATOR, Order
 from concur.properties import STANDARD, Broken, Property, Violation
+from concur.runtime.addresses import placement, recipients
+from concur.runtime.durable import loses_state
 from concur.simulate.costs import Costs
 from concur.simulate.event_queue import Agenda
 from concur.simulate.executions import Executions
@@ -151,8 +153,9 @@ class World:
                 regions = self.network.place_clients(len(names))
             else:
                 regions = self.network.place_replicas(len(names))
-            for i, (name, region) in enumerate(zip(names, regions, strict=True)):
-                home = ids[role.beside][i] if role.beside else name
+            for (name, _, home), region in zip(
+                placement(self.config, [role]), regions, strict=True
+            ):
                 host = self.hosts.get(home)
                 if host is None:
                     host = self.hosts[home] = Host(self, home, region, role.cost)
@@ -233,14 +236,8 @@ class World:
 
     def multicast(self, place: Place, effect: Multicast, size: int, at: int) -> None:
         """Put one message on the links to all its receivers at time `at`."""
-        group = effect.group
-        if isinstance(group, str):
-            ids = self.config.role(group)
-            group = tuple(f"{i}/{effect.path}" for i in ids) if effect.path else ids
-        me = f"{place.id}/{effect.path}" if effect.path else place.id
-        for to in group:
-            if to != me:
-                self.transmit(place, to, effect, size, at)
+        for to in recipients(self.config, place.id, effect):
+            self.transmit(place, to, effect, size, at)
 
     def transmit(self, place: Place, to: str, effect: Send | Multicast, size: int, at: int) -> None:
         """Put a message on the link to its receiver at time `at`."""
@@ -407,14 +404,14 @@ class World:
         `concur.faults.schedule` argues the bound.
         """
         tags = self.protocol.tags
-        if host not in self.config.universe or (tags.durable and not disk):
+        if host not in self.config.universe or not loses_state(tags, wiped=disk):
             return True
         return tags.recovers_wiped and len(self.lost | {host}) <= self.tolerance
 
     def crash(self, host: str, *, torn: bool = False, wiped: bool = False) -> bool:
         """Stop a host. Volatile state is lost, a suffix of what was not synced, all if `wiped`."""
         done = self.hosts[host].crash(torn=torn, wiped=wiped)
-        if done and (wiped or not self.protocol.tags.durable) and host in self.config.universe:
+        if done and loses_state(self.protocol.tags, wiped=wiped) and host in self.config.universe:
             self.lost.add(host)
         if done and any(p.role.place == "network" for p in self.hosts[host].places):
             self.count["switch crashes"] += 1

@@ -21,6 +21,7 @@ from concur.node import SECOND
 from concur.parts.membership import order_body
 from concur.parts.transfer import TakeSnapshot
 from concur.protocols import as_protocol
+from concur.runtime.durable import loses_state
 from concur.workloads import default_workload
 
 NEAR = 12
@@ -170,8 +171,7 @@ class Walk:
         if host in self.down or not cluster.is_up(host):
             return
         member = host in cluster.config.universe
-        loses = wiped or not self.tags.durable
-        if loses and member:
+        if loses_state(self.tags, wiped=wiped) and member:
             few = len(cluster.lost | {host}) <= self._tolerance
             if not self.tags.recovers_wiped or not few:
                 if not self.tags.durable:
@@ -185,7 +185,7 @@ class Walk:
     def _take_snapshot(self) -> None:
         """As the process of a replica does when somebody asks it to."""
         seat = self.cluster.seats[self._snapshots.choice(self.cluster.config.universe)]
-        if seat.node is not None and TakeSnapshot in seat.node._messages:
+        if seat.node is not None and seat.node.has_handler(TakeSnapshot):
             self.cluster.step(seat, Deliver(seat.id, TakeSnapshot()))
 
     def _restart(self) -> None:

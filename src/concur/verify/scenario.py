@@ -20,6 +20,7 @@ from concur.node import Config
 from concur.parts.membership import OPERATOR, Order
 from concur.properties import STANDARD, Property
 from concur.protocols import as_protocol
+from concur.runtime.addresses import placement
 from concur.verify.bounds import BETWEEN_SERVERS, BOUND_MAX, TICK, bounds_of, timers_of
 from concur.verify.engine.behaviour import Behaviour
 from concur.verify.engine.packing import UNBOUNDED
@@ -223,10 +224,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 def _hosts(config: Config, roles: tuple[Role, ...]) -> list[tuple[tuple[str, Role], ...]]:
     """The nodes of each host, servers first."""
     found: dict[str, list[tuple[str, Role]]] = {}
-    for role in sorted(roles, key=lambda role: role.place == "client"):
-        for at, id in enumerate(config.role(role.name)):
-            host = config.role(role.beside)[at] if role.beside else id
-            found.setdefault(host, []).append((id, role))
+    for id, role, host in placement(config, sorted(roles, key=lambda role: role.place == "client")):
+        found.setdefault(host, []).append((id, role))
     return [tuple(seats) for seats in found.values()]
 
 

@@ -133,7 +133,7 @@ class _Sizes:
         if self._count % 97:
             return
         late = world.now > self.half_ns
-        for node in (place.node, *(child for _, child in place.node._below())):
+        for node in place.node.with_descendants():
             for field in node.fields_:
                 value = getattr(node, field)
                 if isinstance(value, Map | Set | Log | tuple) and field != "machine_state":

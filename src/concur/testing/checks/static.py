@@ -171,7 +171,7 @@ def roles_are_well_formed(subject: Subject) -> None:
         subject.fail("no role stands at a replica's place", "the first such role are the members")
     _operators_fit(subject, roles)
     clients = [role for role in roles if role.place == "client"]
-    if protocol.tags.log and not any(Invoke in role.node._events for role in clients):
+    if protocol.tags.log and not any(role.node.has_handler(Invoke) for role in clients):
         subject.fail(
             "nobody handles Invoke, so no client can ask for anything",
             'Role("client", Client, "c", "clients", place="client", cost="client"), with '
@@ -189,7 +189,7 @@ def _operators_fit(subject: Subject, roles: tuple[Role, ...]) -> None:
             "return concur.parts.membership.OPERATOR among the roles, and say membership=True",
         )
     members = next((role for role in roles if role.place == "replica"), None)
-    if changes and members is not None and ChangeMembers not in members.node._messages:
+    if changes and members is not None and not members.node.has_handler(ChangeMembers):
         subject.fail(
             f"tags.membership is True, but {members.node.__name__} does not handle ChangeMembers",
             "@on(ChangeMembers), answered by Done or Refused (concur.parts.membership)",

@@ -85,7 +85,7 @@ class Laboratory:
     # --- what a node holds (2, 3) --------------------------------------------------------------
 
     def _values(self, node: Node[Any], where: str) -> None:
-        for one in (node, *(child for _, child in node._below())):
+        for one in node.with_descendants():
             for field in one.fields_:
                 if field in ("machine_state", "sessions"):
                     continue  # the machine's and the core's, which have checks of their own
@@ -186,7 +186,7 @@ class Laboratory:
         for key, value in node.persisted().items():
             saved = image.get(key, _MISSING)
             if saved is _MISSING:
-                below = node._at(key[0])
+                below = node.descendant_at(key[0])
                 assert below is not None
                 saved = below.defaults_[key[1]]
             if saved is not value and (saved != value or type(saved) is not type(value)):
@@ -220,8 +220,8 @@ class Laboratory:
         message = getattr(event, "message", None)
         if isinstance(message, Message):
             node = seat.node
-            at = node._at(event.path) if node is not None else None  # type: ignore[union-attr]
-            if at is not None and type(message) not in at._messages:
+            at = node.descendant_at(event.path) if node is not None else None  # type: ignore[union-attr]
+            if at is not None and not at.has_handler(type(message)):
                 self.found(
                     "every_message_is_handled",
                     f"{where}: {type(at).__name__} does not handle {type(message).__name__}",

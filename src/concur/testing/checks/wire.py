@@ -190,7 +190,7 @@ class _Strangers:
 
     def _say(self, node: Node[Any], seat: Seat, event: Deliver | Timer, number: int) -> None:
         what = type(event.message) if isinstance(event, Deliver) else None
-        unknown = what is not None and what not in node._messages
+        unknown = what is not None and not node.has_handler(what)
         before = node.snapshot() if unknown else None
         try:
             with _Patience(STEP_LINES_MAX):
@@ -210,7 +210,7 @@ class _Strangers:
     def _fail(self, node: Node[Any], event: Deliver | Timer, number: int, how: str) -> None:
         said = event.message if isinstance(event, Deliver) else event
         after = f", after {number} other messages of strangers" if number else ""
-        if isinstance(event, Deliver) and type(event.message) not in node._messages:
+        if isinstance(event, Deliver) and not node.has_handler(type(event.message)):
             fix = "do not override the core's methods of Node"
         else:
             fix = (

@@ -120,7 +120,7 @@ class Stepped(Cluster):
                 raise
             self.failed = str(wrong)  # a property of the node, once its step is done
         node = seat.node
-        if node is None or not node.wants_turn_end or not node.turn_end_due():
+        if node is None or not node.needs_turn_end():
             return
         if self.turns:
             seat.turn_open = True
@@ -267,14 +267,8 @@ class Stepped(Cluster):
 
     def _restart(self, host: Host, after: HostState) -> None:
         """As `Cluster.restart`, but each node begins as the model says."""
-        for (id, role), state in zip(host.seats, after.seats, strict=True):
-            seat = self.seats[id]
-            if state.began != "restart":
-                seat.image, seat.saved = {}, {}
-            seat.incarnation = after.incarnation
-            durable = dict(seat.image) | {(path, ""): s for path, s in seat.saved.items() if path}
-            seat.node = role.node(id, self.protocol, self.config, self.machine, durable=durable)
-            seat.node.bind(seat)
+        for id, _ in host.seats:
+            self.seats[id].create(after.incarnation)
         for (id, _), state in zip(host.seats, after.seats, strict=True):
             seat = self.seats[id]
             self.step(seat, Start(state.began, after.incarnation, seat.saved.get("")))

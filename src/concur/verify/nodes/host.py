@@ -38,6 +38,7 @@ from concur.base import Circumstances, Protocol, Role
 from concur.effects import Deliver, Observe, Snapshot, Start, Timer, TimerName
 from concur.node import SECOND, Config, Node
 from concur.parts.membership import OPERATOR
+from concur.runtime.durable import loses_state, start_kind
 from concur.values import Map
 from concur.verify.engine.behaviour import Behaviour, Step
 from concur.verify.nodes.clocks import Clocks
@@ -246,14 +247,16 @@ class Host(Behaviour):
             script = [choice for choice, _ in chosen]
             script[-1] += 1
 
+    def _restart_kind(self, seat: SeatState) -> str:
+        durable = self.cast.protocol.tags.durable
+        return start_kind(
+            seat.began, durable=durable, has_records=bool(seat.image), has_snapshot=bool(seat.saved)
+        )
+
     def _begin(self, state: HostState) -> Iterator[Step]:
         """It comes up, with what is on its disks."""
-        kind, durable = state.down, self.cast.protocol.tags.durable
-        kinds = []
-        for seat in state.seats:
-            # As a driver does: where nothing was written since, it begins as it did then.
-            afresh = kind == "restart" and durable and not seat.image
-            kinds.append(seat.began if afresh else kind)
+        kind = state.down
+        kinds = [self._restart_kind(seat) if kind == "restart" else kind for seat in state.seats]
         up = msgspec.structs.replace(state, down="", incarnation=state.incarnation + 1)
 
         def begin(stage: Stage) -> None:
@@ -315,12 +318,12 @@ class Host(Behaviour):
             for seat in state.seats
         )
         down = "wiped" if wiped else "restart"
-        if all(seat.began == "wiped" and not seat.image and not seat.saved for seat in seats):
-            down = "wiped"  # still missing: it cannot know that it ever was (19)
-        forgets = (
-            wiped or not self.cast.protocol.tags.durable
-        ) and self.name in self.cast.config.universe
-        said = (Fact(self.name, LOST),) if forgets else ()
+        if all(self._restart_kind(seat) == "wiped" for seat in seats):
+            down = "wiped"
+        forgets = loses_state(self.cast.protocol.tags, wiped=wiped)
+        said = (
+            (Fact(self.name, LOST),) if forgets and self.name in self.cast.config.universe else ()
+        )
         after = HostState(
             seats,
             incarnation=state.incarnation,

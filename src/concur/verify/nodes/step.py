@@ -23,11 +23,12 @@ from concur.effects import (
     SetTimer,
     SnapshotSaved,
     TurnEnd,
-    patch,
 )
 from concur.errors import BadInput
 from concur.messages import Message
 from concur.node import Node
+from concur.runtime.addresses import address, recipients
+from concur.runtime.durable import apply_record, restored
 from concur.values import Map
 from concur.verify.engine.behaviour import Step
 from concur.verify.nodes.clocks import AT, JUMP, SAYS, TICK_NS, Clocks
@@ -117,7 +118,7 @@ class Stage:
         """One event at one node, and the end of its turn unless that is an event of its own."""
         seated = self.seats[at]
         seated.step(event)
-        if self.failed or not seated.node.wants_turn_end or not seated.node.turn_end_due():
+        if self.failed or not seated.node.needs_turn_end():
             return
         if self.host.cast.rules.turns:
             seated.turn = True
@@ -249,12 +250,8 @@ class Seated:
         return self._node
 
     def create(self, kind: str) -> None:
-        if kind != "restart":
-            self.saved = {}
-            self.image = {}
         self.began = kind
-        image = dict(self.before.image.items()) if self.image is None else {}
-        durable = image | {(path, ""): saved for path, saved in self.saved.items() if path}
+        durable = restored(dict(self.before.image.items()), self.saved)
         self._node = self.stage.host.new_node(self.at, durable)
         self._node.bind(self)
 
@@ -285,7 +282,7 @@ class Seated:
         if self._node is not None:
             for name in self._node.broken_invariants():
                 self.stage.facts.append(Wrong(name, f"broken at {self.id}"))
-            for node in (self._node, *(below for _, below in self._node._below())):
+            for node in self._node.with_descendants():
                 body = repeated(node.machine_state)
                 if body:
                     why = f"{node.id} executed {node.machine.decode(body)} once more"
@@ -325,12 +322,14 @@ class Seated:
     def _carry_out(self, effect: Effect) -> None:
         stage = self.stage
         if isinstance(effect, Send):
-            source = _address(self.id, effect.path)
-            stage.post(source, effect.to, effect.message, self.stream)
+            stage.post(address(self.id, effect.path), effect.to, effect.message, self.stream)
         elif isinstance(effect, Multicast):
-            self._multicast(effect)
+            for to in recipients(stage.host.cast.config, self.id, effect):
+                stage.post(address(self.id, effect.path), to, effect.message, self.stream)
         elif isinstance(effect, Persist):
-            self._persist(effect)
+            if self.image is None:
+                self.image = dict(self.before.image.items())
+            apply_record(self.image, self.saved, effect)
         elif isinstance(effect, SetTimer):
             self._set_timer(effect)
         elif isinstance(effect, CancelTimer):
@@ -339,25 +338,6 @@ class Seated:
             self.saving.append((effect.path, effect.snapshot))
         else:
             stage.say(self.id, effect)
-
-    def _multicast(self, effect: Multicast) -> None:
-        group, path = effect.group, effect.path
-        if isinstance(group, str):
-            ids = self.stage.host.cast.config.role(group)
-            group = tuple(_address(id, path) for id in ids)
-        source = _address(self.id, path)
-        for to in group:
-            if to != source:
-                self.stage.post(source, to, effect.message, self.stream)
-
-    def _persist(self, effect: Persist) -> None:
-        if self.image is None:
-            self.image = dict(self.before.image.items())
-        patch(self.image, effect)
-        for change in effect.changes:
-            if not change.field:  # a child was dropped, with its snapshots
-                below = f"{change.path}/"
-                self.saved = {p: s for p, s in self.saved.items() if not f"{p}/".startswith(below)}
 
     def _set_timer(self, effect: SetTimer) -> None:
         rules = self.stage.host.cast.rules
@@ -431,7 +411,3 @@ def _codes(values: tuple[Any, ...]) -> list[CodeType]:
         if isinstance(code, CodeType):
             found += [code, *_codes(code.co_consts)]
     return found
-
-
-def _address(id: str, path: str) -> str:
-    return f"{id}/{path}" if path else id

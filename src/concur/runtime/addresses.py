@@ -1,0 +1,30 @@
+"""Where nodes run and who receives their messages (docs/contract.md, rules 15 to 17)."""
+
+from collections.abc import Iterable, Iterator
+
+from concur.base import Role
+from concur.effects import Multicast
+from concur.node import Config
+
+
+def address(id: str, path: str) -> str:
+    """Return the address of the node at `path` below the root node `id`."""
+    return f"{id}/{path}" if path else id
+
+
+def recipients(config: Config, sender: str, multicast: Multicast) -> list[str]:
+    """Return the addresses that a multicast from the root node `sender` reaches.
+
+    A role name stands for that role's nodes at the sender's own path. The sender is left out.
+    """
+    group, path = multicast.group, multicast.path
+    named = [address(id, path) for id in config.role(group)] if isinstance(group, str) else group
+    source = address(sender, path)
+    return [to for to in named if to != source]
+
+
+def placement(config: Config, roles: Iterable[Role]) -> Iterator[tuple[str, Role, str]]:
+    """Yield (id, role, host) for every node. A host is named after its first node."""
+    for role in roles:
+        for index, id in enumerate(config.role(role.name)):
+            yield id, role, config.role(role.beside)[index] if role.beside else id

@@ -1,0 +1,43 @@
+"""What survives a crash, and how a node starts again (docs/contract.md, rules 4, 16, 19 and 20)."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from concur.effects import Persist, Snapshot, patch
+
+if TYPE_CHECKING:
+    from concur.base import Tags
+
+Fields = dict[tuple[str, str], Any]
+"""The durable fields of a node and its descendants, by (path, field name)."""
+
+
+def start_kind(began: str, *, durable: bool, has_records: bool, has_snapshot: bool) -> str:
+    """Return the `Start.kind` of a node that comes back after a crash.
+
+    `began` is how its current disk began: "new", or "wiped" if it replaced a lost one. A node that
+    has persisted nothing since then cannot tell that it has run, so it starts the same way again.
+    A protocol that is not `durable` never persists anything, so it must not be told "new" twice.
+    """
+    if has_records:
+        return "restart"
+    return began if durable or (began == "wiped" and not has_snapshot) else "restart"
+
+
+def loses_state(tags: "Tags", *, wiped: bool) -> bool:
+    """Return whether a replica forgets its votes in a crash; `wiped` if it also loses its disk."""
+    return wiped or not tags.durable
+
+
+def apply_record(fields: Fields, snapshots: dict[str, Snapshot], record: Persist) -> None:
+    """Apply one journal record in place. Dropping a child deletes its descendants' state too."""
+    patch(fields, record)
+    for change in record.changes:
+        if not change.field:
+            for path in [p for p in snapshots if f"{p}/".startswith(f"{change.path}/")]:
+                del snapshots[path]
+
+
+def restored(fields: Mapping[tuple[str, str], Any], snapshots: Mapping[str, Snapshot]) -> Fields:
+    """Return the `durable` argument of `Node`. The root's own snapshot arrives with `Start`."""
+    return {**fields, **{(path, ""): snapshot for path, snapshot in snapshots.items() if path}}
