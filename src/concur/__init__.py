@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from concur.score.compare import compare
     from concur.score.results import Comparison
     from concur.simulate.simulation import Simulation
+    from concur.status import ReplicaStatus
     from concur.values import Map, Set
 
 compiled.prefer()
@@ -58,6 +59,7 @@ _HOME = {
     "Paxos": "concur.protocols.paxos",
     "Protocol": "concur.base",
     "Raft": "concur.protocols.raft",
+    "ReplicaStatus": "concur.status",
     "Role": "concur.base",
     "Set": "concur.values",
     "Simulation": "concur.simulate.simulation",
@@ -96,6 +98,7 @@ __all__ = [
     "Paxos",
     "Protocol",
     "Raft",
+    "ReplicaStatus",
     "Role",
     "Set",
     "Simulation",

@@ -16,17 +16,21 @@ import sys
 import typing
 from collections.abc import Callable, Iterable, Mapping
 from types import UnionType
-from typing import TYPE_CHECKING, Any, ClassVar, Self, Union, dataclass_transform
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self, Union, dataclass_transform
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from concur.errors import BadInput
+from concur.properties import STANDARD, LeaderUniqueness, Property
 
 if TYPE_CHECKING:
     from concur.messages import Message
     from concur.node import Config, Node
 
 _UNSET: Any = object()
+
+ORDERINGS = ("total", "partial", "none", "single")
 
 
 class Parameter(msgspec.Struct, frozen=True):
@@ -117,6 +121,30 @@ class Tags(msgspec.Struct, frozen=True):
     its faults; nothing else takes it for a protocol, and no cluster runs it."""
     memoise: bool = True
     """Steps are functions of interned values (False for nodes that learn floats)."""
+    consistency: str = "linearizable"
+    """The consistency model that clients get, as `concur check --consistency` names it."""
+    ordering: Literal["total", "partial", "none", "single"] = "total"
+    """How replicas order commands: all in one log, only those that conflict, not at all, or by
+    deciding a single value."""
+
+    def __post_init__(self) -> None:
+        if self.ordering not in ORDERINGS:
+            raise BadInput(f"ordering: {self.ordering!r}, expected one of {', '.join(ORDERINGS)}")
+        # `reads` and `log` are the older spellings of `consistency` and `ordering`.
+        if self.consistency == "linearizable" and self.reads in (
+            "sequential",
+            "causal",
+            "eventual",
+        ):
+            force_setattr(self, "consistency", self.reads)
+        if self.ordering == "total" and not self.log:
+            force_setattr(self, "ordering", "none" if self.consistency == "eventual" else "single")
+        force_setattr(self, "log", self.ordering == "total")
+
+    @property
+    def runs_machine(self) -> bool:
+        """Whether the protocol serves a stream of commands, rather than deciding one value."""
+        return self.log or self.ordering in ("partial", "none")
 
 
 class Role(msgspec.Struct, frozen=True):
@@ -206,6 +234,14 @@ class Protocol(_Described):
     def problems(self, replicas: int) -> Iterable[str]:
         """What is wrong with these parameters for this number of replicas, beyond each alone."""
         return ()
+
+    def properties(self) -> tuple[Property, ...]:
+        """Return the global properties that the simulator and the checkers hold this protocol to.
+
+        By default: at most one leader per ballot, and, if `tags.ordering` is "total" or "single",
+        agreement on each slot. To add your own, return `(*super().properties(), Mine())`.
+        """
+        return STANDARD if self.tags.ordering in ("total", "single") else (LeaderUniqueness(),)
 
     def crash_tolerance(self, replicas: int) -> int:
         """How many replicas may be down, or without their disk, while the others go on.
@@ -412,3 +448,8 @@ def _name(kind: Any) -> str:
     if kind is type(None):
         return "None"
     return words.get(kind, getattr(kind, "__name__", str(kind)))
+
+
+def checked_properties(protocol: Protocol, given: tuple[Property, ...]) -> tuple[Property, ...]:
+    """Resolve a driver's `properties` argument: its default, `STANDARD`, means the protocol's."""
+    return protocol.properties() if given is STANDARD else given

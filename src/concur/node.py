@@ -65,6 +65,7 @@ from concur.effects import (
 from concur.logs import Leadership, Log
 from concur.messages import Command, Message, check_value
 from concur.sessions import Sessions
+from concur.status import ReplicaStatus
 from concur.values import Map
 
 if TYPE_CHECKING:
@@ -648,6 +649,31 @@ class Node(Slotted, Generic[P]):
     @property
     def wants_turn_end(self) -> bool:
         return TurnEnd in self._events or any(c.wants_turn_end for c in self._children.values())
+
+    def replica_status(self) -> ReplicaStatus:
+        """Return what drivers and operators need to know about this replica.
+
+        The default reads the names that `concur.parts` uses: `leader`, `configuration`,
+        `recovering` (or `status == "recovering"`), `incoming`, `saved`, `queue` and `reads`.
+        Override it if your replica calls them something else.
+        """
+        node: Any = self
+        configuration = getattr(node, "configuration", None) if self.began else None
+        members = getattr(configuration, "members", self.config.members)
+        leader = getattr(node, "leader", None)
+        saved = getattr(node, "saved", None)
+        queue, reads = getattr(node, "queue", None), getattr(node, "reads", None)
+        return ReplicaStatus(
+            members=tuple(members),
+            leader=leader,
+            leads=leader == self.id if leader is not None else len(members) == 1,
+            recovering=bool(getattr(node, "recovering", False))
+            or getattr(node, "status", "") == "recovering",
+            catching_up=getattr(node, "incoming", None) is not None,
+            snapshot_index=saved.index if isinstance(saved, Snapshot) else 0,
+            queued_commands=len(queue) if isinstance(queue, tuple) else None,
+            queued_reads=len(reads) if isinstance(reads, tuple) else None,
+        )
 
     def leadership(self) -> Leadership | None:
         """For protocols whose leaders begin with a log that has all that is committed: what this

@@ -12,6 +12,7 @@ import msgspec
 from concur.effects import Decide, Observe
 from concur.errors import ConcurError
 from concur.messages import Command
+from concur.status import LEADER
 from concur.values import Map
 
 WINDOW_MAX = 100_000
@@ -86,7 +87,7 @@ class LeaderUniqueness(Property):
         return Map()
 
     def after(self, state: Any, node: str, effect: Decide | Observe) -> Any:
-        if type(effect) is not Observe or effect.name != "leader":
+        if type(effect) is not Observe or effect.name != LEADER:
             return state
         (ballot,) = effect.values
         known = state.get(ballot)

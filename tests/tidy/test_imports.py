@@ -28,7 +28,7 @@ PURE = {
 BUILDING_BLOCKS = (
     "concur.base", "concur.clocks", "concur._internal.gc_pause", "concur.effects", "concur.errors",
     "concur.logs", "concur.messages", "concur.node", "concur.parts", "concur.quorums",
-    "concur.sessions", "concur.values",
+    "concur.properties", "concur.sessions", "concur.status", "concur.values",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base"}
 CATALOGUE = {
@@ -50,7 +50,7 @@ VALUES = (
     "concur.clocks", "concur.effects", "concur.errors", "concur.logs", "concur.messages",
     "concur.quorums", "concur.values",
 )  # fmt: skip
-CORE = (*VALUES, "concur.base", "concur.node", "concur.parts", "concur.sessions")
+CORE = (*VALUES, "concur.base", "concur.node", "concur.parts", "concur.runtime", "concur.sessions")
 ABOVE_THE_CORE = tuple(
     f"concur.{driver}"
     for driver in (

@@ -56,17 +56,25 @@ def card(protocol: "Protocol") -> str:
     return f'<div class="concur-card"><style>{STYLE}</style>\n' + "\n".join(parts) + "\n</div>"
 
 
+ORDERINGS = {
+    "total": "runs a log",
+    "partial": "orders conflicting commands",
+    "none": "does not order commands",
+    "single": "decides single values",
+}
+
+
 def traits(tags: "Tags") -> list[str]:
     """Tags in words."""
     said = [
         "an exhibit, known to be wrong: not to be deployed" if tags.exhibit else "",
-        "runs a log" if tags.log else "decides single values",
+        ORDERINGS[tags.ordering],
         "has a leader" if tags.leader else "",
         "survives crashes of a minority" if tags.crash_tolerant else "stops with one crash",
         "durable" if tags.durable else "keeps nothing on disk",
         "takes back wiped replicas" if tags.recovers_wiped else "",
         "changes its membership" if tags.membership else "",
-        f"{tags.reads} reads",
+        f"consistency: {tags.consistency}",
         f"needs {', '.join(tags.needs)}" if tags.needs else "",
     ]
     return [text for text in said if text]

@@ -332,8 +332,11 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     if found.too_short:
         console.print(f"too few commands: seeds {_listed(found.too_short)}")
     if found.exit_status == 0 and found.runs:
-        console.print("No violation: every history is linearizable, every property held, and every "
-                      "command was answered after healing.", style="green")  # fmt: skip
+        console.print(
+            f"No violation: every history is {case.protocol.tags.consistency}, every property "
+            "held, and every command was answered after healing.",
+            style="green",
+        )
     if trace is not None:
         err().print(f"wrote {trace}")
 

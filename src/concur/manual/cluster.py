@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Any
 
 from concur._internal.rng import Stream
-from concur.base import Protocol, Role
+from concur.base import Protocol, Role, checked_properties
 from concur.effects import (
     CancelTimer,
     Complete,
@@ -49,6 +49,7 @@ from concur.properties import STANDARD, Broken, Property
 from concur.protocols import as_protocol
 from concur.runtime.addresses import address, placement, recipients
 from concur.runtime.durable import apply_record, loses_state, restored, start_kind
+from concur.status import RECOVERED
 
 Key = tuple[str, TimerName]
 """A timer: the path of the node below the root that set it, and its name."""
@@ -179,8 +180,8 @@ class Cluster:
         self.watchers = watchers
         self.on_effect: Callable[[Seat, Effect], None] | None = None
         self.on_complete: Callable[[str, int, Outcome], None] | None = None
-        self._properties = properties
-        self._folds = [p.initial() for p in properties]
+        self._properties = checked_properties(protocol, properties)
+        self._folds = [p.initial() for p in self._properties]
         self._local: list[tuple[Seat, Event]] = []
         self._busy = False
         roles = self.protocol.roles()
@@ -431,7 +432,7 @@ class Cluster:
             self.decided.append((seat.id, effect))
         elif type(effect) is Observe:
             self.count[effect.name] += 1
-            if effect.name == "recovered":
+            if effect.name == RECOVERED:
                 self.lost.discard(seat.host)
         for i, known in enumerate(self._properties):
             if type(effect) not in known.watches:

@@ -19,11 +19,14 @@ PIPELINE_BYTES_MAX are in flight.
 from abc import abstractmethod
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from concur.effects import Timer, TurnEnd
 from concur.messages import Command
 from concur.node import Node, invariant, on, seconds
 from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
 from concur.parts.parameters import BatchedProtocol
+from concur.status import ReplicaStatus
 
 B = TypeVar("B", bound=BatchedProtocol)
 
@@ -75,6 +78,9 @@ class Batching(Node[B]):
     def is_waiting(self, command: Command) -> bool:
         """Return whether `command` is queued or in flight."""
         return any(c == command for _, c in self.queue) or self.is_under_way(command)
+
+    def replica_status(self) -> ReplicaStatus:
+        return replace(super().replica_status(), leads=self.leads())
 
     @on(Request)
     def admit(self, source: str, m: Request) -> None:

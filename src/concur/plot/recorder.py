@@ -31,7 +31,6 @@ from concur.errors import BadInput
 from concur.faults.catalogue import hosts_of
 from concur.faults.timeline import FaultSpan, describe_fault
 from concur.manual.render import Renderer
-from concur.parts.batching import Batching
 from concur.simulate.trace import Recorder
 
 if TYPE_CHECKING:
@@ -239,7 +238,7 @@ class DiagramRecorder(Recorder):
         number, at = world.steps, place.host.clock
         self._advance_to(number, at)
         lead = self._leading.get(place.id)
-        if lead and isinstance(place.node, Batching) and not place.node.leads():
+        if lead and place.node is not None and place.node.replica_status().follows:
             self._end_leadership(place.id, at)
         for effect in effects:
             if type(effect) is Send or type(effect) is Multicast:

@@ -66,7 +66,7 @@ def chosen(
         protocols = [protocols]
     found = [candidate(one) for one in protocols]
     named = [one.protocol for one in found]
-    skipped = {protocol.label: NO_LOG for protocol in named if not protocol.tags.log}
+    skipped = {protocol.label: NO_LOG for protocol in named if not protocol.tags.runs_machine}
     if tuple(map(type, named)) == everything:
         skipped |= {kind.name: EXHIBIT for kind in concur.protocols.exhibits()}
         for protocol in named:

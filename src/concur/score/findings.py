@@ -91,7 +91,7 @@ def _violations(found: Comparison) -> list[str]:
     undecided = [row for row in found.rows if row.valid == "unknown"]
     if undecided:
         lines.append(
-            f"Not decided in time: whether the history of {names(undecided)} is linearizable. "
+            f"Not decided in time: whether the history of {names(undecided)} is consistent. "
             "Raise --check-s-max."
         )
     return lines
@@ -99,12 +99,15 @@ def _violations(found: Comparison) -> list[str]:
 
 def _verdict(found: Comparison) -> list[str]:
     right = [row for row in found.rows if row.valid is True]
-    if not right:
-        return []
-    operations = sum(run.operations for row in right for run in row.runs)
-    runs = counted(sum(len(row.runs) for row in right), "run")
-    which = "Every history" if len(right) == len(found.rows) else f"The history of {names(right)}"
-    return [f"{which} is linearizable ({counted(operations, 'operation')} in {runs})."]
+    lines = []
+    for model in dict.fromkeys(row.consistency for row in right):
+        rows = [row for row in right if row.consistency == model]
+        operations = counted(sum(run.operations for row in rows for run in row.runs), "operation")
+        runs = counted(sum(len(row.runs) for row in rows), "run")
+        which = "Every history" if len(rows) == len(found.rows) else f"The history of {names(rows)}"
+        what = "is linearizable" if model == "linearizable" else f"has only {model} consistency"
+        lines.append(f"{which} {what} ({operations} in {runs}).")
+    return lines
 
 
 # --- load -----------------------------------------------------------------------------------------

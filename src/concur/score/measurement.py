@@ -42,7 +42,7 @@ class Measurement(Simulation):
         """
         world = self.world_
         nodes = (world.places[id].node for id in world.config.universe)
-        named = Counter(getattr(node, "leader", "") for node in nodes)
+        named = Counter(node.replica_status().leader or "" for node in nodes if node is not None)
         known = [id for id, _ in named.most_common() if id in world.config.universe]
         if known and world.leader:
             world.leader = world.places[known[0]].host.name  # for faults that hit "the leader"

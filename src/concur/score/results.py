@@ -55,6 +55,8 @@ class Row(msgspec.Struct, frozen=True):
     replica_regions: tuple[str, ...] = ()
     """The region of each replica."""
     sweep: Sweep | None = None
+    guarantee: str = "linearizable"
+    """The consistency model that the protocol declares; `consistency` is the verdict on it."""
     fatal_regions: tuple[str, ...] = ()
     """The regions that failed with more replicas than the protocol tolerates."""
 
@@ -103,6 +105,7 @@ class Row(msgspec.Struct, frozen=True):
             "leader_regions_at_end": [run.leader_region_at_end for run in self.runs],
             "replicas": len(self.replica_regions),
             "replica_regions": list(self.replica_regions),
+            "guarantee": self.guarantee,
             "consistency": self.consistency,
             "valid": self.valid,
             "reason": self.reason,
@@ -296,6 +299,7 @@ def row_of(
         baseline=baseline,
         valid=False if broken else "unknown" if undecided else True,
         consistency=_consistency(checked),
+        guarantee=protocol.tags.consistency,
         reason=f"seed {failed.seed}{where}: {failed.reason}" if failed else "",
         figures=figures,
         spread=spread,

@@ -60,6 +60,7 @@ from concur.serve.ops.profiler import framed
 from concur.serve.ops.watchdog import Lookout
 from concur.serve.system.uptime import uptime_ns
 from concur.serve.thrifty import Thrift
+from concur.status import LEADER, OVERLOADED
 
 log = logging.getLogger("concur.serve.host")
 
@@ -210,7 +211,7 @@ class Host:
         image = restored(durable or {}, saved or {})
         node = role.node(id, protocol, config, machine, durable=image)
         place = self.places[id] = Place(self, node, role, self._seed)
-        if hasattr(node, "leader") and role.place == "replica":
+        if role.place == "replica" and node.replica_status().leader is not None:
             self._replicas.append(place)
             if self._thrifty_s:
                 place.thrift = Thrift(
@@ -297,8 +298,9 @@ class Host:
         if self._dirty:
             self.lookout.synced(took_ns)
         for place in self._replicas:
-            if place.node.leader != place.leader:  # type: ignore[attr-defined]
-                self._follows(place, place.node.leader)  # type: ignore[attr-defined]
+            leader = place.node.replica_status().leader or ""
+            if leader != place.leader:
+                self._follows(place, leader)
         if self._inbox:
             self._wake()
 
@@ -405,10 +407,10 @@ class Host:
 
     def _note(self, place: Place, effect: Observe) -> None:
         self.counters[effect.name] += 1
-        if effect.name not in ("accepted", "voted", "overloaded"):
+        if effect.name not in ("accepted", "voted", OVERLOADED):
             words = " ".join(map(str, effect.values))
             log.info("%s: %s%s", place.id, effect.name, f" {words}" if words else "")
-        if effect.name == "leader":
+        if effect.name == LEADER:
             self.leader = effect.values
         if self._observe is not None:
             self._observe(place.id, effect)

@@ -18,7 +18,7 @@ without IDs announce nothing and are admitted. The check is per group, because g
 import logging
 import re
 import secrets
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -48,11 +48,6 @@ _SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
 
 class WrongCluster(Mismatch):
     """A majority of the members belongs to another cluster than this node's storage."""
-
-
-def is_recovering(replica: Any) -> bool:
-    """Return whether a replica has lost its state and may not vote yet."""
-    return getattr(replica, "recovering", False) or getattr(replica, "status", "") == "recovering"
 
 
 def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
@@ -123,7 +118,7 @@ class Peers:
         place = server.host.places.get(self._node)
         if place is None or not place.node.began:
             return Announcement(self.record, server.everyone.members, server.store.kind == "wiped")
-        return Announcement(self.record, server.members, is_recovering(place.node))
+        return Announcement(self.record, server.members, place.node.replica_status().recovering)
 
     def _announce(self) -> None:
         transport, own = self.server.transport, self._announcement()
@@ -191,7 +186,7 @@ class Peers:
         place = self.server.host.places.get(self._node)
         if place is None or not place.node.began or not self.server.protocol.tags.recovers_wiped:
             return True
-        return is_recovering(place.node)
+        return place.node.replica_status().recovering
 
     def _adopt(self, id: str, founded: bool) -> None:
         if self._store(replace(self.record, id=id, founded=founded)):
@@ -252,10 +247,9 @@ class Peers:
 
     def _draw(self) -> None:
         server, founded = self.server, self.record.origin == "new"
-        replica = server.host.places[self._node].node
         if server.protocol.tags.log and server.handles(Request):
             now_s = server.host.loop.time()
-            if getattr(replica, "leader", self._node) == self._node and now_s >= self._propose_at_s:
+            if server.replica_status().leader in (None, self._node) and now_s >= self._propose_at_s:
                 self._propose_at_s = now_s + PROPOSE_AGAIN_S
                 name = f"cluster/{secrets.token_hex(16)}/{'founded' if founded else 'upgraded'}"
                 server.host.receive(server.client, self._node, "", Request(opening(name, 1)))

@@ -33,6 +33,7 @@ from concur.serve.redis.server import LOOK_S, RedisServer
 from concur.serve.storage.identity import ADVICE
 from concur.serve.storage.store import SET_ASIDE, Damaged, Identity, Missing, Store
 from concur.serve.system.fd_limits import files_max, gateway_share, peers_share
+from concur.status import ReplicaStatus
 
 log = logging.getLogger("concur.serve")
 
@@ -234,6 +235,8 @@ class Server:
             )  # fmt: skip
         if not self.protocol.tags.durable:
             log.warning("%s", only_in_memory(self.protocol))
+        if (consistency := self.protocol.tags.consistency) != "linearizable":
+            log.warning("%s is not linearizable: it declares %s", self.protocol.label, consistency)
         log.info(
             "%s of cluster %s: %s, %s, incarnation %d, peers at %s",
             config.node, identity_of(config).cluster, self.protocol, store.kind, store.incarnation,
@@ -269,7 +272,7 @@ class Server:
             info=lambda: {
                 "node": config.node,
                 "protocol": self.protocol.label,
-                "leader": getattr(replica, "leader", ""),
+                "leader": replica.replica_status().leader or "",
             },
             clock_ms=lambda: time.time_ns() // 1_000_000,
             password=password or None,
@@ -288,9 +291,9 @@ class Server:
 
     def _due(self, replica: Node[Any], now_ms: int) -> bool:
         """Whether the keys that expire next do so now; one node of all should say so."""
-        if not self.protocol.tags.log:
+        if not self.protocol.tags.runs_machine:
             return False  # a tick would be what is decided
-        leads = getattr(replica, "leader", replica.id) == replica.id
+        leads = replica.replica_status().leader in (None, replica.id)
         space: Keyspace = replica.machine_state
         ahead_s = (space.now_ms - now_ms) / 1000
         if leads and len(space.agenda) and ahead_s > CLOCK_AHEAD_S:
@@ -322,8 +325,7 @@ class Server:
 
     async def _hand_over(self) -> None:
         """Let another member lead, if this node does and one can be reached."""
-        replica = self.host.places[self.config.node].node
-        if getattr(replica, "leader", "") != replica.id or not self.handles(TransferLeadership):
+        if self.replica_status().leader != self.config.node or not self.handles(TransferLeadership):
             return
         heir = next((id for id in self.members if self._reaches(id)), "")
         if heir:
@@ -405,8 +407,11 @@ class Server:
     @property
     def members(self) -> tuple[str, ...]:
         """Who votes, as far as this node knows. Where that never changes, all do."""
-        node = self.host.places[self.config.node].node
-        return tuple(getattr(node, "configuration", self.everyone).members)
+        return self.replica_status().members
+
+    def replica_status(self) -> ReplicaStatus:
+        """Return the status of this node's replica."""
+        return self.host.places[self.config.node].node.replica_status()
 
     def handles(self, kind: type[Message]) -> bool:
         """Whether this node's replica knows what to do with such a message."""
@@ -436,6 +441,8 @@ class Server:
             "group": self.config.group,
             "node": self.config.node,
             "protocol": self.protocol.label,
+            "consistency": self.protocol.tags.consistency,
+            "ordering": self.protocol.tags.ordering,
             "parameters": self.protocol.get_params(deep=False),
             "machine": self.config.machine,
             "nodes": self.config.nodes,
@@ -443,7 +450,7 @@ class Server:
             "addresses": self.addresses,
             "began": place.node.began,
             "incarnation": place.node.incarnation,
-            "leader": getattr(place.node, "leader", ""),
+            "leader": self.replica_status().leader or "",
             "executed": place.node.executed,
             "journal_bytes": self.store.bytes_on_disk,
             "journal_segments": self.store.segments,

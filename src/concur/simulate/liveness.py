@@ -69,7 +69,7 @@ class Liveness:
             self._timed_out_early(client, sent_ns, time)
         elif isinstance(outcome, Ok):
             self._blame(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")
-        elif not isinstance(outcome, Definite) or self.world.protocol.tags.log:
+        elif not isinstance(outcome, Definite) or self.world.protocol.tags.runs_machine:
             # Where a single value is decided, a definite "another one won" is an answer.
             what = f"failed after {_s(time - sent_ns)}: {outcome.error}"
             self._blame(client, command, sent_ns, what)

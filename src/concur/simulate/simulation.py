@@ -11,15 +11,17 @@ from typing import TYPE_CHECKING, Any, Self
 
 from msgspec import structs
 
-from concur.base import REPLICAS_MAX, Protocol
+from concur.base import REPLICAS_MAX, Protocol, checked_properties
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import ConcurError, between, whole
 from concur.faults.schedule import Schedule, schedule, spares_for
-from concur.histories import History, Verdict, check
+from concur.histories import History, Verdict
+from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, MachineError, machine
 from concur.node import SECOND, seconds
 from concur.properties import STANDARD, Property, Violation
 from concur.protocols import as_protocol
+from concur.simulate.convergence import check_convergence
 from concur.simulate.costs import Costs
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
@@ -101,7 +103,7 @@ class Simulation:
         self.machine = machine
         self.seed = seed
         self.costs = costs
-        self.properties = properties
+        self.properties = checked_properties(self.protocol, properties)
         self.liveness_s = liveness_s
         self.check_s_max = check_s_max
         self.check_every = check_every
@@ -172,8 +174,14 @@ class Simulation:
         )
         self._measure(world, load)
         self.samples_.finish(world.now)
+        converged = None
+        if self.protocol.tags.consistency == "eventual" and self.record and not world.violations:
+            wait_ns = bound_ns or round(LIVENESS_S * SECOND)
+            converged = check_convergence(world, specification, self.history_, origin_ns, wait_ns)
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
         self.verdict_ = self._judge(specification, check)
+        if converged is not None and self.verdict_.valid is True:
+            self.verdict_ = structs.replace(converged, operations=self.verdict_.operations)
         self.coverage_ = load.coverage() | dict(world.count)
         self.metrics_ = self.samples_.metrics()
         if recorder is not None:
@@ -206,6 +214,7 @@ class Simulation:
                 world.violate(PROPERTY, *late)
 
     def _judge(self, specification: "Machine[Any, Any]", wanted: bool) -> Verdict:
+        consistency = self.protocol.tags.consistency
         if not (wanted and self.record):
             return Verdict(
                 valid="unknown",
@@ -214,8 +223,11 @@ class Simulation:
                 operations=len(self.history_),
                 steps=0,
                 seconds=0.0,
+                consistency=consistency,
             )
-        return check(self.history_, specification, budget_s=self.check_s_max)
+        return check_declared(
+            self.history_, specification, consistency, self.check_s_max, timed=True
+        )
 
     def score(self, name: str) -> float:
         """A figure of the run by name, as `score("latency_ms_p99")`. Raises BadInput."""
@@ -280,6 +292,7 @@ class Simulation:
     # --- building -----------------------------------------------------------------------------
 
     def _resolve(self) -> "tuple[Network, Machine[Any, Any]]":
+        needs_registers(self.protocol.tags.consistency)  # rejects an unknown model before the run
         where = network(self.network)
         found = machine(self.machine) if isinstance(self.machine, str) else self.machine
         return where, found

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import structs
 
 from concur._internal.gc_pause import resting
-from concur.base import Protocol
+from concur.base import Protocol, checked_properties
 from concur.effects import (
     Complete,
     Decide,
@@ -47,6 +47,7 @@ from concur.simulate.executions import Executions
 from concur.simulate.hosts import Host, Place
 from concur.simulate.links import Link
 from concur.simulate.networks import Network
+from concur.status import LEADER, OVERLOADED, RECOVERED
 
 if TYPE_CHECKING:
     from concur.simulate.trace import Recorder
@@ -108,6 +109,7 @@ class World:
         self.check_every = check_every
         self.raise_errors = False
         self.crashes = True  # whether any is to be expected, at which journals are replayed
+        properties = checked_properties(protocol, properties)
         self._watching: dict[type, list[tuple[int, Property]]] = {
             kind: [(i, p) for i, p in enumerate(properties) if kind in p.watches]
             for kind in (Decide, Observe)
@@ -535,11 +537,11 @@ class World:
             return
         if type(effect) is Observe:
             self.count[effect.name] += 1
-            if effect.name == "leader":
+            if effect.name == LEADER:
                 self.leader = place.host.name
-            elif effect.name == "overloaded":
+            elif effect.name == OVERLOADED:
                 self.overloaded_ns = at
-            elif effect.name == "recovered" and place.host.name in self.lost:
+            elif effect.name == RECOVERED and place.host.name in self.lost:
                 self.lost.discard(place.host.name)
                 self.count["wiped replicas recovered"] += 1
         folds = self._folds

@@ -12,7 +12,8 @@ from typing import Any
 from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.effects import Decide, Definite, Deliver, Effect, Indefinite, Ok, Outcome
-from concur.histories import History, Verdict, check
+from concur.histories import History, Verdict
+from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, machine
 from concur.manual.cluster import Cluster, Letter, Seat, Violated, Watcher
 from concur.manual.reach import Reach
@@ -55,6 +56,8 @@ class Walk:
         reach: Reach | None = None,
     ) -> None:
         protocol = as_protocol(protocol)
+        if needs_registers(protocol.tags.consistency):
+            machine_name = "kv"  # its default workload has only reads and writes
         self.machine: Machine[Any, Any] = machine(machine_name)
         self.seed = seed
         self.cluster = Cluster(
@@ -221,7 +224,9 @@ class Walk:
         cluster.run(lambda: not self._open, FINISH_NS, FINISH_STEPS)
         for client, op in last.items():
             outcome = cluster.outcomes.get((client, op))
-            refusable = refusals or not self.tags.log  # most lose where single values are decided
+            refusable = (
+                refusals or not self.tags.runs_machine
+            )  # most lose where single values are decided
             if type(outcome) is not Ok and not (refusable and type(outcome) is Definite):
                 said = "no answer" if outcome is None else f"{type(outcome).__name__}"
                 why = getattr(outcome, "error", "") or "none came"
@@ -298,7 +303,7 @@ class Walk:
         self._answered[client] = None
         if type(outcome) is Ok:
             self._answered[client] = outcome.result
-            if not self.tags.log:
+            if not self.tags.runs_machine:
                 self.history.complete(recorded, "ok", None, now)
                 return
             result = self.machine.decode_result(outcome.result)
@@ -322,4 +327,6 @@ class Walk:
 
     def judge(self) -> Verdict:
         """Whether what clients saw is linearizable; for protocols that run a log."""
-        return check(self.history, self.machine, budget_s=CHECK_S_MAX)
+        return check_declared(
+            self.history, self.machine, self.tags.consistency, CHECK_S_MAX, timed=False
+        )

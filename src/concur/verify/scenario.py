@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from concur.base import REPLICAS_MAX, Protocol, Role
+from concur.base import REPLICAS_MAX, Protocol, Role, checked_properties
 from concur.errors import BadInput, whole
 from concur.machines import Machine
 from concur.machines import machine as machine_named
@@ -93,6 +93,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
+        properties = checked_properties(self.protocol, self.properties)
+        msgspec.structs.force_setattr(self, "properties", properties)
 
     @property
     def replicated(self) -> Machine[Any, Any]:
@@ -125,6 +127,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             machine,
             self.properties,
             min(map(protocol.crash_tolerance, voters)),
+            protocol.tags.consistency,
         )
         hosts = _hosts(config, roles if orders else tuple(r for r in roles if r is not OPERATOR))
         nodes = tuple(id for host in hosts for id, _ in host)

@@ -335,8 +335,9 @@ def _checked(found: Comparison) -> str:
     bound = figure(LIVENESS_S)
     return (
         '<section aria-label="What was checked"><h2>What was checked</h2>'
-        "<p>The history of each run holds every request and its outcome, and is checked for "
-        "linearizability. These properties are checked at every step of a run:</p>"
+        "<p>The history of each run holds every request and its outcome, and is checked against "
+        "the consistency model that the protocol declares. Its properties are checked at every "
+        "step of a run. For a protocol with one log, they include:</p>"
         f"<ul>{sentences}<li><code>{PROPERTY}</code>: once all faults "
         f"are over, every command is answered within {bound} s, unless a configured limit "
         "rejects it.</li></ul>"

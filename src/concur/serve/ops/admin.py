@@ -165,14 +165,13 @@ class Admin:
 
     def _more(self) -> dict[str, Any]:
         server, host = self.server, self.server.host
-        place = host.places.get(server.config.node)
-        saved = getattr(place.node, "saved", None) if place is not None else None
+        status = server.replica_status()
         times = host.lookout.sync_times
         quantiles = {50: times.quantile_s(0.5), 99: times.quantile_s(0.99)}
         return {
-            "is_leader": place is not None and metrics.leads(place.node),
+            "is_leader": status.leads,
             "uptime_s": round((uptime_ns() - host.began) * 1e-9, 3),
-            "snapshot": 0 if saved is None else saved.index,
+            "snapshot": status.snapshot_index,
             "snapshot_error": server.store.snapshot_error,
             "syncs": host.counters["syncs"],
             **{

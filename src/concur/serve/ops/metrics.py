@@ -79,15 +79,15 @@ class NodeCollector(Collector):
         place = server.host.places.get(config.node)
         if place is None:
             return
-        node: Any = place.node
-        yield _gauge("is_leader", "Whether this node leads.", leads(node))
-        yield _gauge("executed_commands", "Commands that are executed here.", node.executed)
-        known = bool(getattr(node, "leader", "") or leads(node))
+        status = server.replica_status()
+        yield _gauge("is_leader", "Whether this node leads.", status.leads)
+        yield _gauge("executed_commands", "Commands that are executed here.", place.node.executed)
+        known = bool(status.leader or status.leads)
         yield _gauge("knows_leader", "Whether this node knows a leader.", known)
-        for name, text in (("queue", "Commands that wait"), ("reads", "Reads that wait")):
-            waiting = getattr(node, name, None)
-            if isinstance(waiting, tuple):
-                yield _gauge(f"{name}_length", f"{text} at this node.", len(waiting))
+        if status.queued_commands is not None:
+            yield _gauge("queue_length", "Commands that wait at this node.", status.queued_commands)
+        if status.queued_reads is not None:
+            yield _gauge("reads_length", "Reads that wait at this node.", status.queued_reads)
 
     def _host(self) -> Iterator[Metric]:
         host = self.server.host
@@ -159,13 +159,6 @@ class NodeCollector(Collector):
             yield _gauge("client_connections", "Clients that are connected.",
                          len(gateway.connections))  # fmt: skip
             yield _counters("gateway_events", "What the gateway did.", "event", gateway.counters)
-
-
-def leads(node: Any) -> bool:
-    """Whether a replica leads. Where it has nobody beside it, it does."""
-    if hasattr(node, "leads"):
-        return bool(node.leads())
-    return len(node.config.members) == 1
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:

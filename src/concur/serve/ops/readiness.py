@@ -14,11 +14,10 @@ it would be what is decided, once and for all. Such a node has caught up when it
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from concur.effects import Ok, Outcome
 from concur.serve.batch_pacer import Done
-from concur.serve.peers import is_recovering
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -44,16 +43,19 @@ class Readiness:
         server = self.server
         if server.host.failed.done():
             return "it has stopped"
-        node: Any = server.host.places[server.config.node].node
-        if is_recovering(node):  # before the next test: it may not know the members yet
+        node = server.host.places[server.config.node].node
+        if (
+            server.replica_status().recovering
+        ):  # before the next test: it may not know the members yet
             why = "it recovers from the others"
             if node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
             return "; ".join(filter(None, (why, self._why_no_majority())))
         if node.id not in server.members:
             return ""
-        # With quorums of other sizes, a minority may be enough to serve.
-        flexible = getattr(server.protocol, "phase2_quorum", None)
+        # With quorums of other sizes, or without any, a minority may be enough to serve.
+        protocol = server.protocol
+        flexible = protocol.tags.ordering == "none" or protocol.get_params().get("phase2_quorum")
         why = ""
         if not self.caught_up:  # first, since a node that has just started is still connecting
             why = await self._catch_up()
@@ -61,9 +63,10 @@ class Readiness:
                 await self._await_cluster_id()
         if why := ("" if flexible else self._why_no_majority()) or why:
             return why
-        if getattr(node, "incoming", None) is not None:
+        status = server.replica_status()
+        if status.catching_up:
             return "it fetches a snapshot"
-        if self.server.protocol.tags.leader and getattr(node, "leader", "?") == "":
+        if server.protocol.tags.leader and status.leader == "":
             return "it knows no leader"
         return ""
 
@@ -72,7 +75,7 @@ class Readiness:
         server, peers = self.server, self.server.peers
         down = {link.id for link in server.transport.links if link.state == "dialling"}
         lost = {peer for peer, theirs in peers.announced.items() if theirs.recovering}
-        if is_recovering(server.host.places[server.config.node].node):
+        if server.replica_status().recovering:
             lost.add(server.config.node)
         members = server.members or server.everyone.members
         reasons = []

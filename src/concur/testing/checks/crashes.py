@@ -73,7 +73,7 @@ def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
         try:
             _run(walk, crash)
             walk.finish()
-            wrong = walk.judge() if tags.log else None
+            wrong = walk.judge() if tags.runs_machine else None
             if wrong is not None and wrong.valid is False:
                 raise Violated("histories_are_linearizable", wrong.reason, crash.host)
         except Violated as broken:

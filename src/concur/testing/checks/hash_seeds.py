@@ -179,7 +179,7 @@ def main() -> None:
 def _work(job: Job) -> Report:
     protocol: Protocol = pickle.loads(job.protocol)
     done = []
-    for number in range(job.walks + protocol.tags.log):
+    for number in range(job.walks + protocol.tags.runs_machine):
         digests = Digests(job.show[1] if job.show[0] == number else -1)
         if number < job.walks:
             walk = Walk(protocol, number, replicas=job.replicas, watchers=(digests.watch,))

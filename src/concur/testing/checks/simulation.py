@@ -9,7 +9,7 @@ from concur.faults.base import Fault
 from concur.faults.catalogue import Crash, Duplication, Loss, Reordering, Wipe
 from concur.faults.schedule import Schedule
 from concur.logs import Log
-from concur.machines import Machine, all_machines
+from concur.machines import Machine
 from concur.simulate.simulation import Simulation
 from concur.testing.checks.subject import Subject
 from concur.values import Map, Set
@@ -48,8 +48,8 @@ def reordering_is_tolerated(subject: Subject) -> None:
 
 def every_machine_stays_linearizable(subject: Subject) -> None:
     """Under random faults, what clients of each of the machines saw has an order."""
-    subject.needs(subject.protocol.tags.log, SINGLE)
-    for machine in all_machines():
+    subject.needs(subject.protocol.tags.runs_machine, SINGLE)
+    for machine in subject.machines():
         for seed in range(subject.times(2)):
             _run(subject, machine, seed=seed, faults="all")
 
@@ -57,7 +57,7 @@ def every_machine_stays_linearizable(subject: Subject) -> None:
 def wiped_replicas_recover(subject: Subject) -> None:
     """A replica loses its disk and recovers; then another one crashes, and the work goes on."""
     tags = subject.protocol.tags
-    subject.needs(tags.log, SINGLE)
+    subject.needs(tags.runs_machine, SINGLE)
     subject.needs(tags.recovers_wiped, "its tags say that a wiped replica cannot come back")
     tolerance = subject.protocol.crash_tolerance(subject.replicas)
     subject.needs(tolerance > 0, f"with {subject.replicas} replicas it tolerates no crash")
@@ -66,7 +66,8 @@ def wiped_replicas_recover(subject: Subject) -> None:
 
 
 def _wipe_and_crash(subject: Subject, seed: int) -> None:
-    members = _simulation(subject, all_machines()[0], seed)
+    machine = subject.machines()[0]
+    members = _simulation(subject, machine, seed)
     first = subject.protocol.roles()[0].prefix
     lost = f"{first}{subject.replicas}"
     other = f"{first}{1 + seed % max(subject.replicas - 1, 1)}"
@@ -74,7 +75,7 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
         Wipe(at_s=1.0, for_s=0.5, host=lost),
         Crash(at_s=6.0, for_s=6.0, host=other),
     )
-    run = members.run(_calm(all_machines()[0]), faults=Schedule(faults, 12.5), seconds=14.0)
+    run = members.run(_calm(machine), faults=Schedule(faults, 12.5), seconds=14.0)
     where = f"{lost} loses its disk at 1 s, {other} is down from 6 to 12 s, seed {seed}"
     _judge(subject, run, where)
     if not run.coverage_.get("wiped"):
@@ -94,8 +95,8 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
 
 def states_and_messages_stay_bounded(subject: Subject) -> None:
     """No field and no message grows with the number of commands."""
-    subject.needs(subject.protocol.tags.log, SINGLE)
-    counter = next(m for m in all_machines() if m.name == "counter")
+    subject.needs(subject.protocol.tags.runs_machine, SINGLE)
+    (counter,) = subject.machines("counter")
     sizes = _Sizes(GROWTH_S / 2)
     load = msgspec.structs.replace(default_workload(counter), think_s=0.001)
     simulation = Simulation(
@@ -186,16 +187,16 @@ def _judge(subject: Subject, run: Simulation, where: str, fix: str = "") -> None
         )
     if run.verdict_.valid is False:
         subject.fail(
-            f"what clients saw has no order: {run.verdict_.reason}\n  in {where}",
+            f"the history is not {run.verdict_.consistency}: {run.verdict_.reason}\n  in {where}",
             fix or "look at run.verdict_.anomaly",
         )
 
 
 def _tolerates(subject: Subject, what: str, fix: str) -> None:
     tags = subject.protocol.tags
-    subject.needs(tags.log, SINGLE)
+    subject.needs(tags.runs_machine, SINGLE)
     subject.needs(what in tags.tolerates, f"its tags do not claim to tolerate {what}")
-    machine = next(m for m in all_machines() if m.name == "counter")
+    (machine,) = subject.machines("counter")
     fault = NETWORKS[what]
     for seed in range(subject.times(1)):
         simulation = _simulation(subject, machine, seed)

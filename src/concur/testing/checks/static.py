@@ -171,7 +171,7 @@ def roles_are_well_formed(subject: Subject) -> None:
         subject.fail("no role stands at a replica's place", "the first such role are the members")
     _operators_fit(subject, roles)
     clients = [role for role in roles if role.place == "client"]
-    if protocol.tags.log and not any(role.node.has_handler(Invoke) for role in clients):
+    if protocol.tags.runs_machine and not any(role.node.has_handler(Invoke) for role in clients):
         subject.fail(
             "nobody handles Invoke, so no client can ask for anything",
             'Role("client", Client, "c", "clients", place="client", cost="client"), with '

@@ -3,11 +3,12 @@
 import unittest
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.machines import machine
+from concur.histories.declared import needs_registers
+from concur.machines import Machine, all_machines, machine
 from concur.manual.cluster import Violated
 from concur.manual.reach import Reach
 from concur.manual.transcripts import reached_by, transcripts_in
@@ -95,6 +96,15 @@ class Subject:
                 )
         return self._replicas
 
+    def machines(self, preferred: str = "") -> "list[Machine[Any, Any]]":
+        """Return the machines to run: all, or the `preferred` one.
+
+        A consistency model that is defined only for reads and writes gets the key-value store.
+        """
+        if needs_registers(self.protocol.tags.consistency):
+            return [machine("kv")]
+        return [machine(preferred)] if preferred else list(all_machines())
+
     def times(self, count: int) -> int:
         """`count`, scaled by the effort; at least 1."""
         return max(1, round(count * self.effort))
@@ -169,7 +179,7 @@ class Subject:
             try:
                 walk.run(WALK_STEPS)
                 walk.finish(refusals=tight)
-                if self.protocol.tags.log:
+                if self.protocol.tags.runs_machine:
                     verdict = walk.judge()
                     if verdict.valid is False:
                         self._note("histories_are_linearizable", verdict.reason, walk, tight)

@@ -113,7 +113,9 @@ def invariants_hold_in_every_state(subject: Subject) -> None:
 
 def histories_of_walks_are_linearizable(subject: Subject) -> None:
     """What clients saw has an order, at most once for each command, although they retry."""
-    subject.needs(subject.protocol.tags.log, "it decides single values and runs no machine")
+    subject.needs(
+        subject.protocol.tags.runs_machine, "it decides single values and runs no machine"
+    )
     _hold(
         subject,
         CONSISTENCY,

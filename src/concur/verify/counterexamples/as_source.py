@@ -108,7 +108,7 @@ class Names:
         fields = {}
         for field in msgspec.structs.fields(Scenario):
             value = getattr(scenario, field.name)
-            if value == field.default:
+            if value == field.default or (field.name == "properties" and _are_default(scenario)):
                 continue
             fields[field.name] = self.value(value)
         return self.call("Scenario", fields, depth)
@@ -184,3 +184,8 @@ def _quoted(text: str, depth: int, before: str = "") -> str:
     indent = "    " * (depth + 1)
     inside = "\n".join(f"{indent}{piece}" for piece in pieces)
     return f"(\n{inside}\n{'    ' * depth})"
+
+
+def _are_default(scenario: Scenario) -> bool:
+    """Return whether a scenario checks exactly its protocol's properties."""
+    return list(map(type, scenario.properties)) == list(map(type, scenario.protocol.properties()))

@@ -21,7 +21,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine
 from concur.machines import machine as machine_named
-from concur.properties import STANDARD
+from concur.properties import STANDARD, Property
 from concur.protocols import as_protocol
 from concur.simulate.trace import address, parameters_of, protocol_of
 from concur.verify.bounds import BOUND_MAX
@@ -69,12 +69,17 @@ def is_story(path: str | Path) -> bool:
         return False
 
 
+def _storable(protocol: Protocol) -> dict[str, Property]:
+    """Return the properties that a file can name: the standard ones and the protocol's own."""
+    return PROPERTIES | {known.name: known for known in protocol.properties()}
+
+
 def save(story: "Counterexample", path: str | Path) -> None:
     """Write a story. Raises BadInput if a file could not say it."""
     scenario = story.scenario
     machine = scenario.replicated
     for known in scenario.properties:
-        if PROPERTIES.get(known.name) != known:
+        if type(_storable(scenario.protocol).get(known.name)) is not type(known):
             raise BadInput(
                 f"counterexample {path}: property {known.name!r} cannot stand in a file, expected "
                 f"some of {', '.join(PROPERTIES)}"
@@ -133,11 +138,11 @@ def load(
         raise BadInput(f"{where}: {len(saved.events):,} events, expected at most {EVENTS_MAX:,}")
     if not 0 <= saved.start <= BOUND_MAX:
         raise BadInput(f"{where}: start {saved.start}, expected a whole number up to {BOUND_MAX}")
-    unknown = [name for name in saved.properties if name not in PROPERTIES]
-    if unknown:
-        raise BadInput(
-            f"{where}: property {unknown[0]!r}, expected some of {', '.join(PROPERTIES)}"
-        )
+    given = None if protocol is None else as_protocol(protocol)
+    protocol = protocol_of(saved.protocol, saved.parameters, given)
+    known = _storable(protocol)
+    if unknown := [name for name in saved.properties if name not in known]:
+        raise BadInput(f"{where}: property {unknown[0]!r}, expected some of {', '.join(known)}")
     if ":" in saved.machine:
         raise BadInput(f"{where}: machine {saved.machine!r}, expected the name of one of Concur's")
     machine = machine_named(saved.machine)
@@ -148,12 +153,11 @@ def load(
         )
     except (BadInput, TypeError, OverflowError) as error:
         raise BadInput(f"{where}: commands: {error}") from None
-    given = None if protocol is None else as_protocol(protocol)
     scenario = Scenario(
-        protocol=protocol_of(saved.protocol, saved.parameters, given),
+        protocol=protocol,
         machine=saved.machine,
         commands=commands,
-        properties=tuple(PROPERTIES[name] for name in saved.properties),
+        properties=tuple(known[name] for name in saved.properties),
         **_fields(saved.scenario, where),
     )
     scenario.system()  # refuses what is out of bounds

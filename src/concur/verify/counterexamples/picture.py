@@ -26,7 +26,6 @@ from concur.effects import (
 from concur.errors import BadInput
 from concur.manual.cluster import Cluster, Seat
 from concur.manual.render import Renderer
-from concur.parts.batching import Batching
 from concur.plot.diagram import BROKEN, draw
 from concur.plot.recorder import DECIDED, ITEMS_MAX, NEVER, TITLE_MAX, Arrow, Mark, Span, Told
 from concur.verify.counterexamples.manual_replay import Stepped, step_through
@@ -80,7 +79,7 @@ class Sketch:
         for seat in cluster.seats.values():
             if seat.node is None and seat.id not in self.down:
                 self._stops(seat.id, action.name if action is not None else "")
-            elif isinstance(seat.node, Batching) and not seat.node.leads():
+            elif seat.node is not None and seat.node.replica_status().follows:
                 self._stops_leading(seat.id)
         if action is not None and action.name == "time passes":
             self._mark("seen", cluster.hosts_[action.place].name, "time passes", "waits")

@@ -26,10 +26,12 @@ from typing import Any
 import msgspec
 
 from concur.effects import Complete, Decide, Definite, Invoke, Observe, Ok
-from concur.histories import History, check
+from concur.histories import History, Verdict
+from concur.histories.declared import check_declared
 from concur.machines import Machine
 from concur.properties import Broken, LeaderUniqueness, Property
 from concur.sessions import opening
+from concur.status import LEADER, RECOVERED
 from concur.values import Set
 from concur.verify.engine.behaviour import Observer
 from concur.verify.engine.interning import TooMany
@@ -90,17 +92,19 @@ class Judge(Observer):
         machine: Machine[Any, Any],
         properties: Sequence[Property],
         forget_max: int,
+        consistency: str = "linearizable",
     ) -> None:
         self.scripts = scripts
         self.machine = machine
         self.properties = tuple(properties)
         self.forget_max = forget_max
+        self.consistency = consistency
         self._clients = {id: at for at, id in enumerate(scripts)}
         self._bodies = [[machine.encode(c) for c in script] for script in scripts.values()]
 
     def heard(self, observed: Observe) -> bool:
         """Whether anybody here wants to know: the fewer facts, the fewer different runs."""
-        if observed.name in ("leader", "recovered"):
+        if observed.name in (LEADER, RECOVERED):
             return True
         return any(
             Observe in known.watches and type(known) is not LeaderUniqueness
@@ -131,7 +135,7 @@ class Judge(Observer):
                 forgotten = value.forgotten.add(event.node)
                 over = len(forgotten) > self.forget_max
                 return msgspec.structs.replace(value, forgotten=forgotten, over=over)
-            if what.name == "recovered":
+            if what.name == RECOVERED:
                 forgotten = value.forgotten.discard(event.node)
                 value = msgspec.structs.replace(value, forgotten=forgotten)
         elif not self._valid(value, what):
@@ -144,12 +148,23 @@ class Judge(Observer):
             return value.wrong.property, value.wrong.why
         if value.over:
             return None
-        verdict = check(self.history(value.clients), self.machine, budget_s=CHECK_S_MAX)
+        verdict = self.verdict(value.clients)
         if verdict.valid is True:
             return None
         if verdict.valid is not False:
-            raise TooMany(f"the linearizability check of a history is undecided: {verdict.reason}")
-        return "linearizability", verdict.reason
+            raise TooMany(f"the {self.guarantee} check of a history is undecided: {verdict.reason}")
+        return self.guarantee, verdict.reason
+
+    @property
+    def guarantee(self) -> str:
+        """The name under which an inconsistent history is reported."""
+        linearizable = self.consistency == "linearizable"
+        return "linearizability" if linearizable else f"{self.consistency} consistency"
+
+    def verdict(self, clients: tuple[Client, ...]) -> Verdict:
+        """Check the clients' history against the protocol's consistency model."""
+        history = self.history(clients)
+        return check_declared(history, self.machine, self.consistency, CHECK_S_MAX, timed=False)
 
     # --- folds ------------------------------------------------------------------------------------
 

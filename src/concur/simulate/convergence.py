@@ -1,0 +1,68 @@
+"""Check that an eventually consistent protocol converges once writes and faults have stopped.
+
+Clients read the most recently written keys, in rounds, until one round satisfies eventual
+consistency. The check uses only what clients see, so it assumes nothing about a replica's fields.
+"""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from concur.effects import Ok, Outcome
+from concur.histories import History, Verdict
+from concur.histories.weaker import check_consistency
+from concur.machines import Machine
+from concur.node import SECOND
+from concur.simulate.world import World
+
+KEYS_MAX = 20
+CLIENTS_MAX = 20
+ROUND_GAP_NS = SECOND // 2
+READ_FOR = {"put": "get", "write": "read"}
+FIRST_OP = 1 << 40
+"""Above every operation number that the load has used."""
+
+
+def check_convergence(
+    world: World, machine: "Machine[Any, Any]", history: History, since_ns: int, bound_ns: int
+) -> Verdict:
+    """Return the verdict on the first round that converges, or on the last one within `bound_ns`.
+
+    Only keys written after `since_ns` are read; earlier writes are the preloaded records.
+    """
+    writes = [op for op in history.operations() if op.f in READ_FOR]
+    recent = dict.fromkeys((READ_FOR[op.f], op.key) for op in writes[::-1] if op.call_ns > since_ns)
+    reads = list(recent)[:KEYS_MAX]
+    writes = [op for op in writes if (READ_FOR[op.f], op.key) in reads]
+    first_process = 1 + max((op.process for op in writes), default=0)
+    clients = [id for id in world.config.role("client") if world.is_up(id)][:CLIENTS_MAX]
+    outcomes: dict[int, Outcome] = {}
+    deadline_ns, op = world.now + bound_ns, FIRST_OP
+
+    def completed(client: str, op: int, outcome: Outcome, time_ns: int) -> None:
+        outcomes[op] = outcome
+        world.halt()
+
+    world.completions = completed
+    while True:
+        world.run(world.now + ROUND_GAP_NS)
+        final = History.of(writes, machine.name)
+        for f, key in reads:
+            command = machine.command(f, key, None)
+            for process, client in enumerate(clients, first_process):
+                op += 1
+                sent_ns = world.now
+                world.invoke(client, op, machine.encode(command))
+                if op not in outcomes and not world.violations:
+                    world.run(sent_ns + bound_ns)
+                outcome = outcomes.pop(op, None)
+                if not isinstance(outcome, Ok):
+                    reason = f"the final read of {key!r} by {client} was not answered"
+                    verdict = check_consistency(final, machine, "eventual")
+                    return replace(verdict, valid="unknown", reason=reason)
+                _, value, _ = machine.completion(command, machine.decode_result(outcome.result))
+                number = final.invoke(process, f, key, None, sent_ns)
+                final.complete(number, "ok", value, world.now)
+        verdict = check_consistency(final, machine, "eventual")
+        if verdict.valid is not False or world.now >= deadline_ns:
+            return verdict

@@ -1,0 +1,50 @@
+"""What a replica reports to its driver: a typed status, and the standard observations."""
+
+from typing import Final
+
+import msgspec
+
+LEADER: Final = "leader"
+"""`observe(LEADER, ballot)`: this replica starts to lead in a ballot, term or view."""
+RECOVERED: Final = "recovered"
+"""`observe(RECOVERED)`: this replica had lost its state, and may vote again."""
+OVERLOADED: Final = "overloaded"
+"""`observe(OVERLOADED)`: this replica rejected a request because a queue is full."""
+
+
+class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The result of `Node.replica_status`.
+
+    It drives readiness, leader hand-over, `concur status`, metrics and diagrams.
+
+    Attributes
+    ----------
+    members : tuple of str
+        The voting replicas, as far as this replica knows.
+    leader : str or None
+        The leader that this replica follows: "" if it knows none, None if the protocol has none.
+    leads : bool
+        Whether this replica is the one that accepts commands now.
+    recovering : bool
+        Whether it has lost its state and may not vote yet.
+    catching_up : bool
+        Whether it is fetching a snapshot.
+    snapshot_index : int
+        The number of commands in its last saved snapshot.
+    queued_commands, queued_reads : int or None
+        The requests that wait at this replica; None if it has no such queue.
+    """
+
+    members: tuple[str, ...]
+    leader: str | None = None
+    leads: bool = False
+    recovering: bool = False
+    catching_up: bool = False
+    snapshot_index: int = 0
+    queued_commands: int | None = None
+    queued_reads: int | None = None
+
+    @property
+    def follows(self) -> bool:
+        """Whether the protocol has a leader, and this replica is not it."""
+        return self.leader is not None and not self.leads

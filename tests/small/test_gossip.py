@@ -1,0 +1,108 @@
+"""Every driver holds a protocol to what it declares, shown with an eventually consistent store."""
+
+import pytest
+
+import concur
+from concur import BadInput, Simulation, Tags
+from concur.machines.kv import Get, Put
+from concur.testing import CheckFailed, check_protocol
+from concur.verify import Counterexample, verify
+from tests.cli.helpers import concur as cli
+from tests.small.gossip import Gossip, Replica
+
+WORKLOAD = "ycsb-a:keys=5,rate_total=100"
+
+
+def variant(**declared):
+    return type("Variant", (Gossip,), declared)()
+
+
+class Forgetful(Replica):
+    def supersedes(self, version, key):
+        return key not in self.entries or version != self.entries[key][0]
+
+
+class Isolated(Replica):
+    def supersedes(self, version, key):
+        return False
+
+
+class Regresses(Gossip):
+    replica = Forgetful
+
+
+def simulate(protocol, faults="none", seed=0):
+    return Simulation(protocol, clients=3, seed=seed).run(WORKLOAD, faults=faults, seconds=2)
+
+
+@pytest.mark.parametrize("faults", ["none", "partition", "crash"])
+def test_the_simulator_accepts_stale_reads_and_checks_convergence(faults):
+    run = simulate(Gossip(), faults)
+    assert (run.verdict_.valid, run.verdict_.consistency) == (True, "eventual")
+    assert run.violations_ == ()
+    assert concur.histories.check(run.history_, concur.machine("kv")).valid is False
+
+
+def test_replicas_that_never_converge_are_reported():
+    verdict = simulate(variant(replica=Isolated)).verdict_
+    assert (verdict.valid, verdict.consistency) == (False, "eventual")
+
+
+@pytest.mark.parametrize("model", ["linearizable", "sequential", "bounded-staleness=10ms"])
+def test_a_stronger_claim_is_refuted(model):
+    tags = Tags(consistency=model, ordering="none", recovers_wiped=False)
+    verdict = simulate(variant(tags=tags)).verdict_
+    assert (verdict.valid, verdict.consistency) == (False, model)
+
+
+def test_an_unknown_model_is_rejected_before_the_run():
+    with pytest.raises(BadInput, match="strong"):
+        simulate(variant(tags=Tags(consistency="strong")))
+
+
+def test_every_driver_checks_the_properties_of_the_protocol(tmp_path):
+    assert simulate(Regresses()).violations_[0].property == "versions_only_rise"
+    commands = [[Put("x", 1), Put("x", 2)]]
+    found = verify(Regresses(), replicas=2, clients=1, commands=commands, timeouts_max="gossip=2")
+    assert found.property == "versions_only_rise"
+    Counterexample.of(found).save(tmp_path / "found.json")
+    loaded = Counterexample.load(tmp_path / "found.json", Regresses())
+    assert "BROKEN versions_only_rise" in loaded.transcript()
+    with pytest.raises(CheckFailed, match="versions_only_rise"):
+        check_protocol(Regresses(), effort=0.1)
+
+
+def test_the_model_checker_uses_the_declared_model():
+    bounds = {"replicas": 2, "commands": [[Put("x", 1)], [Get("x")]], "timeouts_max": "gossip=1"}
+    assert verify(Gossip(), **bounds).verdict == "holds"
+    claims_more = variant(tags=Tags(ordering="none"))
+    assert verify(claims_more, **bounds).property == "linearizability"
+
+
+def test_check_protocol_passes():
+    check_protocol(Gossip(), effort=0.1)
+
+
+def test_compare_shows_the_guarantee_beside_the_speed():
+    arguments = ("raft", "tests.small.gossip:Gossip", "--seconds", "1", "--workload", WORKLOAD)
+    done = cli("compare", *arguments, "--replicas", "3", "--clients", "3", "--jobs", "1")
+    assert done.exit_code == 0, done.output
+    rows = {line.split()[0]: line.split() for line in done.stdout.splitlines() if line.strip()}
+    assert (rows["raft"][-1], rows["gossip"][-1]) == ("linearizable", "eventual")
+    assert "gossip has only eventual consistency" in " ".join(done.stdout.split())
+
+
+@pytest.mark.parametrize(
+    ("declared", "consistency", "ordering", "log"),
+    [
+        ({}, "linearizable", "total", True),
+        ({"log": False}, "linearizable", "single", False),
+        ({"ordering": "partial"}, "linearizable", "partial", False),
+        ({"reads": "eventual"}, "eventual", "total", True),
+        ({"reads": "eventual", "log": False}, "eventual", "none", False),
+    ],
+)
+def test_the_older_tags_imply_the_newer(declared, consistency, ordering, log):
+    tags = Tags(**declared)
+    assert (tags.consistency, tags.ordering, tags.log) == (consistency, ordering, log)
+    assert tags.runs_machine == (ordering != "single")
