@@ -40,6 +40,7 @@ from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.node import Node, Parts
 from concur.parts.transfer import SNAPSHOT_BYTES_MAX
+from concur.runtime.durable import start_kind
 from concur.serve import cluster_id
 from concur.serve.storage import identity as identities
 from concur.serve.storage import layout
@@ -312,10 +313,12 @@ class Store:
         journal.recover(found.format)
         self._read_snapshots()
         self.images = {place: dict(image) for place, image in journal.images.items()}
-        # A node keeps its first start kind until it has persisted something.
-        empty = not any(self.images.values())
-        again = empty if self._fields.durable else not found.handed
-        self.kind = found.began if again else "restart"
+        self.kind = start_kind(
+            found.began,
+            durable=self._fields.durable or not found.handed,  # a diskless node is "new" once
+            has_records=any(self.images.values()),
+            has_snapshot=any(self.snapshots.values()),
+        )
         for name in self._own_names():
             if name.endswith(".part"):
                 disk.remove(name)
