@@ -6,7 +6,7 @@ import concur
 from concur import BadInput, Simulation, Tags
 from concur.machines.kv import Get, Put
 from concur.testing import CheckFailed, check_protocol
-from concur.verify import Counterexample, verify
+from concur.verify import Counterexample, Scenario, verify, verify_scenario
 from tests.cli.helpers import concur as cli
 from tests.small.gossip import Gossip, Replica
 
@@ -63,9 +63,12 @@ def test_an_unknown_model_is_rejected_before_the_run():
 def test_every_driver_checks_the_properties_of_the_protocol(tmp_path):
     assert simulate(Regresses()).violations_[0].property == "versions_only_rise"
     commands = [[Put("x", 1), Put("x", 2)]]
-    found = verify(Regresses(), replicas=2, clients=1, commands=commands, timeouts_max="gossip=2")
+    scenario = Scenario(
+        protocol=Regresses(), replicas=2, clients=1, commands=commands, timeouts_max="gossip=2"
+    )
+    found = verify_scenario(scenario, strategy="breadth-first")
     assert found.property == "versions_only_rise"
-    Counterexample.of(found).save(tmp_path / "found.json")
+    Counterexample.of(scenario, found).save(tmp_path / "found.json")
     loaded = Counterexample.load(tmp_path / "found.json", Regresses())
     assert "BROKEN versions_only_rise" in loaded.transcript()
     with pytest.raises(CheckFailed, match="versions_only_rise"):
