@@ -57,11 +57,11 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ),
         (
             "simulate raft --faults crash,membership-change --spares 0",
-            "raft cannot have membership-change: there is nobody who could be exchanged, expected "
+            "raft cannot have membership-change: there is no spare replica to swap in, expected "
             "--spares of 1 or more",
         ),
         ("simulate unreplicated --faults crash,wipe=2", "unreplicated cannot have wipe: "),
-        ("simulate raft --faults amnesia --replicas 1", "raft cannot have amnesia: no replica can"),
+        ("simulate raft --faults amnesia --replicas 1", "raft cannot have amnesia: no replica may"),
         (
             "simulate viewstamped-replication --faults blackout",
             "cannot have blackout: it keeps not",
@@ -130,7 +130,7 @@ def test_a_truncated_trace_is_refused(
     file = tmp_path / "run.trace"
     lines = file.read_bytes().splitlines(keepends=True)
     file.write_bytes(b"".join(lines[:kept]))
-    assert "cut off" in refused("replay", "run.trace")
+    assert "truncated" in refused("replay", "run.trace")
 
 
 def test_a_file_that_is_no_trace_is_refused(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from concur._internal.drawing.palette import style_of
 from concur._internal.rng import Stream
 from concur.faults.timeline import FaultSpan
 from concur.plot.diagram import draw
-from concur.plot.recorder import NEVER, Arrow, Mark, Span, Told
+from concur.plot.recorder import NEVER, Arrow, DiagramData, Mark, Span
 from concur.protocols.multi_paxos.messages import Heartbeat, LearnRequest
 from tests.cli.helpers import concur
 from tests.tidy.repository import ROOT
@@ -29,18 +29,18 @@ def arrow(source: str, target: str, sent_us: int, took_us: int, **more: object) 
     sent = sent_us * 1000
     arrived = NEVER if more.get("lost") else sent + took_us * 1000
     return Arrow(
-        name=type(message).__name__, source=source, target=target, sent_ns=sent, said_step=1,
+        name=type(message).__name__, source=source, target=target, sent_ns=sent, sent_step=1,
         arrived_ns=arrived, message=message, title="what it was", **more,
     )  # type: ignore[arg-type] # fmt: skip
 
 
-def contents(arrows: list[Arrow], marks: list[Mark] | None = None, **more: object) -> Told:
+def contents(arrows: list[Arrow], marks: list[Mark] | None = None, **more: object) -> DiagramData:
     nodes = tuple((f"r{i}", f"r{i}") for i in range(1, 6))
     fields: dict[str, object] = {
         "nodes": nodes, "from_ns": 0, "to_ns": 2_000_000, "steps": (1, 99), "arrows": arrows,
         "marks": marks or [], "leading": [], "down": [], "faults": [], "hidden": Counter(),
     }  # fmt: skip
-    return Told(**fields | more)  # type: ignore[arg-type]
+    return DiagramData(**fields | more)  # type: ignore[arg-type]
 
 
 def crowd(count: int) -> list[Arrow]:

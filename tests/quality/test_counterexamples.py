@@ -86,7 +86,7 @@ def test_the_unbroken_protocol_passes_the_shrunk_schedule() -> None:
 @pytest.mark.parametrize("name", sorted(FEW_FAULTS))
 def test_it_reads_like_a_story(name: str) -> None:
     lines = str(shrunk(name)).splitlines()
-    assert lines[0].startswith(f"{shrunk(name).failure.property} is broken at r")
+    assert lines[0].startswith(f"{shrunk(name).failure.property} is violated at r")
     assert re.match(r"  \d replicas.*, \d faults? of \d+, .* s of 10; seed \d+; found in", lines[2])
     assert re.match(r" +\d+\.\d{3} s  (crash of|partition) ", lines[3])
 

@@ -13,7 +13,7 @@ from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.score.compare import Comparison, Stopped, compare, execute, prepare
-from concur.score.faults import fitted, hosts, shown, story, withheld
+from concur.score.faults import fault_spans, hosts, restrict_schedule, shared_schedule, withheld
 from concur.score.findings import findings
 from concur.score.formatting import figure, listed
 from concur.score.setting import default_seconds, load_and_machine, seeds_of, setting
@@ -169,8 +169,8 @@ def test_a_run_whose_protocol_raises_is_not_hidden(monkeypatch: pytest.MonkeyPat
 
 def test_all_protocols_meet_the_same_faults() -> None:
     pair = [Unreplicated(), MultiPaxos()]
-    told = story("all", pair, seed=3, replicas=5, clients=4, seconds=10)
-    again = story("all", pair[::-1], seed=3, replicas=5, clients=4, seconds=10)
+    told = shared_schedule("all", pair, seed=3, replicas=5, clients=4, seconds=10)
+    again = shared_schedule("all", pair[::-1], seed=3, replicas=5, clients=4, seconds=10)
     assert told == again
     assert told.faults
 
@@ -185,12 +185,12 @@ def test_a_fault_on_an_absent_host_is_skipped() -> None:
         heal_at_s=3.0,
         core=("r1", "r2", "r3"),
     )
-    mine = fitted(told, Unreplicated(), replicas=5, clients=2)
+    mine = restrict_schedule(told, Unreplicated(), replicas=5, clients=2)
     assert mine.faults == (
         Crash(at_s=1.0, for_s=1.0, host="leader"),
         Partition(at_s=1.0, for_s=1.0, groups=(("r1", "c1"), ("c2",))),
     )
-    assert fitted(told, MultiPaxos(), replicas=5, clients=2) == told
+    assert restrict_schedule(told, MultiPaxos(), replicas=5, clients=2) == told
 
 
 def test_what_is_not_inflicted_is_said_with_for_whom_and_why() -> None:
@@ -199,10 +199,10 @@ def test_what_is_not_inflicted_is_said_with_for_whom_and_why() -> None:
     assert withheld(asked, able, replicas=5, clients=2) == (
         "wipe on unreplicated: a replica that lost its disk cannot come back",
         "membership-change on unreplicated: its members never change",
-        "blackout on any, because of viewstamped-replication: it keeps nothing on disk",
+        "blackout on any protocol, because of viewstamped-replication: it keeps nothing on disk",
     )
     found = compare([Raft(), MultiPaxos()], faults="membership-change,crash", **TINY)
-    line = "membership-change on any, because of multi-paxos: its members never change"
+    line = "membership-change on any protocol, because of multi-paxos: its members never change"
     assert found.left_out == (line,)
     assert found.as_json()["faults_left_out"] == [line]
     assert found.stories[0], "but the crash is"
@@ -214,8 +214,8 @@ def test_nobody_to_exchange_is_said_too() -> None:
     pair = [Raft(), ViewstampedReplication()]
     assert withheld("membership-change", pair, replicas=3, clients=2) == ()
     assert withheld("membership-change", pair, replicas=3, clients=2, spares=0) == (
-        "membership-change on any, because of raft and viewstamped-replication: there is nobody "
-        "who could be exchanged, expected --spares of 1 or more",
+        "membership-change on any protocol, because of raft and viewstamped-replication: there is "
+        "no spare replica to swap in, expected --spares of 1 or more",
     )
 
 
@@ -240,7 +240,7 @@ def test_spares_are_for_protocols_whose_members_can_change(
 
 def test_the_only_server_is_never_left_out_of_the_core() -> None:
     told = Schedule((), heal_at_s=3.0, core=("r2", "r3", "r4"))
-    assert fitted(told, Unreplicated(), replicas=5, clients=2).core == ()
+    assert restrict_schedule(told, Unreplicated(), replicas=5, clients=2).core == ()
 
 
 def test_hosts_are_named_as_the_world_names_them() -> None:
@@ -251,7 +251,7 @@ def test_hosts_are_named_as_the_world_names_them() -> None:
 def test_a_partition_of_many_clients_stays_short() -> None:
     clients = tuple(f"c{i}" for i in range(1, 50))
     fault = Partition(at_s=1.0, for_s=2.0, groups=(("r1", *clients), ("r2", "c50")))
-    (text,) = shown(Schedule((fault,), heal_at_s=5.0))
+    (text,) = fault_spans(Schedule((fault,), heal_at_s=5.0))
     assert text.what == "partition r1 49 clients | r2 1 client"
     assert (text.from_s, text.to_s) == (1.0, 3.0)
 

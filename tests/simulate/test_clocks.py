@@ -5,7 +5,7 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from concur.protocols.unreplicated import Unreplicated
-from concur.simulate.clocks import CORRECTED_EVERY_NS, Synchronised
+from concur.simulate.clocks import CORRECTED_EVERY_NS, ClockError
 from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 
@@ -13,7 +13,7 @@ SKEW_NS = 1_000_000
 
 
 def test_two_clocks_differ_by_no_more_than_their_skew_and_by_some_of_it() -> None:
-    clocks = [Synchronised(7, f"r{i}", SKEW_NS) for i in range(20)]
+    clocks = [ClockError(7, f"r{i}", SKEW_NS) for i in range(20)]
     apart = [
         max(errors) - min(errors)
         for time in range(0, 3 * CORRECTED_EVERY_NS, CORRECTED_EVERY_NS // 50)
@@ -24,7 +24,7 @@ def test_two_clocks_differ_by_no_more_than_their_skew_and_by_some_of_it() -> Non
 
 
 def test_between_corrections_a_clock_runs_evenly_and_then_is_set() -> None:
-    clock = Synchronised(7, "r1", SKEW_NS)
+    clock = ClockError(7, "r1", SKEW_NS)
     step = CORRECTED_EVERY_NS // 10
     errors = [clock.error_ns(time) for time in range(0, 2 * CORRECTED_EVERY_NS, step)]
     moves = [b - a for a, b in pairwise(errors)]

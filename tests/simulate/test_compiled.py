@@ -17,11 +17,13 @@ from hypothesis import strategies as st
 
 from concur import BadInput, MultiPaxos, Simulation, all_protocols, compiled
 from concur.simulate.costs import Costs, Cpu, Disk
-from concur.simulate.event_queue import Agenda
+from concur.simulate.event_queue import EventQueue
 from tests.cli.helpers import concur
 
 needs_translations = pytest.mark.skipif(not compiled.IN_USE, reason="nothing is compiled here")
-PureAgenda = runpy.run_path(str(compiled.source_of("concur.simulate.event_queue")))["Agenda"]
+PureEventQueue = runpy.run_path(str(compiled.source_of("concur.simulate.event_queue")))[
+    "EventQueue"
+]
 
 
 def python(*arguments: str, **environment: str) -> str:
@@ -66,7 +68,7 @@ def test_any_module_may_be_imported_first(module: str) -> None:
     python("-c", f"import {module}")
 
 
-@pytest.mark.parametrize("kind", [Agenda, PureAgenda], ids=["in use", "pure"])
+@pytest.mark.parametrize("kind", [EventQueue, PureEventQueue], ids=["in use", "pure"])
 @given(delays=st.lists(st.none() | st.integers(0, 3) | st.integers(0, 300_000), max_size=200))
 def test_an_agenda_hands_out_by_time_and_then_by_order(kind: Any, delays: list[int | None]) -> None:
     agenda, waiting = kind(), []

@@ -473,7 +473,7 @@ def test_a_story_that_is_not_so_any_more_differs(tmp_path: Path) -> None:
     ("words", "why"),
     [
         (("--show", "r9"), "expected one of r1, r2, r3, c1"),
-        (("--from", "2"), "not for a counter-example"),
+        (("--from", "2"), "not to a counterexample"),
         (("--stop-at", "99"), "expected an event, from 1 to 7"),
         (("--diagram", "story.png"), r"ends in \.svg or \.html"),
     ],

@@ -5,7 +5,7 @@ cdef struct Entry:
     Py_ssize_t slot
 
 @cython.final
-cdef class Agenda:
+cdef class EventQueue:
     cdef readonly long long time
     cdef readonly object argument
     cdef Entry* _heap

@@ -12,7 +12,7 @@ cdef inline bint before(Entry a, Entry b) noexcept:
     return a.time < b.time or (a.time == b.time and a.order < b.order)
 
 
-cdef class Agenda:
+cdef class EventQueue:
     def __cinit__(self):
         self._actions, self._arguments = [], []
 

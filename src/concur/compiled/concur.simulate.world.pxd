@@ -1,6 +1,6 @@
 cimport cython
 
-from concur.simulate.event_queue cimport Agenda
+from concur.simulate.event_queue cimport EventQueue
 from concur.simulate.hosts cimport Host, Place
 from concur.simulate.links cimport Link
 
@@ -14,7 +14,7 @@ cdef class World:
     cdef public list violations
     cdef public dict places
     cdef long long _ticket, _stale, _stale_max
-    cdef Agenda _agenda
+    cdef EventQueue _agenda
     cdef list _folds
     cdef dict _later, _watching
     cdef bint _halted

@@ -26,7 +26,7 @@ from concur.faults.catalogue import (
     Triggered,
     Wipe,
 )
-from concur.faults.kinds import KINDS, Cast
+from concur.faults.kinds import KINDS, Topology
 
 EPISODES_MAX = 50
 """The maximum number of episodes in a schedule, however long the run."""
@@ -47,7 +47,7 @@ def failover_s(protocol: Protocol) -> float:
 class _Episode:
     """The context in which an episode is generated. Times are in failovers since its start."""
 
-    def __init__(self, stream: Stream, topology: Cast, start_s: float, unit_s: float) -> None:
+    def __init__(self, stream: Stream, topology: Topology, start_s: float, unit_s: float) -> None:
         self.stream, self.topology, self.start_s, self.unit_s = stream, topology, start_s, unit_s
         others = followers(len(topology.universe) - 1)
         # These are the members and the spares only until the first membership change.
@@ -230,7 +230,7 @@ EPISODES: dict[str, tuple[Callable[[_Episode], Iterator[Fault]], str]] = {
 """For each episode name: its generator, and a fault kind that has the same requirements."""
 
 
-def obstacle(name: str, topology: Cast) -> str:
+def obstacle(name: str, topology: Topology) -> str:
     """Return why the episode cannot run on this cluster, or "" if it can."""
     if len(topology.members) < 2:
         return "it needs two replicas or more"
@@ -238,7 +238,7 @@ def obstacle(name: str, topology: Cast) -> str:
 
 
 def episodes(
-    seed: int, topology: Cast, unit_s: float, heal_s: float, focus: str = ""
+    seed: int, topology: Topology, unit_s: float, heal_s: float, focus: str = ""
 ) -> list[Fault]:
     """Return the faults of successive episodes up to `heal_s`; `unit_s` is one failover.
 

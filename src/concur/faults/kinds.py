@@ -62,7 +62,7 @@ SLOW_LINKS_S = (0.01, 0.05, 0.2)
 CLOCK_OFFSETS_S = (0.001, 0.05, 1.0, 60.0)
 
 
-class Cast(msgspec.Struct, frozen=True):
+class Topology(msgspec.Struct, frozen=True):
     """The hosts that faults can hit, and the faults that the protocol claims to tolerate.
 
     `members` are the hosts of the initial voters, `spares` those of replicas that may become
@@ -115,24 +115,24 @@ class Kind(msgspec.Struct, frozen=True):
     description: str
     count_max: int
     key: str
-    obstacle: Callable[[Cast], str]
-    draw: Callable[[Stream, Cast, Window], Fault]
+    obstacle: Callable[[Topology], str]
+    draw: Callable[[Stream, Topology, Window], Fault]
 
 
 # --- choosing victims -----------------------------------------------------------------------------
 
 
-def _leader(topology: Cast) -> str:
+def _leader(topology: Topology) -> str:
     return LEADER if topology.tags.leader else topology.members[0]
 
 
-def _server(stream: Stream, topology: Cast) -> str:
+def _server(stream: Stream, topology: Topology) -> str:
     """Return the leader half of the time, if the protocol has one; otherwise a random server."""
     lead, host = stream.chance(0.5), stream.choice(topology.servers)
     return LEADER if lead and topology.tags.leader else host
 
 
-def _split(stream: Stream, topology: Cast) -> tuple[tuple[str, ...], ...]:
+def _split(stream: Stream, topology: Topology) -> tuple[tuple[str, ...], ...]:
     """Return two or three groups of servers. Sometimes one server is left out, to act as a bridge.
 
     Either every client joins a group, or none does.
@@ -162,46 +162,46 @@ def _natural(name: str) -> tuple[str, int]:
 # --- generators, in the order of KINDS ------------------------------------------------------------
 
 
-def _crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _crash(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.servers))
 
 
-def _leader_crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _leader_crash(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Crash(at_s=window.at_s, for_s=window.for_s, host=_leader(topology))
 
 
-def _switch_crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _switch_crash(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Crash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.switches))
 
 
-def _slow_switch(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _slow_switch(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, extra_s = stream.choice(topology.switches), stream.choice(SLOW_LINKS_S)
     return SlowLink(at_s=window.at_s, for_s=window.for_s, host=host, extra_s=extra_s)
 
 
-def _blackout(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _blackout(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Blackout(at_s=window.at_s, for_s=window.for_s)
 
 
-def _torn_write(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _torn_write(stream: Stream, topology: Topology, window: Window) -> Fault:
     lead, host = stream.chance(0.3), stream.choice(topology.universe)
     host, factor = _leader(topology) if lead else host, stream.choice(FAILING_DISKS)
     return TornWrite(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
 
-def _wipe(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _wipe(stream: Stream, topology: Topology, window: Window) -> Fault:
     lead, host = stream.chance(0.3), stream.choice(topology.expendable or topology.universe)
     host = LEADER if lead and topology.tags.leader and not topology.expendable else host
     return Wipe(at_s=window.at_s, for_s=window.for_s, host=host)
 
 
-def _amnesia(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _amnesia(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice(topology.expendable or topology.universe)
     percent, late_s = stream.choice(DELAYED_PERCENTS), stream.choice(DELAYED_S)
     return Amnesia(at_s=window.at_s, for_s=window.for_s, host=host, percent=percent, late_s=late_s)
 
 
-def _membership_change(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _membership_change(stream: Stream, topology: Topology, window: Window) -> Fault:
     order, learns = stream.shuffled(topology.universe), stream.chance(LEARNER_CHANCE)
     size = topology.voters_min + stream.below(len(topology.members) + 2 - topology.voters_min)
     members = tuple(sorted(order[:size], key=_natural))
@@ -209,24 +209,24 @@ def _membership_change(stream: Stream, topology: Cast, window: Window) -> Fault:
     return MembershipChange(at_s=window.at_s, members=members, learners=tuple(learners))
 
 
-def _leadership_transfer(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _leadership_transfer(stream: Stream, topology: Topology, window: Window) -> Fault:
     return LeadershipTransfer(at_s=window.at_s, host=stream.choice(topology.universe))
 
 
-def _pause(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _pause(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Pause(at_s=window.at_s, for_s=window.for_s, host=_server(stream, topology))
 
 
-def _partition(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _partition(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Partition(at_s=window.at_s, for_s=window.for_s, groups=_split(stream, topology))
 
 
-def _leader_isolation(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _leader_isolation(stream: Stream, topology: Topology, window: Window) -> Fault:
     clients = stream.chance(0.5) or len(topology.servers) == 1
     return Isolation(at_s=window.at_s, for_s=window.for_s, host=_leader(topology), clients=clients)
 
 
-def _one_way_partition(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _one_way_partition(stream: Stream, topology: Topology, window: Window) -> Fault:
     inbound, host = stream.chance(0.5), _server(stream, topology)
     pair, peer = stream.chance(0.3), stream.choice(topology.servers)
     rest = (peer,) if pair and peer != host and host != LEADER else ()
@@ -234,31 +234,31 @@ def _one_way_partition(stream: Stream, topology: Cast, window: Window) -> Fault:
     return OneWayPartition(at_s=window.at_s, for_s=window.for_s, sources=sources, targets=targets)
 
 
-def _loss(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _loss(stream: Stream, topology: Topology, window: Window) -> Fault:
     return Loss(at_s=window.at_s, for_s=window.for_s, rate=stream.choice(LOSS_RATES))
 
 
-def _duplication(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _duplication(stream: Stream, topology: Topology, window: Window) -> Fault:
     rate, late_s = stream.choice(DUPLICATION_RATES), stream.choice(LATE_S)
     return Duplication(at_s=window.at_s, for_s=window.for_s, rate=rate, late_s=late_s)
 
 
-def _reordering(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _reordering(stream: Stream, topology: Topology, window: Window) -> Fault:
     rate, late_s = stream.choice(REORDERING_RATES), stream.choice(LATE_S)
     return Reordering(at_s=window.at_s, for_s=window.for_s, rate=rate, late_s=late_s)
 
 
-def _slow_link(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _slow_link(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, extra_s = _server(stream, topology), stream.choice(SLOW_LINKS_S)
     return SlowLink(at_s=window.at_s, for_s=window.for_s, host=host, extra_s=extra_s)
 
 
-def _slow_disk(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _slow_disk(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, factor = _server(stream, topology), stream.choice(SLOW_DISKS)
     return SlowDisk(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
 
-def _slow_node(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _slow_node(stream: Stream, topology: Topology, window: Window) -> Fault:
     host, factor = _server(stream, topology), stream.choice(SLOW_NODES)
     return SlowNode(at_s=window.at_s, for_s=window.for_s, host=host, factor=factor)
 
@@ -268,71 +268,71 @@ def _offset(stream: Stream) -> float:
     return -offset_s if back else offset_s
 
 
-def _clock_skew(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _clock_skew(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice((*topology.servers, *topology.clients))
     return ClockSkew(at_s=window.at_s, for_s=window.for_s, host=host, offset_s=_offset(stream))
 
 
-def _clock_drift(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _clock_drift(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice((*topology.servers, *topology.clients))
     drift = stream.between(1, DRIFT_PPM_MAX) * (1 if stream.chance(0.5) else -1)
     return ClockDrift(at_s=window.at_s, for_s=window.for_s, host=host, drift_ppm=drift)
 
 
-def _clock_jump(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _clock_jump(stream: Stream, topology: Topology, window: Window) -> Fault:
     host = stream.choice((*topology.servers, *topology.clients))
     return ClockJump(at_s=window.at_s, host=host, offset_s=_offset(stream))
 
 
-def _client_crash(stream: Stream, topology: Cast, window: Window) -> Fault:
+def _client_crash(stream: Stream, topology: Topology, window: Window) -> Fault:
     return ClientCrash(at_s=window.at_s, for_s=window.for_s, host=stream.choice(topology.clients))
 
 
 # --- requirements: each returns why a kind does not apply, or "" ----------------------------------
 
 
-def _always(topology: Cast) -> str:
+def _always(topology: Topology) -> str:
     return ""
 
 
-def _needs_crash_recovery(topology: Cast) -> str:
+def _needs_crash_recovery(topology: Topology) -> str:
     if topology.tags.durable or (topology.tags.recovers_wiped and topology.tolerance):
         return ""
     return "it keeps nothing on disk and cannot recover a replica that lost its memory"
 
 
-def _needs_switch(topology: Cast) -> str:
+def _needs_switch(topology: Topology) -> str:
     return "" if topology.switches else "it has no in-network node, such as a sequencer"
 
 
-def _needs_disk(topology: Cast) -> str:
+def _needs_disk(topology: Topology) -> str:
     return "" if topology.tags.durable else "it keeps nothing on disk"
 
 
-def _needs_wipe_recovery(topology: Cast) -> str:
+def _needs_wipe_recovery(topology: Topology) -> str:
     if not topology.tags.recovers_wiped:
         return "a replica that lost its disk cannot come back"
     return "" if topology.tolerance else "no replica may fail, so no disk may be lost"
 
 
-def _needs_reconfiguration(topology: Cast) -> str:
+def _needs_reconfiguration(topology: Topology) -> str:
     if not topology.tags.membership:
         return "its members never change"
     return "" if len(topology.universe) > MEMBERS_MIN else "there is no spare replica to swap in"
 
 
-def _needs_transfer(topology: Cast) -> str:
+def _needs_transfer(topology: Topology) -> str:
     tags = topology.tags
     return "" if tags.membership and tags.leader else "it does not support leadership transfer"
 
 
-def _needs_tolerance_of(what: str) -> Callable[[Cast], str]:
+def _needs_tolerance_of(what: str) -> Callable[[Topology], str]:
     return lambda topology: (
         "" if what in topology.tags.tolerates else f"it does not tolerate {what}"
     )
 
 
-def _needs_untrusted_clocks(topology: Cast) -> str:
+def _needs_untrusted_clocks(topology: Topology) -> str:
     """Exclude protocols whose safety relies on the error bound of `interval()`.
 
     A wrong clock violates that bound. Protocols that use clocks only for speed are not excluded.
@@ -403,7 +403,7 @@ def kind_named(name: str) -> Kind:
     if prefix != REGION_DOWN or not region.strip():
         return KINDS[name]
 
-    def draw(stream: Stream, topology: Cast, window: Window) -> Fault:
+    def draw(stream: Stream, topology: Topology, window: Window) -> Fault:
         return RegionDown(at_s=window.at_s, for_s=window.for_s, region=region.strip())
 
     return Kind(name, "all servers in a region stop", 1, "crashes", _always, draw)

@@ -54,7 +54,7 @@ from concur.faults.catalogue import (
     hosts_of,
 )
 from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
-from concur.faults.kinds import KINDS, REGION_DOWN, Cast, Kind, Window, kind_named
+from concur.faults.kinds import KINDS, REGION_DOWN, Kind, Topology, Window, kind_named
 
 RANDOM = ("all", "steered", *(f"steered:{name}" for name in EPISODES))
 """The specifications that draw from every fault kind that applies to the protocol."""
@@ -163,7 +163,7 @@ def schedule(
 def _schedule(
     spec: "str | Schedule", seed: int, world: Deployment, seconds: float, tags: Tags
 ) -> Schedule:
-    topology = cast_of(world, tags)
+    topology = topology_of(world, tags)
     if isinstance(spec, Schedule):
         return _validate(spec, topology, "schedule")
     text = spec.strip()
@@ -183,14 +183,14 @@ def _schedule(
     return spread_schedule(counts, seed, topology, seconds)
 
 
-def cast_of(world: Deployment, tags: Tags) -> Cast:
+def topology_of(world: Deployment, tags: Tags) -> Topology:
     """Return the topology of a world, as fault generators see it."""
     servers = world.replica_hosts
     members = tuple(h for h in servers if h in world.config.members) or servers
     spares = tuple(h for h in servers if h in world.config.universe and h not in members)
     inside = [r.name for r in world.protocol.roles() if r.place == "network"]
     switches = tuple(id for name in inside for id in world.config.role(name) if id in servers)
-    return Cast(
+    return Topology(
         members=members,
         spares=spares,
         others=tuple(h for h in servers if h not in members and h not in spares),
@@ -215,7 +215,7 @@ def spares_for(spec: "str | Schedule", tags: Tags) -> int:
     return SPARES if changes else 0
 
 
-def _reconfigured(topology: Cast, world: Deployment) -> Cast:
+def _reconfigured(topology: Topology, world: Deployment) -> Topology:
     """Return the topology with its tolerance lowered to allow for membership changes, if any."""
     if KINDS[CHANGE].obstacle(topology):
         return topology
@@ -253,7 +253,7 @@ def parse(spec: str) -> dict[str, int]:
 _EXPECTED = "none, all, steered, a .json file or kind[=count],..."
 
 
-def obstacles(spec: "str | Schedule", topology: Cast) -> dict[str, str]:
+def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
     """Return the kinds that `spec` names and that do not apply to the topology, with the reasons.
 
     `all`, a file and a `Schedule` name no kinds, so their result is empty.
@@ -276,7 +276,7 @@ def read_schedule(path: str | os.PathLike[str]) -> Schedule:
     return Schedule(found.faults, found.heal_at_s, found.core)
 
 
-def _validate(found: Schedule, topology: Cast, where: str) -> Schedule:
+def _validate(found: Schedule, topology: Topology, where: str) -> Schedule:
     """Return the schedule. Raises BadInput for unknown hosts, invalid numbers or too many
     faults.
     """
@@ -320,7 +320,9 @@ def _check_hosts(where: str, names: Iterable[str], known: "set[str]") -> None:
 # --- generating schedules -------------------------------------------------------------------------
 
 
-def spread_schedule(counts: dict[str, int], seed: int, topology: Cast, seconds: float) -> Schedule:
+def spread_schedule(
+    counts: dict[str, int], seed: int, topology: Topology, seconds: float
+) -> Schedule:
     """Return exactly the requested number of each kind, in sequence in the middle of the run.
 
     Each fault gets its own time slot, in the order requested; repeated kinds alternate with the
@@ -345,7 +347,9 @@ def spread_schedule(counts: dict[str, int], seed: int, topology: Cast, seconds: 
     return Schedule(tuple(faults), heal, (), left_out)
 
 
-def random_schedule(seed: int, topology: Cast, reconfigured: Cast, seconds: float) -> Schedule:
+def random_schedule(
+    seed: int, topology: Topology, reconfigured: Topology, seconds: float
+) -> Schedule:
     """Return a schedule whose kinds, counts, severities and times are all drawn from the seed.
 
     `reconfigured` is the topology to use if the schedule includes membership changes.
@@ -379,7 +383,7 @@ def random_schedule(seed: int, topology: Cast, reconfigured: Cast, seconds: floa
 
 
 def steered_schedule(
-    seed: int, topology: Cast, protocol: Protocol, seconds: float, focus: str = ""
+    seed: int, topology: Topology, protocol: Protocol, seconds: float, focus: str = ""
 ) -> Schedule:
     """Return a schedule of episodes that aim at rare conditions, plus a few random faults."""
     stream = Stream(seed, "fault", "steered")
@@ -402,7 +406,7 @@ def _random_fault(
     kind: Kind,
     index: int,
     seed: int,
-    topology: Cast,
+    topology: Topology,
     seconds: float,
     heal: float,
     moments: "list[float]",
@@ -416,7 +420,7 @@ def _random_fault(
     return kind.draw(stream, topology, Window(_ms(at), _ms(lasts, least=0.001)))
 
 
-def _tour(seed: int, topology: Cast, seconds: float, heal: float) -> list[Fault]:
+def _tour(seed: int, topology: Topology, seconds: float, heal: float) -> list[Fault]:
     """Return a quorum tour: a series of minimal quorums, each overlapping the previous one.
 
     Consensus relies on any two quorums sharing a member that has kept its state. Independent faults
@@ -478,7 +482,7 @@ def _duration(stream: Stream, seconds: float) -> float:
     return seconds / 256 * (1 << stream.below(6)) * stream.uniform(1.0, 2.0)
 
 
-def _core(seed: int, topology: Cast) -> tuple[tuple[str, ...], Cast]:
+def _core(seed: int, topology: Topology) -> tuple[tuple[str, ...], Topology]:
     """Return a core, and the topology in which only hosts outside it may lose their disks.
 
     The core is minimal for some seeds, and otherwise (), which means all hosts.

@@ -19,7 +19,7 @@ from concur._internal.drawing.layout import FONT, WIDE, Heights, Labels, Point, 
 from concur._internal.drawing.palette import style_of
 from concur._internal.output import write_whole
 from concur.faults.timeline import FaultSpan
-from concur.plot.recorder import DECIDED, NEVER, Arrow, Mark, Span, Told
+from concur.plot.recorder import DECIDED, NEVER, Arrow, DiagramData, Mark, Span
 
 LEFT, TOP = 92.0, 104.0
 """Margins in pixels: for the times on the left, and for the title and node names at the top."""
@@ -43,7 +43,7 @@ COUNTEREXAMPLE_STYLE = """
 """
 
 
-def draw(data: Told, *, title: str, note: str = "") -> str:
+def draw(data: DiagramData, *, title: str, note: str = "") -> str:
     """Return the diagram as the text of an SVG file."""
     return _Drawing(data).text(title, note)
 
@@ -57,7 +57,7 @@ def write_diagram(text: str, path: str | Path) -> None:
 
 
 class _Drawing:
-    def __init__(self, data: Told) -> None:
+    def __init__(self, data: DiagramData) -> None:
         self.data = data
         names = list(dict.fromkeys(name for _, name in data.nodes))
         self.names = names

@@ -72,7 +72,7 @@ class Arrow(msgspec.Struct, gc=False):
     source: str
     target: str
     sent_ns: int
-    said_step: int
+    sent_step: int
     arrived_ns: int = NEVER
     handled_step: int = 0
     lost: str = ""
@@ -105,7 +105,7 @@ class Span(msgspec.Struct, gc=False):
     label: str
 
 
-class Told(msgspec.Struct, frozen=True):
+class DiagramData(msgspec.Struct, frozen=True):
     """The contents of a diagram, in chronological order.
 
     `event_ns` is 0 if the timestamps are simulated times. Otherwise only the order of events is
@@ -451,7 +451,7 @@ class DiagramRecorder(Recorder):
 
     # --- the result -------------------------------------------------------------------------------
 
-    def contents(self) -> Told:
+    def contents(self) -> DiagramData:
         """Return the diagram's contents. Raises BadInput if they are empty or too large to read."""
         begin, end = self._first, self._last
         ran = f"the replay ends at step {self.steps}, {_s(self._time)} s"
@@ -485,7 +485,7 @@ class DiagramRecorder(Recorder):
             )
         for arrow in arrows:
             self._set_tooltip(arrow)
-        return Told(
+        return DiagramData(
             nodes=nodes,
             from_ns=self.from_ns,
             to_ns=to_ns,
@@ -518,7 +518,7 @@ class DiagramRecorder(Recorder):
             content = content[:TITLE_MAX] + " ..."
         arrow.title = (
             f"{arrow.name} from {arrow.source} to {arrow.target}{copy}\n"
-            f"sent in step {arrow.said_step}, leaves at {_s(arrow.sent_ns)} s, {outcome}\n{content}"
+            f"sent in step {arrow.sent_step}, leaves at {_s(arrow.sent_ns)} s, {outcome}\n{content}"
         )
 
     def _columns(self, arrows: list[Arrow]) -> tuple[tuple[str, str], ...]:

@@ -16,10 +16,10 @@ from concur.base import Protocol
 from concur.errors import BadInput, InputWarning, whole
 from concur.faults.catalogue import RegionDown
 from concur.faults.schedule import Schedule
-from concur.faults.timeline import FaultSpan as Shown
+from concur.faults.timeline import FaultSpan
 from concur.machines import Machine
 from concur.score.candidates import Named, chosen
-from concur.score.faults import fitted, shown, story, withheld
+from concur.score.faults import fault_spans, restrict_schedule, shared_schedule, withheld
 from concur.score.placement import Placement, place
 from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Comparison, Row, row_of
 from concur.score.run import Run, Task, run
@@ -199,7 +199,7 @@ class Plan(msgspec.Struct, frozen=True):
             for index, protocol in enumerate(self.protocols):
                 placement = self.placements[index]
                 replicas = len(placement.replicas)
-                faults = fitted(
+                faults = restrict_schedule(
                     self.schedules[replicas, seed],
                     protocol,
                     replicas=replicas,
@@ -256,7 +256,7 @@ def prepare(
         sizes: dict[str, Any] = {"replicas": replicas, "clients": given.clients}
         sizes["spares"] = given.spares
         for seed in numbers:
-            schedules[replicas, seed] = story(
+            schedules[replicas, seed] = shared_schedule(
                 spec, wanted, seed=seed, seconds=given.seconds, network=given.network, **sizes
             )
         left_out += withheld(spec, wanted, **sizes)
@@ -392,12 +392,12 @@ class _Execution:
                     f"before them, at {first.seconds:.3g} s"
                 )
 
-    def _faults(self, seed: int, runs: list[Run]) -> tuple[Shown, ...]:
+    def _faults(self, seed: int, runs: list[Run]) -> tuple[FaultSpan, ...]:
         """Describe a seed's faults by region, as the first row has them."""
         placement = self.plan.placements[0]
         faults = self.plan.schedules[len(placement.replicas), seed]
         if len(self.plan.setting.network.regions) == 1:
-            return tuple(shown(faults))
+            return tuple(fault_spans(faults))
         seen = [r.leader_at_faults for r in runs if len(r.leader_at_faults) == len(faults.faults)]
         leaders = [each[0] if len(set(each)) == 1 else None for each in zip(*seen, strict=True)]
-        return tuple(shown(faults, placement.region_of, leaders))
+        return tuple(fault_spans(faults, placement.region_of, leaders))

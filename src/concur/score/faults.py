@@ -15,8 +15,8 @@ import msgspec
 
 from concur.base import Protocol, Tags
 from concur.faults.catalogue import RegionDown, without_hosts
-from concur.faults.kinds import Cast
-from concur.faults.schedule import SPARES, Schedule, cast_of, obstacles, schedule, spares_for
+from concur.faults.kinds import Topology
+from concur.faults.schedule import SPARES, Schedule, obstacles, schedule, spares_for, topology_of
 from concur.faults.timeline import FaultSpan, describe_fault
 from concur.node import Config
 from concur.simulate.networks import Network
@@ -35,7 +35,7 @@ class _Deployment:
         return (*self.replica_hosts, *self.clients)
 
 
-def story(
+def shared_schedule(
     faults: "str | Schedule",
     protocols: Sequence[Protocol],
     *,
@@ -102,10 +102,10 @@ def impossible(
     }
 
 
-def _topology(protocol: Protocol, replicas: int, clients: int, spares: int) -> Cast:
+def _topology(protocol: Protocol, replicas: int, clients: int, spares: int) -> Topology:
     """Return the protocol's topology, in as much detail as `obstacles` needs."""
     config = Config.of(protocol.roles(), replicas, clients, spares)
-    return Cast(
+    return Topology(
         members=config.members,
         spares=tuple(id for id in config.universe if id not in config.members),
         others=(),
@@ -131,7 +131,7 @@ def withheld(
     ranked = _crash_tolerant(protocols)
     tags = _common_tags(ranked)
     deployment = _deployment(ranked, tags, faults, replicas, clients, spares)
-    shared = obstacles(faults, cast_of(deployment, tags))
+    shared = obstacles(faults, topology_of(deployment, tags))
     lines = []
     reasons: dict[tuple[str, str], list[str]] = {}
     for protocol in protocols:
@@ -172,7 +172,7 @@ def _common_tags(protocols: Sequence[Protocol]) -> Tags:
     )
 
 
-def fitted(
+def restrict_schedule(
     shared: Schedule, protocol: Protocol, *, replicas: int, clients: int, spares: int | None = None
 ) -> Schedule:
     """Return the schedule restricted to the hosts that a protocol has."""
@@ -196,7 +196,7 @@ def hosts(protocol: Protocol, replicas: int, clients: int, spares: int = 0) -> s
     return {id for role in roles if not role.beside for id in config.role(role.name)}
 
 
-def shown(
+def fault_spans(
     shared: Schedule,
     region_of: Callable[[str], str] | None = None,
     leaders: Sequence[str | None] = (),

@@ -16,7 +16,7 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.faults.timeline import FaultSpan as Shown
+from concur.faults.timeline import FaultSpan
 from concur.score.run import Run
 from concur.score.setting import Setting
 from concur.score.sweep import Sweep
@@ -135,7 +135,7 @@ class Comparison(msgspec.Struct, frozen=True):
     seeds: tuple[int, ...]
     rows: tuple[Row, ...]
     skipped: dict[str, str]
-    stories: dict[int, tuple[Shown, ...]]
+    stories: dict[int, tuple[FaultSpan, ...]]
     left_out: tuple[str, ...] = ()
     complete: bool = True
     notes: tuple[str, ...] = ()

@@ -18,7 +18,7 @@ import msgspec
 from concur._internal.parallel import in_processes
 from concur.base import Protocol
 from concur.errors import BadInput
-from concur.faults.kinds import KINDS, Cast, kind_named
+from concur.faults.kinds import KINDS, Topology, kind_named
 from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, spares_for
 from concur.protocols import as_protocol, split_settings
 from concur.simulate.case import Case, failures
@@ -241,7 +241,7 @@ def required(case: Case) -> tuple[Needed, ...]:
     tags = case.protocol.tags
     members = tuple(f"r{i + 1}" for i in range(case.replicas))
     spares = case.spares if case.spares is not None else spares_for(case.faults, tags)
-    cast = Cast(
+    cast = Topology(
         members=members,
         spares=tuple(f"r{case.replicas + i + 1}" for i in range(spares)),
         others=(),

@@ -12,7 +12,7 @@ CORRECTED_EVERY_NS = 1_000_000_000
 """The interval between corrections, as in PTP by default. Each host has its own phase."""
 
 
-class Synchronised:
+class ClockError:
     """The error of one host's wall clock, as a function of the true time."""
 
     __slots__ = ("base_ns", "phase_ns", "swing_ns")

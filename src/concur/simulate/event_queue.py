@@ -17,7 +17,7 @@ PERIOD_NS_LOG2 = 16
 """Buckets span 66 us, which is about 30 events on a busy LAN."""
 
 
-class Agenda:
+class EventQueue:
     """A priority queue of events. `time` and `argument` belong to the event last taken."""
 
     def __init__(self) -> None:

@@ -27,7 +27,7 @@ from concur.effects import (
 from concur.messages import encode
 from concur.node import Node, patch
 from concur.runtime.durable import apply_record, restored, start_kind
-from concur.simulate.clocks import Synchronised
+from concur.simulate.clocks import ClockError
 from concur.simulate.costs import Cpu
 
 if TYPE_CHECKING:
@@ -220,7 +220,7 @@ class Host:
         self.epoch = 0
         self.clock = 0  # time inside a turn, ahead of world.now by the work done so far
         self.started_at = 0
-        self.sync = Synchronised(world.seed, name, world.network.clock_skew_ns)
+        self.sync = ClockError(world.seed, name, world.network.clock_skew_ns)
         self.offset_ns = 0
         self.drift_ppm = 0
         self.drift_from = 0

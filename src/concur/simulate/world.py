@@ -42,7 +42,7 @@ from concur.properties import STANDARD, Broken, Property, Violation
 from concur.runtime.addresses import placement, recipients
 from concur.runtime.durable import loses_state
 from concur.simulate.costs import Costs
-from concur.simulate.event_queue import Agenda
+from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
 from concur.simulate.hosts import Host, Place
 from concur.simulate.links import Link
@@ -115,7 +115,7 @@ class World:
             for kind in (Decide, Observe)
         }
         self._folds = [p.initial() for p in properties]
-        self._agenda = Agenda()
+        self._agenda = EventQueue()
         self._ticket = 0
         self._later: dict[int, list[tuple[int, int, Any, Any]]] = {}
         self._stale = 0

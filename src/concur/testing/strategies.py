@@ -22,8 +22,8 @@ import msgspec
 from concur._internal.rng import Stream
 from concur.base import Parameter, Protocol
 from concur.errors import BadInput
-from concur.faults.kinds import KINDS, Cast, Window
-from concur.faults.schedule import Schedule, cast_of
+from concur.faults.kinds import KINDS, Topology, Window
+from concur.faults.schedule import Schedule, topology_of
 from concur.manual.cluster import Cluster
 from concur.protocols import as_protocol
 from concur.quorums import Quorums, fast, flexible, grid, joint, majority, weighted
@@ -84,7 +84,10 @@ def schedules(
 
 @st.composite  # so that an example is printed as the value that it is
 def _schedules(
-    draw: st.DrawFn, faults: SearchStrategy[list[tuple[str, int, int, int]]], cast: Cast, end: int
+    draw: st.DrawFn,
+    faults: SearchStrategy[list[tuple[str, int, int, int]]],
+    cast: Topology,
+    end: int,
 ) -> Schedule:
     """Times are in milliseconds; whom a fault hits, and how hard, follows from a seed.
 
@@ -111,9 +114,9 @@ class _Scene:
         return (*self.replica_hosts, *self._clients)
 
 
-def _cast(protocol: Protocol, replicas: int, clients: int, spares: int) -> Cast:
+def _cast(protocol: Protocol, replicas: int, clients: int, spares: int) -> Topology:
     cluster = Cluster(protocol, replicas=replicas, clients=clients, spares=spares)
-    cast = cast_of(_Scene(cluster), protocol.tags)
+    cast = topology_of(_Scene(cluster), protocol.tags)
     if spares:
         fewest = protocol.crash_tolerance(cast.voters_min)
         cast = msgspec.structs.replace(cast, tolerance=min(cast.tolerance, fewest))

@@ -27,7 +27,16 @@ from concur.errors import BadInput
 from concur.manual.cluster import Cluster, Seat
 from concur.manual.render import Renderer
 from concur.plot.diagram import BROKEN, draw
-from concur.plot.recorder import DECIDED, ITEMS_MAX, NEVER, TITLE_MAX, Arrow, Mark, Span, Told
+from concur.plot.recorder import (
+    DECIDED,
+    ITEMS_MAX,
+    NEVER,
+    TITLE_MAX,
+    Arrow,
+    DiagramData,
+    Mark,
+    Span,
+)
 from concur.verify.counterexamples.manual_replay import Stepped, step_through
 from concur.verify.counterexamples.transcript import ending, headline, transcript
 
@@ -143,7 +152,7 @@ class Sketch:
 
     # --- telling ----------------------------------------------------------------------------------
 
-    def told(self, cluster: Stepped, story: "Counterexample", node: str) -> Told:
+    def told(self, cluster: Stepped, story: "Counterexample", node: str) -> DiagramData:
         """What was seen; the property breaks at `node`. Raises BadInput if it is too much."""
         items = len(self.arrows) + len(self.marks)
         if items > ITEMS_MAX:
@@ -163,12 +172,12 @@ class Sketch:
             copy = ", a copy" if arrow.copy else ""
             arrow.title = (
                 f"{arrow.name} from {arrow.source} to {arrow.target}{copy}\n"
-                f"sent in event {arrow.said_step}, {fate}\n{content[:TITLE_MAX]}"
+                f"sent in event {arrow.sent_step}, {fate}\n{content[:TITLE_MAX]}"
             )
         known = {mark.node for mark in self.marks}
         known |= {end for arrow in self.arrows for end in (arrow.source, arrow.target)}
         asking = [*cluster.clients, *cluster.operators]
-        return Told(
+        return DiagramData(
             nodes=(
                 *((id, id) for id in asking if id in known),
                 *((id, id) for id in cluster.seats if id not in asking),
