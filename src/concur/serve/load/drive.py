@@ -1,8 +1,8 @@
 """Drive a closed-loop load: each connection sends a request, awaits the reply, and sends the next.
 
 The generator must not become the bottleneck, so a reply costs one callback, one clock reading and
-one write, with no task, future or queue. Each connection has an `Asker` that produces its requests
-and consumes the replies.
+one write, with no task, future or queue. Each connection's `Asker` produces its
+requests and consumes the replies.
 """
 
 import asyncio
