@@ -135,11 +135,11 @@ class Scripted(Behaviour):
 
     def __init__(self, seed: int, place: int, places: int, fuel: int, bounds: list[str]) -> None:
         self.name = f"p{place}"
-        self.chance = Stream(seed, "behaviour", place)
+        self.rng = Stream(seed, "behaviour", place)
         self.places = places
         self.fuel = fuel
         self.bounds = bounds
-        self.starts = [self.outcome() for _ in range(1 + self.chance.below(2))]
+        self.starts = [self.outcome() for _ in range(1 + self.rng.below(2))]
         self.received = {
             (number, source, message): self.outcomes()
             for number in range(3)
@@ -149,16 +149,16 @@ class Scripted(Behaviour):
         self.moved = {number: self.outcomes() for number in range(3)}
 
     def outcomes(self) -> list[tuple[Any, ...]]:
-        return [self.outcome() for _ in range((0, 1, 1, 2)[self.chance.below(4)])]
+        return [self.outcome() for _ in range((0, 1, 1, 2)[self.rng.below(4)])]
 
     def outcome(self) -> tuple[Any, ...]:
-        chance = self.chance
+        rng = self.rng
         sends = tuple(
-            (chance.below(self.places), chance.below(2)) for _ in range(chance.choice((0, 1, 1, 2)))
+            (rng.below(self.places), rng.below(2)) for _ in range(rng.choice((0, 1, 1, 2)))
         )
-        events = tuple(chance.below(3) for _ in range(chance.choice((0, 0, 1, 2))))
-        costs = (chance.choice(self.bounds),) if self.bounds and chance.chance(0.4) else ()
-        return chance.below(3), sends, events, costs
+        events = tuple(rng.below(3) for _ in range(rng.choice((0, 0, 1, 2))))
+        costs = (rng.choice(self.bounds),) if self.bounds and rng.chance(0.4) else ()
+        return rng.below(3), sends, events, costs
 
     def step(self, fuel: int, outcome: tuple[Any, ...]) -> Step:
         number, sends, events, costs = outcome

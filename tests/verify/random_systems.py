@@ -15,33 +15,33 @@ WORDS_MAX = 3
 class Drawn(Behaviour):
     """A place whose every answer is drawn in advance."""
 
-    def __init__(self, name: str, dice: Stream, places: int, states: int, messages: int) -> None:
+    def __init__(self, name: str, rng: Stream, places: int, states: int, messages: int) -> None:
         self.name = name
-        self.dice = dice
+        self.rng = rng
         self.places = places
         self.states = states
         self.answers = {
             (state, source, message): [
-                self.step() for _ in range(dice.below(3) and 1 + dice.below(2))
+                self.step() for _ in range(rng.below(3) and 1 + rng.below(2))
             ]
             for state in range(states)
             for source in range(places)
             for message in range(messages)
         }
         self.own = {
-            state: [self.step(dice.below(2) == 0) for _ in range(dice.below(2))]
+            state: [self.step(rng.below(2) == 0) for _ in range(rng.below(2))]
             for state in range(states)
         }
         self.messages = messages
 
     def step(self, costly: bool = False) -> Step:
-        dice = self.dice
+        rng = self.rng
         sends = tuple(
-            (dice.below(self.places), dice.below(2)) for _ in range(max(0, dice.below(4) - 1))
+            (rng.below(self.places), rng.below(2)) for _ in range(max(0, rng.below(4) - 1))
         )
-        events = (dice.below(3),) if dice.below(4) == 0 else ()
-        costs = (TOLL,) if costly or dice.below(8) == 0 else ()
-        return Step(dice.below(self.states), sends, events, "", costs)
+        events = (rng.below(3),) if rng.below(4) == 0 else ()
+        costs = (TOLL,) if costly or rng.below(8) == 0 else ()
+        return Step(rng.below(self.states), sends, events, "", costs)
 
     def start(self) -> list[Step]:
         return [Step(0, ((0, 0),))]
@@ -84,23 +84,23 @@ class Trimming(System):
         return [(action, self.trimmed(after)) for action, after in super().actions(state)]
 
 
-def drawn(seed: int, faulty: bool) -> System:
+def random_system(seed: int, faulty: bool) -> System:
     """The system of that seed; if `faulty`, there is something that the observer calls wrong."""
-    dice = Stream(seed, "system")
-    places = 2 + dice.below(2)
-    states = 2 + dice.below(3)
-    behaviours = [Drawn(f"p{at}", dice, places, states, 2) for at in range(places)]
-    bad = ((dice.below(places), dice.below(3)), (dice.below(places), dice.below(3)))
+    rng = Stream(seed, "system")
+    places = 2 + rng.below(2)
+    states = 2 + rng.below(3)
+    behaviours = [Drawn(f"p{at}", rng, places, states, 2) for at in range(places)]
+    bad = ((rng.below(places), rng.below(3)), (rng.below(places), rng.below(3)))
     kept = {(source, message) for source in range(places) for message in range(2)}
-    kept = {each for each in sorted(kept) if dice.below(3) == 0}
-    duplicating = dice.below(4) == 0
+    kept = {each for each in sorted(kept) if rng.below(3) == 0}
+    duplicating = rng.below(4) == 0
     kind = System if duplicating else Trimming
     return kind(
         behaviours,
         Listener(bad if faulty else None),
-        {TOLL: 1 + dice.below(3)},
+        {TOLL: 1 + rng.below(3)},
         "duplicating" if duplicating else "once",
-        loss=dice.below(2),
+        loss=rng.below(2),
         stays=None if duplicating else lambda source, target, message: (source, message) in kept,
         envelopes_max=1,
     )

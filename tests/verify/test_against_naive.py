@@ -13,18 +13,18 @@ STATES_MAX = 1_000
 
 def small_system(seed: int) -> tuple[System, Naive]:
     """Two or three places, some bounds, one kind of network; all drawn from `seed`."""
-    chance = Stream(seed, "system")
-    places = 2 + chance.below(2)
-    names = ["timeout", "crash", "often"][: chance.below(4)]
-    bounds = {name: UNBOUNDED if name == "often" else chance.below(3) for name in names}
-    kind = chance.below(4)
+    rng = Stream(seed, "system")
+    places = 2 + rng.below(2)
+    names = ["timeout", "crash", "often"][: rng.below(4)]
+    bounds = {name: UNBOUNDED if name == "often" else rng.below(3) for name in names}
+    kind = rng.below(4)
     options: dict[str, Any] = [
         {},
-        {"network": "duplicating", "loss": chance.below(2)},
-        {"loss": chance.choice([1, 2, UNBOUNDED]), "duplication": chance.below(2)},
-        {"keep_ineffective": True, "duplication": chance.below(3)},
+        {"network": "duplicating", "loss": rng.below(2)},
+        {"loss": rng.choice([1, 2, UNBOUNDED]), "duplication": rng.below(2)},
+        {"keep_ineffective": True, "duplication": rng.below(3)},
     ][kind]
-    fuel = 1 + chance.below(2)
+    fuel = 1 + rng.below(2)
     behaviours = [Scripted(seed, place, places, fuel, names) for place in range(places)]
     return (
         System(behaviours, Remainder(), bounds, envelopes_max=15, recheck_every=4, **options),

@@ -239,15 +239,17 @@ def test_what_a_model_raises_is_raised(strategy: Any) -> None:
 @every_strategy
 def test_progress_is_told(strategy: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("concur.verify.budget.SHOW_EVERY_S", 0.0)
-    told: list[Progress] = []
-    found = explore(Walk(), strategy, Budget(states=2_000), progress=told.append)
-    assert told
-    assert [progress.states for progress in told] == sorted(progress.states for progress in told)
-    assert all(0 < progress.states <= found.unique_states for progress in told)
-    assert all(0 < progress.transitions <= found.transitions for progress in told)
-    assert all(progress.queue > 0 for progress in told)
-    assert all(progress.depth > 0 for progress in told[1:])
-    assert all(progress.states_per_second > 0 for progress in told)
+    reports: list[Progress] = []
+    found = explore(Walk(), strategy, Budget(states=2_000), progress=reports.append)
+    assert reports
+    assert [progress.states for progress in reports] == sorted(
+        progress.states for progress in reports
+    )
+    assert all(0 < progress.states <= found.unique_states for progress in reports)
+    assert all(0 < progress.transitions <= found.transitions for progress in reports)
+    assert all(progress.queue > 0 for progress in reports)
+    assert all(progress.depth > 0 for progress in reports[1:])
+    assert all(progress.states_per_second > 0 for progress in reports)
 
 
 # --- claims and deadlocks -------------------------------------------------------------------------

@@ -175,11 +175,11 @@ def no_child_is_left() -> None:
     ],
 )
 def test_an_infinite_space_ends_with_the_budget(budget: Budget, stopped_by: str) -> None:
-    told: list[Progress] = []
-    found = explore_parallel(Walk, 2, budget, told.append)
+    reports: list[Progress] = []
+    found = explore_parallel(Walk, 2, budget, reports.append)
     assert_partial(found, stopped_by)
     if stopped_by == "seconds":
-        assert told
+        assert reports
         assert 1.5 <= found.seconds < 30
 
 

@@ -22,12 +22,12 @@ CALM = {"pre_vote": False, "check_quorum": False, "batch_max": 1}
 
 def random_order(seed: int, events: int, chance: float) -> list[int]:
     """For each event a bit for each one that precedes it."""
-    dice = Stream(seed, "order")
+    rng = Stream(seed, "order")
     before: list[int] = []
     for number in range(events):
         mask = 0
         for earlier in range(number):
-            if dice.chance(chance):
+            if rng.chance(chance):
                 mask |= before[earlier] | 1 << earlier
         before.append(mask)
     return before

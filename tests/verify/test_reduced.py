@@ -20,7 +20,7 @@ from concur.verify.reductions.reduced import REDUCTIONS, Reduction, Search, expl
 from concur.verify.scenario import Scenario
 from concur.verify.verify import verify
 from tests.mutants.raft import R3
-from tests.verify.random_systems import drawn
+from tests.verify.random_systems import random_system
 from tests.verify.test_verify import CALM
 
 PUT = ((Put("x", "a"),),)
@@ -91,45 +91,45 @@ SUBSETS: tuple[tuple[Reduction, ...], ...] = (
 
 def compare(seed: int) -> bool:
     """Hold a random system against itself with each set of reductions. Whether it was small."""
-    plain = Search(drawn(seed, False), (), Meter(Budget(states=STATES_MAX), None))
+    plain = Search(random_system(seed, False), (), Meter(Budget(states=STATES_MAX), None))
     plain.run()
-    if not plain.answer().exhausted:
+    if not plain.result().exhausted:
         return False
     reached = plain.outcomes()
-    wrong = Search(drawn(seed, True), (), Meter(Budget(), None))
-    wrong.run()
-    expected = wrong.answer()
+    violation = Search(random_system(seed, True), (), Meter(Budget(), None))
+    violation.run()
+    expected = violation.result()
     for reductions in SUBSETS:
-        search = Search(drawn(seed, False), reductions, Meter(Budget(), None))
+        search = Search(random_system(seed, False), reductions, Meter(Budget(), None))
         search.run()
-        assert search.answer().exhausted
+        assert search.result().exhausted
         assert search.outcomes() == reached, (seed, reductions)
-        faulty = Search(drawn(seed, True), reductions, Meter(Budget(), None))
+        faulty = Search(random_system(seed, True), reductions, Meter(Budget(), None))
         faulty.run()
-        answer = faulty.answer()
-        assert answer.verdict == expected.verdict, (seed, reductions)
-        if answer.verdict == "violated" and set(reductions) <= SHORTEST:
-            assert answer.depth == expected.depth, (seed, reductions)
+        result = faulty.result()
+        assert result.verdict == expected.verdict, (seed, reductions)
+        if result.verdict == "violated" and set(reductions) <= SHORTEST:
+            assert result.depth == expected.depth, (seed, reductions)
     return True
 
 
-@pytest.mark.parametrize(("first_look", "cheap"), [(1, 0), (7, 25_000), (20, 0), (1000, 0)])
+@pytest.mark.parametrize(("first_update", "cheap"), [(1, 0), (7, 25_000), (20, 0), (1000, 0)])
 def test_reductions_agree_on_random_systems(
-    first_look: int, cheap: int, monkeypatch: pytest.MonkeyPatch
+    first_update: int, cheap: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_LOOK", first_look)
-    monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP", cheap)
-    small = sum(compare(seed) for seed in range(first_look * 1000, first_look * 1000 + 150))
+    monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
+    monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP_RESTART_MAX", cheap)
+    small = sum(compare(seed) for seed in range(first_update * 1000, first_update * 1000 + 150))
     assert small > 50  # else this shows less than it seems to
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("first_look", [1, 7, 1000])
+@pytest.mark.parametrize("first_update", [1, 7, 1000])
 def test_reductions_agree_on_many_random_systems(
-    first_look: int, monkeypatch: pytest.MonkeyPatch
+    first_update: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_LOOK", first_look)
-    monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP", 0)
+    monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
+    monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP_RESTART_MAX", 0)
     assert sum(compare(seed) for seed in range(5_000)) > 1_500
 
 
@@ -199,29 +199,29 @@ def test_what_is_dead_is_learnt_again_when_it_comes_to_life() -> None:
 
     system = System([Sleeper("a", 40), Sleeper("b", 60)], Hears())
     search = Search(system, DEAD, Meter(Budget(), None))
-    search.look_at = 5
+    search.update_at = 5
     search.run()
-    answer = search.answer()
-    assert answer.verdict == "violated"
-    assert len(answer.trace) == 1 + 60 + 1
+    result = search.result()
+    assert result.verdict == "violated"
+    assert len(result.trace) == 1 + 60 + 1
 
 
 def test_reductions_are_named_in_the_answer_and_unknown_ones_refused() -> None:
-    answer = verify(
+    result = verify(
         Paxos(),
         commands=PUTS,
         timeouts_max=0,
         strategy="breadth-first",
         reductions=("dead messages", "dominated states"),
     )
-    assert answer.verdict == "holds"
-    assert "dead messages" in answer.reductions
-    assert "reduced by dead messages" in answer.covered
+    assert result.verdict == "holds"
+    assert "dead messages" in result.reductions
+    assert "reduced by dead messages" in result.covered
     plain = verify(
         Paxos(), commands=PUTS, timeouts_max=0, strategy="breadth-first", reductions="none"
     )
     assert plain.reductions == ()
-    assert answer.unique_states < plain.unique_states
+    assert result.unique_states < plain.unique_states
     with pytest.raises(BadInput, match="reductions: 'magic', expected some of dead messages"):
         explore_reduced(Scenario(protocol=Paxos()).system(), ("magic",))  # type: ignore[arg-type]
     with pytest.raises(BadInput, match="strategy depth-first has none"):

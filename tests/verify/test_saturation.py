@@ -22,7 +22,7 @@ from concur.verify.reductions.widened import Widened
 from concur.verify.scenario import Scenario
 from tests.mutants.raft import R3
 from tests.verify.mutants_found import MUTANTS, Found
-from tests.verify.random_systems import TOLL, drawn
+from tests.verify.random_systems import TOLL, random_system
 from tests.verify.test_verify import CALM
 
 STATES_MAX = 2_000
@@ -33,7 +33,7 @@ SETS_MAX = 1_000
 
 def system_of(seed: int, faulty: bool) -> System:
     """A random system that loses no copies, which saturation does not do either."""
-    model = drawn(seed, faulty)
+    model = random_system(seed, faulty)
     stays = None if seed % 2 else lambda source, target, message: (source + message) % 2 == 0
     return System(
         model.behaviours,
@@ -64,14 +64,14 @@ def compare(seed: int, outboxes: type[Outboxes]) -> bool:
         assert saturation.outcomes() == plain.outcomes(), seed
     else:
         assert saturation.outcomes() >= plain.outcomes(), seed
-    wrong = Search(system_of(seed, True), (), Meter(Budget(), None))
-    wrong.run()
+    violation = Search(system_of(seed, True), (), Meter(Budget(), None))
+    violation.run()
     sets = Saturation(system_of(seed, True), Meter(Budget(states=SETS_MAX), None), outboxes)
     sets.run()
     if sets.stopped_by:
         return False  # exact outboxes were asked, too, and have no end
-    assert (sets.wrong is None) == (wrong.wrong is None), seed
-    assert sets.exhausted == (wrong.wrong is None), seed
+    assert (sets.violation is None) == (violation.violation is None), seed
+    assert sets.exhausted == (violation.violation is None), seed
     return True
 
 
@@ -99,19 +99,19 @@ BROKEN = [
 def test_it_meets_what_is_wrong_with_a_mutant(found: Found) -> None:
     search = Saturation(found.scenario().system(), Meter(Budget(), None))
     search.run()
-    assert search.wrong is not None
+    assert search.violation is not None
     assert type(search.outboxes) is Outboxes, "a widened one proves nothing wrong"
-    assert search.answer().verdict == "unknown"
+    assert search.result().verdict == "unknown"
 
 
 def test_a_space_that_is_not_small_is_saturated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(import_module("concur.verify.verify"), "GLANCE_STATES", 100)
     bounds: dict[str, Any] = {"commands": ((Put("x", "a"),), (Put("x", "b"),)), "timeouts_max": 0}
-    answer = verify(Paxos(), strategy="breadth-first", faults="duplicate=servers", **bounds)
-    assert (answer.verdict, answer.exhausted) == ("holds", True)
-    assert answer.reductions == ("saturation",)
-    assert "reduced by saturation" in answer.covered
-    assert answer.local_states["r1"] > 1
+    result = verify(Paxos(), strategy="breadth-first", faults="duplicate=servers", **bounds)
+    assert (result.verdict, result.exhausted) == ("holds", True)
+    assert result.reductions == ("saturation",)
+    assert "reduced by saturation" in result.covered
+    assert result.local_states["r1"] > 1
 
 
 def test_a_search_that_tells_a_trace_follows_a_saturation_without_proof(
@@ -120,11 +120,11 @@ def test_a_search_that_tells_a_trace_follows_a_saturation_without_proof(
     monkeypatch.setattr(import_module("concur.verify.verify"), "GLANCE_STATES", 100)
     monkeypatch.setattr(import_module("concur.verify.verify"), "SETS_MAX", 500)
     bounds: dict[str, Any] = {"clients": 1, "commands": 0, "timeouts_max": "election=2"}
-    answer = verify(R3(**CALM), strategy="breadth-first", budget_s=None, faults="crash=1", **bounds)
-    assert answer.verdict == "violated"
-    assert answer.property == "at_most_one_leader_per_ballot"
-    assert answer.trace
-    assert "by saturation" in answer.covered
+    result = verify(R3(**CALM), strategy="breadth-first", budget_s=None, faults="crash=1", **bounds)
+    assert result.verdict == "violated"
+    assert result.property == "at_most_one_leader_per_ballot"
+    assert result.trace
+    assert "by saturation" in result.covered
 
 
 def test_what_is_doubled_a_counted_number_of_times_is_left_to_others() -> None:
@@ -135,15 +135,15 @@ def test_what_is_doubled_a_counted_number_of_times_is_left_to_others() -> None:
 
 def test_the_search_has_room_when_saturation_has_run_out_of_memory() -> None:
     command = "verify raft --faults duplicate=servers --strategy breadth-first --max-memory 90MB"
-    said = subprocess.run(
+    done = subprocess.run(
         [sys.executable, "-m", "concur", *command.split(), "--budget-s", "600", "--json"],
         capture_output=True,
         check=False,
     )
-    answer = json.loads(said.stdout)
-    assert (answer["verdict"], said.returncode) == ("unknown", 3)
-    assert answer["covered"].count("stopped by memory") == 2
-    assert answer["unique_states"] > 1_000
+    result = json.loads(done.stdout)
+    assert (result["verdict"], done.returncode) == ("unknown", 3)
+    assert result["covered"].count("stopped by memory") == 2
+    assert result["unique_states"] > 1_000
 
 
 def test_what_makes_a_verdict_less_reassuring_is_said() -> None:

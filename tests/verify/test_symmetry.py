@@ -207,12 +207,12 @@ def test_exploring_canonical_states_finds_every_orbit_of_a_protocol(name: str) -
     assert symmetry.checked > 100
 
 
-@pytest.mark.parametrize("first_look", [50, 1000])
+@pytest.mark.parametrize("first_update", [50, 1000])
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_with_the_other_reductions_every_outcome_is_still_reached_but_for_names(
-    name: str, first_look: int, monkeypatch: pytest.MonkeyPatch
+    name: str, first_update: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_LOOK", first_look)
+    monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
     protocol, bounds, *_ = SCENARIOS[name]
     scenario = Scenario(protocol=protocol, **bounds)
     system = scenario.system()
@@ -223,7 +223,7 @@ def test_with_the_other_reductions_every_outcome_is_still_reached_but_for_names(
     symmetry.apply()
     search = Search(system, REDUCTIONS, Meter(Budget(), None))
     search.run()
-    assert search.answer().verdict == "holds"
+    assert search.result().verdict == "holds"
     assert set(search.kept) == expected
 
 

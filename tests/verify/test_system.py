@@ -211,18 +211,18 @@ def test_impossible_systems_are_refused() -> None:
 
 
 def test_an_impure_behaviour_is_found_out() -> None:
-    class Dice(Unmoved):
+    class Random(Unmoved):
         rolled = 0
 
         def moves(self, state: Any) -> Iterable[tuple[str, Step]]:
             self.rolled += 1
             yield "roll", Step(((state or (0, 0))[0] + 1, self.rolled % 3))
 
-    system = System([Dice()])
+    system = System([Random()])
     with pytest.raises(Impure, match="receiver: moves had two different outcomes in the state"):
         explore(system)
     with pytest.raises(Impure, match="receiver: a step had two different outcomes in the state"):
-        explore_saturating(System([Dice()]), Budget(states=100_000))
+        explore_saturating(System([Random()]), Budget(states=100_000))
 
 
 def test_a_system_survives_control_c_at_any_time() -> None:

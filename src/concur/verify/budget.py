@@ -80,7 +80,7 @@ class Meter:
         self.ask_at = 1
         self.states_max = sys.maxsize if budget.states is None else budget.states
         self._progress = progress
-        self._checked_at = self._told_at = self.begin
+        self._checked_at = self._reported_at = self.begin
         self._step = 1
 
     @property
@@ -88,7 +88,7 @@ class Meter:
         return perf_counter() - self.begin
 
     @property
-    def is_late(self) -> bool:
+    def timed_out(self) -> bool:
         """Whether the time limit has been reached."""
         return self.budget.seconds is not None and self.seconds >= self.budget.seconds
 
@@ -110,8 +110,8 @@ class Meter:
             return "seconds"
         if self.budget.bytes is not None and memory_bytes() >= self.budget.bytes:
             return "memory"
-        if self._progress is not None and now - self._told_at >= SHOW_EVERY_S:
-            self._told_at = now
+        if self._progress is not None and now - self._reported_at >= SHOW_EVERY_S:
+            self._reported_at = now
             seconds = now - self.begin
             self._progress(Progress(states, transitions, queue, depth, seconds, self.phase))
         return ""

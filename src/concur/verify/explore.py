@@ -20,7 +20,7 @@ from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Exploration, Inconsistent, Moment, Strategy, Trace
-from concur.verify.large.compact import Rest, go_on
+from concur.verify.large.compact import Checkpoint, continue_with_fingerprints
 from concur.verify.large.frontier import DiskFull
 from concur.verify.model import Model
 
@@ -92,7 +92,7 @@ def explore(
     meter = Meter(budget, progress, strategy)
     search = _Search(model, symmetry and model.symmetric, deadlock, meter, fingerprints)
     search.run(strategy)
-    return search.answer(strategy)
+    return search.result(strategy)
 
 
 class _Stop(Exception):
@@ -119,18 +119,18 @@ class _Search(Generic[S]):
         self.complete = -1  # every state up to this depth was visited
         self.exhausted = False
         self.stopped_by: StoppedBy = ""
-        self.wrong: tuple[str, str] | None = None
+        self.violation: tuple[str, str] | None = None
         self.path: list[S] = []
         self.pending = dict(model.sometimes)
         self.examples: dict[str, list[S]] = {}
-        self.judges = type(model).broken is not Model.broken
+        self.has_invariants = type(model).broken is not Model.broken
 
     def run(self, strategy: Strategy) -> None:
         try:
             if strategy == "breadth-first":
-                rest = self.breadth_first()
-                if rest is not None:
-                    go_on(self, rest)
+                checkpoint = self.breadth_first()
+                if checkpoint is not None:
+                    continue_with_fingerprints(self, checkpoint)
             elif strategy == "depth-first":
                 self.depth_first()
             else:
@@ -149,11 +149,11 @@ class _Search(Generic[S]):
 
     # --- the strategies ---------------------------------------------------------------------------
 
-    def breadth_first(self) -> Rest | None:
-        """Search layer by layer. Return a `Rest` if the search must switch to fingerprints."""
+    def breadth_first(self) -> Checkpoint | None:
+        """Search layer by layer. Return a `Checkpoint` to continue with fingerprints."""
         seen: dict[S, S | None] = {}
         successors = self.successors()
-        broken, pending = self.model.broken if self.judges else None, self.pending
+        broken, pending = self.model.broken if self.has_invariants else None, self.pending
         meter = self.meter
         ask_at, states_max = meter.ask_at, meter.states_max
         transitions = expanded = depth = 0
@@ -174,7 +174,7 @@ class _Search(Generic[S]):
                 if state not in seen:
                     seen[state] = None
                     layer.append(state)
-                    self.judge(state, path)
+                    self.check_state(state, path)
             while layer:
                 self.complete = self.depth = depth
                 ends.append(len(seen))
@@ -190,17 +190,17 @@ class _Search(Generic[S]):
                             following.append(new)
                             if pending or (broken is not None and broken(new) is not None):
                                 self.depth = depth + 1
-                                self.judge(new, path)
+                                self.check_state(new, path)
                     if not after:
-                        self.end(state, path)
+                        self.check_deadlock(state, path)
                     expanded += 1
                     if expanded >= ask_at or len(seen) > states_max:
                         self.transitions = transitions
                         queue = len(seen) - expanded
                         exceeded = meter.exceeded(expanded, len(seen), transitions, queue, depth)
                         if exceeded == "memory" and self.fingerprints and type(state) is int:
-                            return Rest(seen, ends, expanded)
-                        self.check(exceeded)
+                            return Checkpoint(seen, ends, expanded)
+                        self.stop_if(exceeded)
                         ask_at = meter.ask_at
                 layer = following
                 depth += 1
@@ -230,19 +230,19 @@ class _Search(Generic[S]):
                     if new in seen:
                         continue
                     seen.add(new)
-                    self.judge(new, here)
+                    self.check_state(new, here)
                     path.append(new)
                     self.depth = max(self.depth, len(path) - 1)
                     stack.append(iter(successors(new)))
                     ends = True
                     if len(seen) >= meter.ask_at or len(seen) > meter.states_max:
                         states, depth = len(seen), len(path) - 1
-                        self.check(meter.exceeded(states, states, transitions, len(path), depth))
+                        self.stop_if(meter.exceeded(states, states, transitions, len(path), depth))
                     break
                 else:
                     stack.pop()
                     if ends:
-                        self.end(path[-1], lambda _: list(path))
+                        self.check_deadlock(path[-1], lambda _: list(path))
                         ends = False
                     if path:
                         path.pop()
@@ -251,18 +251,18 @@ class _Search(Generic[S]):
 
     def deepening(self) -> None:
         distances: dict[S, int] = {}
-        while self.dive(distances, self.complete + 1):
+        while self.bounded_search(distances, self.complete + 1):
             self.complete += 1
             self.depth = self.complete
 
-    def dive(self, distances: dict[S, int], limit: int) -> bool:
+    def bounded_search(self, distances: dict[S, int], limit: int) -> bool:
         """Search depth-first to depth `limit`, and return whether any new state was found.
 
         Earlier iterations recorded the distance of every nearer state, so only shortest paths are
         followed and each state is expanded once per iteration. A value of `distances` is twice the
         distance, plus the parity of the last iteration that visited the state.
         """
-        dive = limit & 1
+        parity = limit & 1
         before = len(distances)
         successors = self.successors()
         meter = self.meter
@@ -276,7 +276,7 @@ class _Search(Generic[S]):
         try:
             while stack:
                 depth = len(path)
-                mark = depth << 1 | dive
+                mark = depth << 1 | parity
                 is_last = depth == limit
                 for new in stack[-1]:
                     ends = False
@@ -285,7 +285,7 @@ class _Search(Generic[S]):
                         if new not in distances:
                             distances[new] = mark
                             self.depth = limit
-                            self.judge(new, here)
+                            self.check_state(new, here)
                         continue
                     if distances[new] ^ mark != 1:  # not a shortest path, or already visited
                         continue
@@ -296,7 +296,7 @@ class _Search(Generic[S]):
                     self.expanded += 1
                     if self.expanded >= meter.ask_at or len(distances) > meter.states_max:
                         states = len(distances)
-                        self.check(
+                        self.stop_if(
                             meter.exceeded(
                                 self.expanded, states, self.transitions, len(path), limit
                             )
@@ -305,7 +305,7 @@ class _Search(Generic[S]):
                 else:
                     stack.pop()
                     if ends:
-                        self.end(path[-1], lambda _: list(path))
+                        self.check_deadlock(path[-1], lambda _: list(path))
                         ends = False
                     if path:
                         path.pop()
@@ -327,41 +327,41 @@ class _Search(Generic[S]):
         canonical = self.model.canonical
         return lambda state: map(canonical, plain(state))
 
-    def judge(self, state: S, path: Callable[[S], list[S]]) -> None:
+    def check_state(self, state: S, path: Callable[[S], list[S]]) -> None:
         """Check the properties in a new state. Raise _Stop on a violation."""
-        if self.judges:
-            self.wrong = self.model.broken(state)
-            if self.wrong is not None:
+        if self.has_invariants:
+            self.violation = self.model.broken(state)
+            if self.violation is not None:
                 self.path = path(state)
                 raise _Stop
         for claim in [claim for claim, holds in self.pending.items() if holds(state)]:
             del self.pending[claim]
             self.examples[claim] = path(state)
 
-    def end(self, state: S, path: Callable[[S], list[S]]) -> None:
+    def check_deadlock(self, state: S, path: Callable[[S], list[S]]) -> None:
         """Check a state without successors for deadlock."""
         if self.deadlock and not self.model.done(state):
-            self.wrong = "deadlock", "nothing can happen any more, and it is not done"
+            self.violation = "deadlock", "nothing can happen any more, and it is not done"
             self.path = path(state)
             raise _Stop
 
-    def check(self, exceeded: StoppedBy) -> None:
+    def stop_if(self, exceeded: StoppedBy) -> None:
         if exceeded:
             self.stopped_by = exceeded
             raise _Stop
 
     # --- the result -------------------------------------------------------------------------------
 
-    def answer(self, strategy: Strategy) -> Exploration:
+    def result(self, strategy: Strategy) -> Exploration:
         seconds = self.meter.seconds
         verdict: Any = "unknown"
         name = reason = ""
         trace = self.trace(self.path)
-        if self.wrong is not None:
+        if self.violation is not None:
             verdict = "violated"
-            name, reason = self.wrong
-            if self.symmetry and trace:  # use the names of the concrete trace in the reason
-                name, reason = self.model.broken(trace[-1].state) or self.wrong
+            name, reason = self.violation
+            if self.symmetry and trace:  # the reason must use the trace's names
+                name, reason = self.model.broken(trace[-1].state) or self.violation
         elif self.exhausted and self.pending:
             verdict = "violated"
             name, reason = next(iter(self.pending)), "no reachable state is so"

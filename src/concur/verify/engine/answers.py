@@ -18,7 +18,7 @@ Envelope = tuple[int, int, Any]
 """(source, target, message)"""
 Delta = tuple[int, int, int]
 """(value to add, number of the emitted events or 0, bits to set for persistent envelopes)"""
-Memory = dict[int, tuple[Delta, ...]]
+DeltaCache = dict[int, tuple[Delta, ...]]
 """The results of one trigger. A key holds the remaining budget above the local state number."""
 Stays = Callable[[int, int, Any], bool]
 """Returns whether an envelope (source, target, message) stays in flight after delivery."""
@@ -51,22 +51,22 @@ class Answers:
         most = 1 << LOCAL_BITS
         self.locals = [Numbers(f"local states of {b.name}", most) for b in behaviours]
         self.envelopes = Numbers("envelopes", 1 << 62)
-        self.said = Numbers("kinds of visible events", most)
-        self.said.number(None)  # number 0 means no events
-        self.doors: list[tuple[int, Memory]] = []
+        self.events = Numbers("kinds of visible events", most)
+        self.events.number(None)  # number 0 means no events
+        self.deliveries: list[tuple[int, DeltaCache]] = []
         """By network bit: the shift of the target's state number, and the cached results."""
-        self.movers: list[tuple[int, int, Memory]] = [
-            (place, packing.places[place], {})
-            for place, behaviour in enumerate(behaviours)
+        self.movers: list[tuple[int, int, DeltaCache]] = [
+            (actor, packing.places[actor], {})
+            for actor, behaviour in enumerate(behaviours)
             if type(behaviour).moves is not Behaviour.moves
         ]
         """For each actor with moves: its index, the shift of its state number, the cached
         results.
         """
-        self.moves_of = {place: (shift, memory) for place, shift, memory in self.movers}
+        self.moves_of = {actor: (shift, cache) for actor, shift, cache in self.movers}
         self.targets: list[int] = []
         """The target actor of each envelope."""
-        self.marks = [1 << place for place in range(len(behaviours))]
+        self.marks = [1 << actor for actor in range(len(behaviours))]
         """By actor: a mask of its triggers. Bit i stands for the moves of actor i. Above the bits
         of all actors, each envelope is represented by the first bit of its counter.
         """
@@ -77,79 +77,79 @@ class Answers:
         represented by the first bit of its counter.
         """
         self._priced: dict[tuple[int, int], list[tuple[str, Step]]] = {}
-        self._asked: list[tuple[int, int]] = []
+        self._computed: list[tuple[int, int]] = []
 
-    def answer(self, question: int, key: int) -> tuple[Delta, ...]:
+    def answer(self, trigger: int, key: int) -> tuple[Delta, ...]:
         """Compute the deltas of a trigger, for the caller to cache.
 
         `key` holds the remaining budget above the local state number.
         """
-        answer = tuple(delta for _, _, delta in self.ask(question, key))
+        answer = tuple(delta for _, _, delta in self.ask(trigger, key))
         if self.recheck_every:
-            asked = self._asked
-            asked.append((question, key))
-            if len(asked) % self.recheck_every == 0:
+            computed = self._computed
+            computed.append((trigger, key))
+            if len(computed) % self.recheck_every == 0:
                 # Any deterministic choice that spreads over all entries will do.
-                self._recheck(*asked[len(asked) * 2654435761 % (1 << 32) % len(asked)])
+                self._recheck(*computed[len(computed) * 2654435761 % (1 << 32) % len(computed)])
         return answer
 
-    def _recheck(self, question: int, key: int) -> None:
-        again = tuple(delta for _, _, delta in self.ask(question, key, fresh=True))
-        if question < 0:
-            place, what = ~question, "moves"
-            memory = next(memory for mover, _, memory in self.movers if mover == place)
+    def _recheck(self, trigger: int, key: int) -> None:
+        again = tuple(delta for _, _, delta in self.ask(trigger, key, fresh=True))
+        if trigger < 0:
+            actor, what = ~trigger, "moves"
+            cache = next(cache for mover, _, cache in self.movers if mover == actor)
         else:
-            source, place, message = self.envelopes[question // self.packing.width]
+            source, actor, message = self.envelopes[trigger // self.packing.width]
             what = f"receive from {self.behaviours[source].name} of {message!r}"
-            memory = self.doors[question][1]
-        if again != memory.get(key, again):
-            raise self.impure(place, key & LOCAL_MASK, what)
+            cache = self.deliveries[trigger][1]
+        if again != cache.get(key, again):
+            raise self.impure(actor, key & LOCAL_MASK, what)
 
-    def impure(self, place: int, local: int, what: str) -> Impure:
+    def impure(self, actor: int, local: int, what: str) -> Impure:
         return Impure(
-            f"{self.behaviours[place].name}: {what} had two different outcomes in the state "
-            f"{self.locals[place][local]!r}; they must depend on the arguments alone"
+            f"{self.behaviours[actor].name}: {what} had two different outcomes in the state "
+            f"{self.locals[actor][local]!r}; they must depend on the arguments alone"
         )
 
-    def ask(self, question: int, key: int, fresh: bool = False) -> list[tuple[str, Step, Delta]]:
+    def ask(self, trigger: int, key: int, fresh: bool = False) -> list[tuple[str, Step, Delta]]:
         """Return the outcomes that the budget allows, each as (move name, step, delta)."""
         packing = self.packing
         number = key & LOCAL_MASK
         consumed = 0
-        if question < 0:
-            place = ~question
+        if trigger < 0:
+            actor = ~trigger
         else:
-            envelope = question // packing.width
-            source, place, message = self.envelopes[envelope]
+            envelope = trigger // packing.width
+            source, actor, message = self.envelopes[envelope]
             consumed = 0 if self.remains(envelope) else packing.copy(envelope)
-        steps = None if fresh else self._priced.get((question, number))
-        local = self.locals[place][number]
+        steps = None if fresh else self._priced.get((trigger, number))
+        local = self.locals[actor][number]
         if steps is None:
-            if question < 0:
-                steps = list(self.behaviours[place].moves(local))
+            if trigger < 0:
+                steps = list(self.behaviours[actor].moves(local))
             else:
-                received = self.behaviours[place].receive(local, source, message)
+                received = self.behaviours[actor].receive(local, source, message)
                 steps = [("", step) for step in received]
             if any(step.costs for _, step in steps):
-                self._priced[question, number] = steps  # reused for other remaining budgets
+                self._priced[trigger, number] = steps  # reused for other remaining budgets
         result = []
         for name, step in steps:
-            price = self.price(step.costs, key >> LOCAL_BITS, place)
+            price = self.price(step.costs, key >> LOCAL_BITS, actor)
             if price is None:
                 continue
-            change = 0 if step.state is local else self.locals[place].number(step.state) - number
+            change = 0 if step.state is local else self.locals[actor].number(step.state) - number
             is_effective = change or step.sends or step.events
-            if not is_effective and (question < 0 or not self.keep_ineffective):
+            if not is_effective and (trigger < 0 or not self.keep_ineffective):
                 continue
-            more, kept = self.on_their_way(self.count(place, step.sends, {}))
-            delta = (change << packing.places[place]) + more - consumed - price
-            said = self.said.number((place, step.events)) if step.events else 0
-            result.append((name, step, (delta, said, kept)))
+            more, kept = self.encode_copies(self.count(actor, step.sends, {}))
+            delta = (change << packing.places[actor]) + more - consumed - price
+            emitted = self.events.number((actor, step.events)) if step.events else 0
+            result.append((name, step, (delta, emitted, kept)))
             if change:
-                self.leads_to[place].setdefault(number, set()).add(number + change)
-        if result and question >= 0:
-            effects = self.effects[place]
-            effects[number] = effects.get(number, 0) | 1 << question
+                self.leads_to[actor].setdefault(number, set()).add(number + change)
+        if result and trigger >= 0:
+            effects = self.effects[actor]
+            effects[number] = effects.get(number, 0) | 1 << trigger
         return result
 
     def remains(self, envelope: int) -> bool:
@@ -159,20 +159,20 @@ class Answers:
         return self.stays is not None and self.stays(*self.envelopes[envelope])
 
     def count(
-        self, place: int, sends: Iterable[tuple[int, Any]], copies: dict[int, int]
+        self, actor: int, sends: Iterable[tuple[int, Any]], copies: dict[int, int]
     ) -> dict[int, int]:
         """Add an actor's `sends` to the `copies` per envelope, allocating counters as needed."""
         for target, message in sends:
-            number = self.envelopes.number((place, target, message))
-            if number * self.packing.width >= len(self.doors):
+            number = self.envelopes.number((actor, target, message))
+            if number * self.packing.width >= len(self.deliveries):
                 self._make_room()
             copies[number] = copies.get(number, 0) + 1
         return copies
 
     def _make_room(self) -> None:
         """Allocate a network counter for each new envelope."""
-        width, doors = self.packing.width, self.doors
-        for number in range(len(doors) // width, len(self.envelopes)):
+        width, deliveries = self.packing.width, self.deliveries
+        for number in range(len(deliveries) // width, len(self.envelopes)):
             source, target, _ = self.envelopes[number]
             if not 0 <= target < len(self.behaviours):
                 raise BadInput(
@@ -182,11 +182,11 @@ class Answers:
             self.packing.grow(number)
             self.targets.append(target)
             self.marks[target] |= 1 << len(self.behaviours) + number * width
-            memory: Memory = {}
+            cache: DeltaCache = {}
             # Only the lowest bit of a counter is looked up; the other entries are padding.
-            doors += [(self.packing.places[target], memory)] * width
+            deliveries += [(self.packing.places[target], cache)] * width
 
-    def on_their_way(self, copies: dict[int, int]) -> tuple[int, int]:
+    def encode_copies(self, copies: dict[int, int]) -> tuple[int, int]:
         """Return the value to add for `copies`, and the bits to set for persistent envelopes."""
         packing = self.packing
         more = kept = 0
@@ -211,12 +211,12 @@ class Answers:
             f"it be sent again"
         )
 
-    def price(self, costs: tuple[str, ...], budget: int, place: int) -> int | None:
+    def price(self, costs: tuple[str, ...], budget: int, actor: int) -> int | None:
         try:
             return self.packing.price(costs, budget)
         except KeyError as unknown:
             raise BadInput(
-                f"{self.behaviours[place].name} has a step that costs {unknown.args[0]!r}, which "
+                f"{self.behaviours[actor].name} has a step that costs {unknown.args[0]!r}, which "
                 f"has no bound; bounds: {', '.join(self.packing.bounds)}"
             ) from None
 

@@ -23,7 +23,7 @@ class Packing:
     `copies_max` is rounded up to one less than a power of two. None makes the network a set.
     """
 
-    def __init__(self, places: int, bounds: Mapping[str, int], copies_max: int | None) -> None:
+    def __init__(self, actors: int, bounds: Mapping[str, int], copies_max: int | None) -> None:
         self.bounds = dict(bounds)
         self.fields: dict[str, tuple[int, int]] = {}
         """(shift, mask) of each counted bound."""
@@ -38,11 +38,11 @@ class Packing:
                 shift += most.bit_length()
         self.budget_mask = (1 << shift) - 1
         self.full_budget = sum(self.bounds[bound] << at for bound, (at, _) in self.fields.items())
-        self.places = tuple(shift + LOCAL_BITS * place for place in range(places))
+        self.places = tuple(shift + LOCAL_BITS * actor for actor in range(actors))
         """The shift of each actor's state number."""
-        self.observer = shift + LOCAL_BITS * places
+        self.observer = shift + LOCAL_BITS * actors
         self.bounds_width = shift
-        self.key_mask = (1 << LOCAL_BITS * (places + 1)) - 1
+        self.key_mask = (1 << LOCAL_BITS * (actors + 1)) - 1
         self.network = self.observer + LOCAL_BITS
         self.is_set = copies_max is None
         if copies_max is None:

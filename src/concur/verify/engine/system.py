@@ -185,18 +185,18 @@ class System(Model[int]):
             observed = self.observer.initial()
             copies: dict[int, int] = {}
             state = 0
-            for place, step in enumerate(steps):
-                price = answers.price(step.costs, budget, place)
+            for actor, step in enumerate(steps):
+                price = answers.price(step.costs, budget, actor)
                 if price is None:
                     break
                 budget -= price
-                answers.count(place, step.sends, copies)
+                answers.count(actor, step.sends, copies)
                 for event in step.events:
-                    observed = self.observer.after(observed, place, event)
-                state += self._locals[place].number(step.state) << packing.places[place]
+                    observed = self.observer.after(observed, actor, event)
+                state += self._locals[actor].number(step.state) << packing.places[actor]
             else:
                 state += budget + (self._observe(observed) << packing.observer)
-                more, kept = answers.on_their_way(copies)
+                more, kept = answers.encode_copies(copies)
                 yield state + more | kept
 
     def successors(self, state: int) -> list[int]:
@@ -211,7 +211,7 @@ class System(Model[int]):
         budget = (state & packing.budget_mask) << LOCAL_BITS
         observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
         folds = self.folds
-        doors = answers.doors
+        deliveries = answers.deliveries
         after: list[int] = []
         add = after.append
         rest = present
@@ -219,33 +219,33 @@ class System(Model[int]):
             low = rest & -rest
             rest ^= low
             bit = low.bit_length() - 1
-            shift, memory = doors[bit]
+            shift, cache = deliveries[bit]
             key = (state >> shift) & LOCAL_MASK | budget
-            deltas = memory.get(key)
+            deltas = cache.get(key)
             if deltas is None:
-                deltas = memory[key] = answers.answer(bit, key)
-            for delta, said, kept in deltas:
+                deltas = cache[key] = answers.answer(bit, key)
+            for delta, emitted, kept in deltas:
                 new = state + delta
-                if said:
-                    fold = folds.get(observed | said)
-                    new += self.fold(observed | said) if fold is None else fold
+                if emitted:
+                    fold = folds.get(observed | emitted)
+                    new += self.fold(observed | emitted) if fold is None else fold
                 if kept:
                     new |= kept
                 add(new)
-        for place, shift, memory in answers.movers:  # repeated inline: calls are slow
+        for actor, shift, cache in answers.movers:  # repeated inline: calls are slow
             key = (state >> shift) & LOCAL_MASK | budget
-            deltas = memory.get(key)
+            deltas = cache.get(key)
             if deltas is None:
-                deltas = memory[key] = answers.answer(~place, key)
-            for delta, said, kept in deltas:
+                deltas = cache[key] = answers.answer(~actor, key)
+            for delta, emitted, kept in deltas:
                 new = state + delta
-                if said:
-                    fold = folds.get(observed | said)
-                    new += self.fold(observed | said) if fold is None else fold
+                if emitted:
+                    fold = folds.get(observed | emitted)
+                    new += self.fold(observed | emitted) if fold is None else fold
                 if kept:
                     new |= kept
                 add(new)
-        for _, sign, price in self._accidents(state):
+        for _, sign, price in self._network_faults(state):
             rest = present
             while rest:
                 low = rest & -rest
@@ -289,30 +289,30 @@ class System(Model[int]):
             present |= network
         return present & packing.ones
 
-    def outcomes(self, state: int, question: int) -> list[tuple[int, int]]:
+    def outcomes(self, state: int, trigger: int) -> list[tuple[int, int]]:
         """Return the successors of `state` for one trigger (see `concur.verify.engine.answers`).
 
         Each is paired with the interned number of the emitted events, or 0 if there are none.
         """
         answers, packing = self._answers, self._packing
-        shift, memory = answers.doors[question] if question >= 0 else answers.moves_of[~question]
+        shift, cache = answers.deliveries[trigger] if trigger >= 0 else answers.moves_of[~trigger]
         key = (state >> shift) & LOCAL_MASK | (state & packing.budget_mask) << LOCAL_BITS
-        deltas = memory.get(key)
+        deltas = cache.get(key)
         if deltas is None:
-            deltas = memory[key] = answers.answer(question, key)
+            deltas = cache[key] = answers.answer(trigger, key)
         if not deltas:
             return []
         observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
         return [
-            ((state + delta + (self.fold(observed | said) if said else 0)) | kept, said)
-            for delta, said, kept in deltas
+            ((state + delta + (self.fold(observed | emitted) if emitted else 0)) | kept, emitted)
+            for delta, emitted, kept in deltas
         ]
 
     def mishaps(self, state: int) -> list[int]:
         """Return the successors of `state` in which one message is lost or duplicated."""
         packing = self._packing
         after = []
-        for _, sign, price in self._accidents(state):
+        for _, sign, price in self._network_faults(state):
             rest = self.present(state)
             while rest:
                 low = rest & -rest
@@ -368,19 +368,19 @@ class System(Model[int]):
         network = self._network(state)
         observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
         questions = [(number * packing.width, self._envelopes[number]) for number, _ in network]
-        questions += [(~place, (place, place, None)) for place, _, _ in answers.movers]
+        questions += [(~actor, (actor, actor, None)) for actor, _, _ in answers.movers]
         found: list[tuple[Action, int]] = []
-        for question, (source, place, message) in questions:
-            key = (state >> packing.places[place]) & LOCAL_MASK
+        for trigger, (source, actor, message) in questions:
+            key = (state >> packing.places[actor]) & LOCAL_MASK
             key |= (state & packing.budget_mask) << LOCAL_BITS
-            kind: Literal["receive", "move"] = "receive" if question >= 0 else "move"
-            for name, step, (delta, said, kept) in answers.ask(question, key):
-                new = (state + delta + (self.fold(observed | said) if said else 0)) | kept
-                found.append((Action(kind, place, name, source, message, step), new))
-        for accident, sign, price in self._accidents(state):
+            kind: Literal["receive", "move"] = "receive" if trigger >= 0 else "move"
+            for name, step, (delta, emitted, kept) in answers.ask(trigger, key):
+                new = (state + delta + (self.fold(observed | emitted) if emitted else 0)) | kept
+                found.append((Action(kind, actor, name, source, message, step), new))
+        for fault, sign, price in self._network_faults(state):
             for number, _ in network:
-                source, place, message = self._envelopes[number]
-                action = Action(accident, place, "", source, message, Step(None))
+                source, actor, message = self._envelopes[number]
+                action = Action(fault, actor, "", source, message, Step(None))
                 found.append((action, state + sign * packing.copy(number) - price))
         return found
 
@@ -404,7 +404,7 @@ class System(Model[int]):
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _accidents(self, state: int) -> list[tuple[Literal["lose", "duplicate"], int, int]]:
+    def _network_faults(self, state: int) -> list[tuple[Literal["lose", "duplicate"], int, int]]:
         """Return the affordable network faults, each as (kind, change in copies, price)."""
         possible: list[tuple[Literal["lose", "duplicate"], int, int]] = []
         if self.bounds["loss"] and (price := self._packing.price(("loss",), state)) is not None:
@@ -423,18 +423,18 @@ class System(Model[int]):
         known = self.folds.get(key)
         if known is None:
             number = key >> LOCAL_BITS
-            place, events = self._answers.said[key & LOCAL_MASK]
+            actor, events = self._answers.events[key & LOCAL_MASK]
             value = self._observed[number]
             for event in events:
-                value = self.observer.after(value, place, event)
+                value = self.observer.after(value, actor, event)
             known = (self._observe(value) - number) << self._packing.observer
             self.folds[key] = known
         return known
 
     def _observe(self, value: Any) -> int:
         number = self._observed.number(value)
-        for unjudged in range(len(self._verdicts), len(self._observed)):
-            verdict = self.observer.broken(self._observed[unjudged])
+        for unchecked in range(len(self._verdicts), len(self._observed)):
+            verdict = self.observer.broken(self._observed[unchecked])
             self.any_broken = self.any_broken or verdict is not None
             self._verdicts.append(verdict)
         return number
@@ -442,11 +442,11 @@ class System(Model[int]):
     def _of_observed(self, holds: Callable[[Any], bool]) -> Callable[[int], bool]:
         answers: dict[int, bool] = {}
 
-        def asked(state: int) -> bool:
+        def predicate(state: int) -> bool:
             number = (state >> self._packing.observer) & LOCAL_MASK
             answer = answers.get(number)
             if answer is None:
                 answer = answers[number] = holds(self._observed[number])
             return answer
 
-        return asked
+        return predicate

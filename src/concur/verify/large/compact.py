@@ -73,7 +73,7 @@ class Table:
             self._round, self._split = 2 * self._round, 0
 
 
-class Rest(NamedTuple):
+class Checkpoint(NamedTuple):
     """The state of an exact search at the moment when it ran out of memory.
 
     `seen` holds all states in order of discovery, and `ends` the index in `seen` at which each
@@ -86,8 +86,9 @@ class Rest(NamedTuple):
     expanded: int
 
 
-def go_on(search: "_Search[Any]", rest: Rest) -> None:
-    """Finish `search`, whose states are ints, starting from `rest`. This empties `rest.seen`.
+def continue_with_fingerprints(search: "_Search[Any]", checkpoint: Checkpoint) -> None:
+    """Finish `search`, whose states are ints, starting from `checkpoint`. This empties
+    `checkpoint.seen`.
 
     Raises DiskFull, in addition to the exceptions of the other strategies.
     """
@@ -98,8 +99,8 @@ def go_on(search: "_Search[Any]", rest: Rest) -> None:
     meter = search.meter
     table, add_to = Table(), Layers()
     append = add_to.append
-    transitions, expanded, depth = search.transitions, rest.expanded, len(rest.ends) - 1
-    done = expanded - (rest.ends[-2] if depth else 0)  # expanded states of this layer
+    transitions, expanded, depth = search.transitions, checkpoint.expanded, len(checkpoint.ends) - 1
+    done = expanded - (checkpoint.ends[-2] if depth else 0)  # expanded states of this layer
     recent: set[int] = set()
 
     with add_to as layers:
@@ -114,7 +115,7 @@ def go_on(search: "_Search[Any]", rest: Rest) -> None:
 
         expanding = 0
         try:
-            _take(rest, of, table, layers)
+            _spill(checkpoint, of, table, layers)
             while True:
                 search.complete = search.depth = depth
                 for number, entry in enumerate(layers.layer(depth)):
@@ -133,14 +134,14 @@ def go_on(search: "_Search[Any]", rest: Rest) -> None:
                         if table.add(own):
                             append(new << BITS | own)
                             search.depth = depth + 1
-                            search.judge(new, path)
+                            search.check_state(new, path)
                     if not after:
-                        search.end(expanding, path)
+                        search.check_deadlock(expanding, path)
                     expanded += 1
                     if expanded >= meter.ask_at or len(table) > meter.states_max:
                         states = len(table)
                         queue = states - expanded
-                        search.check(meter.exceeded(expanded, states, transitions, queue, depth))
+                        search.stop_if(meter.exceeded(expanded, states, transitions, queue, depth))
                 layers.end_layer()
                 if not layers.lengths[-1]:
                     break
@@ -152,12 +153,12 @@ def go_on(search: "_Search[Any]", rest: Rest) -> None:
             search.missed_below, search.remark = remark(search)
 
 
-def _take(rest: Rest, of: Callable[[int], int], table: Table, layers: Layers) -> None:
+def _spill(checkpoint: Checkpoint, of: Callable[[int], int], table: Table, layers: Layers) -> None:
     """Move the visited states to `table` and `layers` one by one, freeing their memory."""
-    states = list(rest.seen)
-    rest.seen.clear()
+    states = list(checkpoint.seen)
+    checkpoint.seen.clear()
     states.reverse()
-    ends = set(rest.ends)
+    ends = set(checkpoint.ends)
     for number in range(len(states)):
         if number in ends:
             layers.end_layer()
@@ -165,7 +166,7 @@ def _take(rest: Rest, of: Callable[[int], int], table: Table, layers: Layers) ->
         fingerprint = of(state)
         table.add(fingerprint)
         layers.append(state << BITS | fingerprint)
-    if len(layers.lengths) < len(rest.ends):
+    if len(layers.lengths) < len(checkpoint.ends):
         layers.end_layer()
 
 

@@ -35,7 +35,7 @@ from concur.verify.model import Model
 
 BITS = 128
 MASK = (1 << BITS) - 1
-LEARNT_MAX = 1 << 20
+CACHE_MAX = 1 << 20
 """The cache of fingerprint deltas is cleared when it exceeds this size."""
 NUMBERS_MAX = 1 << 23
 """Below this many interned values, the difference of two states determines that of each field."""
@@ -92,14 +92,14 @@ class SystemFingerprints:
         self._budget_bits = packing.budget_mask.bit_length()
         self._budgets: dict[int, int] = {}
         self._fields: list[tuple[int, Numbers, list[int], bytes]] = [
-            (shift, numbers, [], b"place %d" % place)
-            for place, (shift, numbers) in enumerate(
+            (shift, numbers, [], b"place %d" % actor)
+            for actor, (shift, numbers) in enumerate(
                 zip(packing.places, system._locals, strict=True)
             )
         ]
         self._fields.append((packing.observer, system._observed, [], b"observed"))
         self._envelopes: list[int] = []
-        self._learnt: dict[int, tuple[int, dict[int, int]]] = {}
+        self._cache: dict[int, tuple[int, dict[int, int]]] = {}
         """By state delta and remaining budget: a mask of the fields that change, and the
         fingerprint delta for each previous content of those fields.
         """
@@ -130,7 +130,7 @@ class SystemFingerprints:
     def _stepper(self) -> Callable[[int, int, int], int]:
         """Build `after` as a closure, for speed: it is called for every new state."""
         budget_bits, budget_mask = self._budget_bits, self._budget_mask
-        learnt, learn = self._learnt.get, self._learn
+        cached, learn = self._cache.get, self._learn
 
         def after(state: int, fingerprint: int, following: int) -> int:
             # The state delta and the old budget determine the new budget, the change in each
@@ -139,7 +139,7 @@ class SystemFingerprints:
             change = following - state
             if budget_bits:
                 change = change << budget_bits | state & budget_mask
-            entry = learnt(change)
+            entry = cached(change)
             if entry is not None:
                 touched, known = entry
                 added = known.get(state & touched)
@@ -151,7 +151,7 @@ class SystemFingerprints:
 
     def _learn(self, change: int, state: int, fingerprint: int, following: int) -> int:
         new = self.of(following)
-        entry = self._learnt.get(change)
+        entry = self._cache.get(change)
         if entry is None:
             touched = 0
             for shift, numbers, _, _ in self._fields:
@@ -159,11 +159,11 @@ class SystemFingerprints:
                     touched |= LOCAL_MASK << shift
                 if len(numbers) > NUMBERS_MAX:
                     return new
-            entry = self._learnt[change] = touched, {}
+            entry = self._cache[change] = touched, {}
         entry[1][state & entry[0]] = (new - fingerprint) & MASK
         self._count += 1
-        if self._count > LEARNT_MAX:
-            self._learnt.clear()
+        if self._count > CACHE_MAX:
+            self._cache.clear()
             self._count = 0
         return new
 

@@ -21,7 +21,7 @@ SAMPLE = 4000
 """The sample size: the first states in breadth-first order, and the last transitions among them."""
 LEADING = 4
 """This many of the best single fields are also tried in pairs."""
-SENDING = 1.5
+SEND_COST = 1.5
 """The cost of sending a state relative to expanding it, as measured on the Paxos register."""
 
 Fields = tuple[int, ...]
@@ -75,7 +75,7 @@ def choose(model: Model[Any], processes: int) -> Fields:
         owner = owner_of(model, fields, processes)
         busiest = sum(max(Counter(map(owner, layer)).values()) for layer in layers)
         sent = sum(owner(before) != owner(after) for before, after in edges) / max(1, len(edges))
-        return total / max(1, busiest) / (1 + SENDING * sent)
+        return total / max(1, busiest) / (1 + SEND_COST * sent)
 
     one: dict[Fields, float] = {
         (field,): gain((field,)) for field in range(len(model.behaviours) + 1)

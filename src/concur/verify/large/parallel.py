@@ -34,12 +34,12 @@ from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace
 from concur.verify.explore import explore
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import choose
-from concur.verify.large.partition import NOBODY, Done, Failed, Found, Halted, Hello
-from concur.verify.large.state_exchange import ferry
+from concur.verify.large.partition import NO_PARENT, Done, Failed, Found, Halted, Hello
+from concur.verify.large.state_exchange import exchange
 from concur.verify.model import Model
 
 PROCESSES_MAX = 256
-ASK_EVERY_S = 0.05
+POLL_EVERY_S = 0.05
 """The interval at which the coordinator checks the budget while it waits."""
 STOP_S = 10.0
 """The time that workers get to stop before they are killed."""
@@ -48,7 +48,7 @@ Make = Callable[[], Model[Any]]
 """A model factory. It is sent to each worker, which builds its own model."""
 
 
-class Lost(Exception):
+class WorkerLost(Exception):
     """A worker exited unexpectedly, or did not stop in time."""
 
 
@@ -82,7 +82,7 @@ def explore_parallel(
         return explore(model, "breadth-first", budget, symmetry, progress, deadlock)
     search = _Search(make, model, processes, budget, progress, symmetry, deadlock)
     search.run()
-    return search.answer()
+    return search.result()
 
 
 class _Stop(Exception):
@@ -103,7 +103,7 @@ class _Search:
         self.model = model
         self.budget = budget
         self.processes = processes
-        self.ferry = ferry(model)
+        self.exchange = exchange(model)
         self.symmetry = symmetry and model.symmetric and not isinstance(model, System)
         # The coordinator limits the time and the total states; each worker limits its own memory.
         theirs = Budget(bytes=budget.bytes)
@@ -118,14 +118,14 @@ class _Search:
         )
         self.meter = Meter(budget, None)
         self.progress = progress
-        self.told_at = self.meter.begin
+        self.reported_at = self.meter.begin
         self.interrupted = False
         self.parts = [Done(0, 0, 0)] * processes
         self.depth = 0
         self.complete = -1
         self.exhausted = False
         self.stopped_by: StoppedBy = ""
-        self.wrong: tuple[Found, int] | None = None
+        self.violation: tuple[Found, int] | None = None
         self.examples: dict[str, tuple[Found, int]] = {}
         self.trace: Trace = ()
         self.example_traces: dict[str, Trace] = {}
@@ -133,26 +133,26 @@ class _Search:
     # --- the search -------------------------------------------------------------------------------
 
     def run(self) -> None:
-        with unwinding(), _interrupts(self.interrupt), _crew(self.processes) as crew:
+        with unwinding(), _interrupts(self.interrupt), _workers(self.processes) as workers:
             try:
                 try:
-                    self.greet(crew)
-                    self.layers(crew)
+                    self.configure(workers)
+                    self.layers(workers)
                 except _Stop:
                     pass
                 else:
                     self.exhausted = True
                 if self.stopped_by:
-                    self.halt(crew)
-                self.learn(crew)
-                self.trace = self.path(crew, self.wrong)
+                    self.halt(workers)
+                self.learn(workers)
+                self.trace = self.path(workers, self.violation)
                 self.example_traces = {
-                    claim: self.path(crew, found) for claim, found in self.examples.items()
+                    claim: self.path(workers, found) for claim, found in self.examples.items()
                 }
             except KeyboardInterrupt:  # the second Ctrl-C
                 self.stopped_by = "interrupted"
                 self.exhausted = False
-            except (Lost, BrokenPipeError, ConnectionResetError):
+            except (WorkerLost, BrokenPipeError, ConnectionResetError):
                 self.stopped_by = self.stopped_by or "lost process"
                 self.exhausted = False
 
@@ -162,67 +162,69 @@ class _Search:
             raise KeyboardInterrupt
         self.interrupted = True
 
-    def greet(self, crew: "list[Connection]") -> None:
+    def configure(self, workers: "list[Connection]") -> None:
         replace, fields = msgspec.structs.replace, choose(self.model, self.processes)
-        for number, connection in enumerate(crew):
+        for number, connection in enumerate(workers):
             try:
                 connection.send(replace(self.hello, number=number, fields=fields))
             except OSError:
-                raise Lost from None
+                raise WorkerLost from None
             except Exception as error:
                 raise BadInput(
                     f"a model that other processes cannot make: {error}; expected a function "
                     "or a method that can be pickled"
                 ) from None
 
-    def layers(self, crew: "list[Connection]") -> None:
-        self.command(crew, "begin")
+    def layers(self, workers: "list[Connection]") -> None:
+        self.command(workers, "begin")
         while any(part.queue for part in self.parts):
             self.complete = self.depth
-            self.command(crew, "expand")
-            self.command(crew, "settle")
+            self.command(workers, "expand")
+            self.command(workers, "settle")
             if any(part.queue for part in self.parts):
                 self.depth += 1
 
-    def command(self, crew: "list[Connection]", name: str) -> None:
+    def command(self, workers: "list[Connection]", name: str) -> None:
         """Run a command on all workers and evaluate their findings."""
-        for connection in crew:
+        for connection in workers:
             connection.send((name,))
-        done = self.answers(crew)
-        wrong = [(part.wrong, number) for number, part in enumerate(done) if part.wrong]
-        met = [(found, number) for number, part in enumerate(done) for found in part.met]
-        for found, number in sorted(met, key=lambda pair: pair[0].fingerprint):
+        done = self.answers(workers)
+        violation = [(part.violation, number) for number, part in enumerate(done) if part.violation]
+        witnesses = [
+            (found, number) for number, part in enumerate(done) for found in part.witnesses
+        ]
+        for found, number in sorted(witnesses, key=lambda pair: pair[0].fingerprint):
             self.examples.setdefault(found.name, (found, number))
-        if wrong and self.wrong is None:
-            self.wrong = min(wrong, key=lambda pair: pair[0].fingerprint)
+        if violation and self.violation is None:
+            self.violation = min(violation, key=lambda pair: pair[0].fingerprint)
         # A deadlock is found during "expand", but the layer is still settled and checked.
-        if self.wrong is not None and name != "expand":
+        if self.violation is not None and name != "expand":
             if name == "settle" and any(part.queue for part in done):
                 self.depth += 1
             raise _Stop
         self.check()
 
-    def answers(self, crew: "list[Connection]") -> list[Done]:
+    def answers(self, workers: "list[Connection]") -> list[Done]:
         """Wait for every worker's reply, while forwarding batches and enforcing the budget."""
         answers: dict[int, Done] = {}
-        numbers = {id(connection): number for number, connection in enumerate(crew)}
-        while len(answers) < len(crew):
-            for ready in wait(crew, ASK_EVERY_S):
+        numbers = {id(connection): number for number, connection in enumerate(workers)}
+        while len(answers) < len(workers):
+            for ready in wait(workers, POLL_EVERY_S):
                 assert isinstance(ready, Connection)
                 number = numbers[id(ready)]
-                heard = _heard(ready)
-                if isinstance(heard, Done):
-                    answers[number] = self.parts[number] = heard
-                    if heard.stopped_by:
-                        self.stopped_by = heard.stopped_by
+                message = _receive(ready)
+                if isinstance(message, Done):
+                    answers[number] = self.parts[number] = message
+                    if message.stopped_by:
+                        self.stopped_by = message.stopped_by
                         raise _Stop
-                elif isinstance(heard, Progress):
-                    queue = heard.queue
-                    self.parts[number] = Done(heard.states, heard.transitions, queue)
+                elif isinstance(message, Progress):
+                    queue = message.queue
+                    self.parts[number] = Done(message.states, message.transitions, queue)
                 else:
-                    crew[heard[1]].send_bytes(ready.recv_bytes())
+                    workers[message[1]].send_bytes(ready.recv_bytes())
             self.check()
-        return [answers[number] for number in range(len(crew))]
+        return [answers[number] for number in range(len(workers))]
 
     def check(self) -> None:
         seconds, budget = self.meter.seconds, self.budget
@@ -236,63 +238,63 @@ class _Search:
         if self.stopped_by:
             raise _Stop
         now = self.meter.begin + seconds
-        if self.progress is not None and now - self.told_at >= SHOW_EVERY_S:
-            self.told_at = now
+        if self.progress is not None and now - self.reported_at >= SHOW_EVERY_S:
+            self.reported_at = now
             transitions = sum(part.transitions for part in self.parts)
             queue = sum(part.queue for part in self.parts)
             self.progress(
                 Progress(states, transitions, queue, self.depth, seconds, "breadth-first")
             )
 
-    def halt(self, crew: "list[Connection]") -> None:
+    def halt(self, workers: "list[Connection]") -> None:
         """Stop all workers and collect their counts. Raise Lost if that takes too long."""
         until = monotonic() + STOP_S
-        for connection in crew:
+        for connection in workers:
             connection.send(("stop",))
             connection.send(("halted",))
-        left = list(crew)
+        left = list(workers)
         while left:
             if monotonic() > until:
-                raise Lost
-            for ready in wait(left, ASK_EVERY_S):
+                raise WorkerLost
+            for ready in wait(left, POLL_EVERY_S):
                 assert isinstance(ready, Connection)
-                heard = _heard(ready)
-                if isinstance(heard, Halted):
-                    self.parts[crew.index(ready)] = heard.done
+                message = _receive(ready)
+                if isinstance(message, Halted):
+                    self.parts[workers.index(ready)] = message.done
                     left.remove(ready)
-                elif not isinstance(heard, Done | Progress):
+                elif not isinstance(message, Done | Progress):
                     ready.recv_bytes()  # discard a batch for a stopped worker
         if self.complete >= 0 and any(part.queue for part in self.parts):
             self.depth = self.complete + 1
 
     # --- the result -------------------------------------------------------------------------------
 
-    def path(self, crew: "list[Connection]", last: "tuple[Found, int] | None") -> Trace:
+    def path(self, workers: "list[Connection]", last: "tuple[Found, int] | None") -> Trace:
         """Return the trace to a state by following the predecessor links across workers."""
         if last is None:
             return ()
         found, number = last
         before = found.at * self.processes + number
         path: list[int] = []
-        while before != NOBODY:
+        while before != NO_PARENT:
             at, number = divmod(before, self.processes)
-            crew[number].send(("state", at))
-            fingerprint, before = _heard(crew[number])
+            workers[number].send(("state", at))
+            fingerprint, before = _receive(workers[number])
             path.append(fingerprint)
         return follow(self.model, path[::-1], self.symmetry)
 
-    def learn(self, crew: "list[Connection]") -> None:
+    def learn(self, workers: "list[Connection]") -> None:
         """Intern the values of all workers in `model`, so that the caller can inspect them."""
-        for number, connection in enumerate(crew):
-            connection.send(("told",))
-            self.ferry.learn(number, _heard(connection))
+        for number, connection in enumerate(workers):
+            connection.send(("definitions",))
+            self.exchange.learn(number, _receive(connection))
 
-    def answer(self) -> Exploration:
+    def result(self) -> Exploration:
         verdict: Literal["holds", "violated", "unknown"] = "unknown"
         name = reason = ""
         missing = [claim for claim in self.model.sometimes if claim not in self.examples]
-        if self.wrong is not None and not self.stopped_by:
-            verdict, name, reason = "violated", self.wrong[0].name, self.wrong[0].why
+        if self.violation is not None and not self.stopped_by:
+            verdict, name, reason = "violated", self.violation[0].name, self.violation[0].why
         elif self.exhausted and missing:
             verdict, name, reason = "violated", missing[0], "no reachable state is so"
         elif self.exhausted:
@@ -349,14 +351,14 @@ def follow(model: Model[Any], path: Sequence[int], symmetry: bool = False) -> Tr
 
 
 @contextmanager
-def _crew(processes: int) -> "Iterator[list[Connection]]":
+def _workers(processes: int) -> "Iterator[list[Connection]]":
     """Start the workers and yield a connection to each. No worker outlives the block."""
-    crew: list[Connection] = []
+    workers: list[Connection] = []
     started: list[subprocess.Popen[bytes]] = []
     try:
         for _ in range(processes):
             ours, theirs = socket.socketpair()
-            crew.append(Connection(ours.detach()))
+            workers.append(Connection(ours.detach()))
             with theirs:
                 program = (
                     f"import sys; sys.path[:] = {sys.path!r}\n"
@@ -372,9 +374,9 @@ def _crew(processes: int) -> "Iterator[list[Connection]]":
                         start_new_session=True,
                     )
                 )
-        yield crew
+        yield workers
     finally:
-        for connection in crew:
+        for connection in workers:
             connection.close()
         for child in started:
             child.kill()
@@ -382,14 +384,14 @@ def _crew(processes: int) -> "Iterator[list[Connection]]":
             child.wait()
 
 
-def _heard(connection: Connection) -> Any:
+def _receive(connection: Connection) -> Any:
     try:
-        heard = connection.recv()
+        message = connection.recv()
     except (EOFError, OSError):
-        raise Lost from None
-    if isinstance(heard, Failed):
-        raise heard.error
-    return heard
+        raise WorkerLost from None
+    if isinstance(message, Failed):
+        raise message.error
+    return message
 
 
 @contextmanager

@@ -32,12 +32,12 @@ from concur.errors import ConcurError
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import Fields, owner_of
-from concur.verify.large.state_exchange import ferry
+from concur.verify.large.state_exchange import exchange
 from concur.verify.model import Model
 
 BATCH = 4096
 """The number of states per batch."""
-NOBODY = (1 << 64) - 1
+NO_PARENT = (1 << 64) - 1
 """The predecessor link of an initial state."""
 
 
@@ -57,7 +57,7 @@ class Batch(msgspec.Struct, frozen=True):
     """States that the receiving worker owns, each with a link to its predecessor."""
 
     source: int
-    told: Any
+    definitions: Any
     states: Any
     before: "array[int]"
 
@@ -78,8 +78,8 @@ class Done(msgspec.Struct, frozen=True):
     transitions: int
     queue: int
     stopped_by: StoppedBy = ""
-    wrong: Found | None = None
-    met: tuple[Found, ...] = ()
+    violation: Found | None = None
+    witnesses: tuple[Found, ...] = ()
 
 
 class Halted(msgspec.Struct, frozen=True):
@@ -115,8 +115,8 @@ class Partition:
         self.send = send
         self.fingerprints = fingerprints(self.model)
         self.owner = owner_of(self.model, hello.fields, hello.processes)
-        self.ferry = ferry(self.model)
-        self.judges = type(self.model).broken is not Model.broken
+        self.exchange = exchange(self.model)
+        self.has_invariants = type(self.model).broken is not Model.broken
         self.pending = dict(self.model.sometimes)
         self.seen: dict[Any, None] = {}
         self.before = array("Q")
@@ -125,9 +125,9 @@ class Partition:
         self.following: list[Any] = []
         self.inbox: list[Batch] = []
         self.transitions = 0
-        self.dead_end: Found | None = None
-        self.wrong: Found | None = None
-        self.met: dict[str, Found] = {}
+        self.deadlock_found: Found | None = None
+        self.violation: Found | None = None
+        self.witnesses: dict[str, Found] = {}
         self.stop = False
         self.meter = Meter(hello.budget, progress)
         self.steps = 0
@@ -141,7 +141,7 @@ class Partition:
         for state in states:
             self.transitions += self.number == 0  # every worker generates all initial states
             if self.owner(state) == self.number and state not in self.seen:
-                self._add(state, NOBODY)
+                self._add(state, NO_PARENT)
 
     def expand(self) -> None:
         self.layer, self.following = self.following, []
@@ -149,16 +149,16 @@ class Partition:
         seen, number, processes = self.seen, self.number, self.processes
         successors, owner_of_state = self.model.successors, self.owner
         canonical = self.model.canonical if self.symmetry else None
-        broken, pending = self.model.broken if self.judges else None, self.pending
+        broken, pending = self.model.broken if self.has_invariants else None, self.pending
         following = self.following
         add_before = self.before.append
         sent: set[Any] = set()
         boxes: list[Box] = [([], array("Q")) for _ in range(processes)]
-        for place, state in enumerate(self.layer, first):
+        for index, state in enumerate(self.layer, first):
             after = successors(state)
             if type(after) is not list:
                 after = list(after)
-            before = place * processes + number
+            before = index * processes + number
             for new in after:
                 if canonical is not None:
                     new = canonical(new)
@@ -170,7 +170,7 @@ class Partition:
                     add_before(before)
                     following.append(new)
                     if pending or (broken is not None and broken(new) is not None):
-                        self._judge(new)
+                        self._check_state(new)
                     continue
                 sent.add(new)
                 states, origins = boxes[owner]
@@ -182,11 +182,11 @@ class Partition:
             self.transitions += len(after)
             if not after and self.deadlock and not self.model.done(state):
                 why = "nothing can happen any more, and it is not done"
-                end = Found(self.fingerprints.of(state), place, "deadlock", why)
-                self.dead_end = _least(self.dead_end, end)
+                end = Found(self.fingerprints.of(state), index, "deadlock", why)
+                self.deadlock_found = _least(self.deadlock_found, end)
             self.steps += 1
             if self.stop or self.steps >= self.meter.ask_at:
-                self._look_up(first + len(self.layer) - place + len(following))
+                self._check_budget(first + len(self.layer) - index + len(following))
         self.layer = []
         for peer, box in enumerate(boxes):
             if box[0]:
@@ -197,14 +197,14 @@ class Partition:
         self.inbox.sort(key=lambda batch: batch.source)  # stable: keeps each sender's order
         while self.inbox:
             batch = self.inbox.pop(0)
-            self.ferry.learn(batch.source, batch.told)
-            states = self.ferry.land(batch.source, batch.states)
+            self.exchange.learn(batch.source, batch.definitions)
+            states = self.exchange.decode(batch.source, batch.states)
             for state, before in zip(states, batch.before, strict=True):
                 if state not in seen:
                     self._add(state, before)
             self.steps += len(states)
             if self.stop or self.steps >= self.meter.ask_at:
-                self._look_up(len(self.following))
+                self._check_budget(len(self.following))
 
     def halted(self) -> None:
         """Acknowledge that the search has stopped."""
@@ -220,26 +220,26 @@ class Partition:
         self.seen[state] = None
         self.before.append(before)
         self.following.append(state)
-        if self.judges or self.pending:
-            self._judge(state)
+        if self.has_invariants or self.pending:
+            self._check_state(state)
 
-    def _judge(self, state: Any) -> None:
+    def _check_state(self, state: Any) -> None:
         """Check the properties in the state that was added last."""
         at = len(self.seen) - 1
         broken = self.model.broken(state)
         if broken is not None:
-            self.wrong = _least(self.wrong, Found(self.fingerprints.of(state), at, *broken))
+            self.violation = _least(self.violation, Found(self.fingerprints.of(state), at, *broken))
         for claim, holds in self.pending.items():
             if holds(state):
                 found = Found(self.fingerprints.of(state), at, claim)
-                self.met[claim] = _least(self.met.get(claim), found)
+                self.witnesses[claim] = _least(self.witnesses.get(claim), found)
 
     def _post(self, peer: int, box: "Box") -> None:
         states, before = box
-        told = self.ferry.told(peer)
-        self.send(peer, Batch(self.number, told, self.ferry.carry(peer, states), before))
+        definitions = self.exchange.definitions(peer)
+        self.send(peer, Batch(self.number, definitions, self.exchange.encode(peer, states), before))
 
-    def _look_up(self, queue: int) -> None:
+    def _check_budget(self, queue: int) -> None:
         """Raise _Halt if the coordinator has requested a stop or the budget is exceeded."""
         if self.stop:
             raise _Halt("interrupted")
@@ -257,12 +257,12 @@ class Partition:
         settled.
         """
         if command == "expand":
-            return self.dead_end, ()
-        met = tuple(self.met.values())
-        for claim in self.met:
+            return self.deadlock_found, ()
+        witnesses = tuple(self.witnesses.values())
+        for claim in self.witnesses:
             del self.pending[claim]
-        self.met = {}
-        return self.wrong, met
+        self.witnesses = {}
+        return self.violation, witnesses
 
 
 Box = tuple[list[Any], "array[int]"]
@@ -291,12 +291,12 @@ class _Channel:
                 raise arguments[0]
             if command == "state":
                 self.connection.send(partition.state(*arguments))
-            elif command == "told":
-                self.connection.send(partition.ferry.told(-1))
+            elif command == "definitions":
+                self.connection.send(partition.exchange.definitions(-1))
             else:
-                self.obey(partition, command)
+                self.execute(partition, command)
 
-    def obey(self, partition: Partition, command: str) -> None:
+    def execute(self, partition: Partition, command: str) -> None:
         stopped_by: StoppedBy = ""
         try:
             getattr(partition, command)()
@@ -309,24 +309,24 @@ class _Channel:
             self.connection.send(Halted(done))
             return
         if not stopped_by:
-            wrong, met = partition.found(command)
-            done = msgspec.structs.replace(done, wrong=wrong, met=met)
+            violation, witnesses = partition.found(command)
+            done = msgspec.structs.replace(done, violation=violation, witnesses=witnesses)
         self.connection.send(done)
 
     def read(self, partition: Partition) -> None:
         while True:
             try:
-                heard = self.connection.recv()
+                message = self.connection.recv()
             except (EOFError, OSError):
                 os._exit(1)  # the coordinator has gone
             except Exception as error:
-                heard = "error", error
-            if isinstance(heard, Batch):
-                partition.inbox.append(heard)
-            elif heard == ("stop",):
+                message = "error", error
+            if isinstance(message, Batch):
+                partition.inbox.append(message)
+            elif message == ("stop",):
                 partition.stop = True
             else:
-                self.commands.put(heard)
+                self.commands.put(message)
 
     def post(self, peer: int, batch: Batch) -> None:
         self.connection.send(("to", peer))

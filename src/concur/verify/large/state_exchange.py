@@ -30,21 +30,21 @@ class Definitions(NamedTuple):
         return sum(map(len, self.locals)) + len(self.observed) + len(self.envelopes)
 
 
-class Ferry:
+class Exchange:
     """Transfers the states of any model between workers, without translation."""
 
-    def told(self, peer: int) -> Any:
+    def definitions(self, peer: int) -> Any:
         """Return the definitions that `peer` still needs in order to decode states."""
         return None
 
-    def learn(self, peer: int, told: Any) -> None:
+    def learn(self, peer: int, definitions: Any) -> None:
         """Record the definitions that `peer` has sent."""
 
-    def carry(self, peer: int, states: list[Any]) -> Any:
+    def encode(self, peer: int, states: list[Any]) -> Any:
         """Return `states` in the form in which they are sent."""
         return wrap_non_picklable_objects(states, keep_wrapper=False)
 
-    def land(self, peer: int, states: Any) -> list[Any]:
+    def decode(self, peer: int, states: Any) -> list[Any]:
         """Return the local representation of the states that `peer` has sent."""
         return list(states)
 
@@ -84,7 +84,7 @@ class Chunk:
         return added
 
 
-class SystemFerry(Ferry):
+class SystemExchange(Exchange):
     """Transfers the packed states of a `System`."""
 
     def __init__(self, system: System) -> None:
@@ -94,7 +94,7 @@ class SystemFerry(Ferry):
         """By peer and field (actors, then observer): what each of the peer's numbers adds here."""
         self._chunks: dict[int, list[Chunk]] = {}
 
-    def told(self, peer: int) -> Any:
+    def definitions(self, peer: int) -> Any:
         system = self._system
         every = [*system._locals, system._observed, system._envelopes]
         counts = self._counts.setdefault(peer, [0] * len(every))
@@ -104,8 +104,8 @@ class SystemFerry(Ferry):
         self._counts[peer] = [at + len(values) for at, values in zip(counts, new, strict=True)]
         return wrap_non_picklable_objects(Definitions(new[:-2], new[-2], new[-1]), False)
 
-    def learn(self, peer: int, told: Any) -> None:
-        if told is None:
+    def learn(self, peer: int, definitions: Any) -> None:
+        if definitions is None:
             return
         system, packing = self._system, self._system._packing
         if peer not in self._tables:
@@ -115,11 +115,11 @@ class SystemFerry(Ferry):
                 self._field(peer, LOCAL_BITS, table, counts=False)
         tables = self._tables[peer]
         for table, numbers, values, shift in zip(
-            tables, system._locals, told.locals, packing.places, strict=False
+            tables, system._locals, definitions.locals, packing.places, strict=False
         ):
             table += [numbers.number(value) << shift for value in values]
-        tables[-1] += [system._observe(value) << packing.observer for value in told.observed]
-        for source, target, message in told.envelopes:
+        tables[-1] += [system._observe(value) << packing.observer for value in definitions.observed]
+        for source, target, message in definitions.envelopes:
             (number,) = system._answers.count(source, ((target, message),), {})
             self._field(peer, packing.width, [packing.copy(number)], counts=True)
 
@@ -130,14 +130,14 @@ class SystemFerry(Ferry):
             chunks.append(Chunk(counts))
         chunks[-1].grow(width, adds)
 
-    def carry(self, peer: int, states: list[Any]) -> Any:
+    def encode(self, peer: int, states: list[Any]) -> Any:
         return states
 
-    def land(self, peer: int, states: Any) -> list[Any]:
+    def decode(self, peer: int, states: Any) -> list[Any]:
         bits = self._system._packing.budget_mask.bit_length()
         mask = (1 << bits) - 1
         chunks = [(c.bits, c.mask, c.known.get, c.learn) for c in self._chunks[peer]]
-        landed = []
+        decoded = []
         for state in states:
             here = state & mask
             state >>= bits
@@ -148,10 +148,10 @@ class SystemFerry(Ferry):
                 state >>= width
                 if not state:
                     break
-            landed.append(here)
-        return landed
+            decoded.append(here)
+        return decoded
 
 
-def ferry(model: Model[Any]) -> Ferry:
+def exchange(model: Model[Any]) -> Exchange:
     """Return the exchange for the states of `model`."""
-    return SystemFerry(model) if isinstance(model, System) else Ferry()
+    return SystemExchange(model) if isinstance(model, System) else Exchange()

@@ -99,24 +99,24 @@ def cross_check(
         else:
             search = Search(system, reductions, Meter(budget, progress))
         search.run()
-        answer = search.answer()
-        if reductions and not answer.reductions:
+        result = search.result()
+        if reductions and not result.reductions:
             continue  # the scenario has no symmetry
-        reached = search.outcomes() if answer.exhausted else set()
+        reached = search.outcomes() if result.exhausted else set()
         if plain is None:
             plain = reached
-        compared = answer.exhausted and rows and rows[0].verdict == "holds"
+        compared = result.exhausted and rows and rows[0].verdict == "holds"
         rows.append(
             Row(
-                reductions=answer.reductions,
-                verdict=answer.verdict,
-                property=answer.property,
-                unique_states=answer.unique_states,
-                transitions=answer.transitions,
+                reductions=result.reductions,
+                verdict=result.verdict,
+                property=result.property,
+                unique_states=result.unique_states,
+                transitions=result.transitions,
                 seconds=perf_counter() - begin,
                 combinations=len(reached),
                 lost=len(plain - reached) if compared else 0,
-                added=len(reached - plain) if compared and not answer.symmetry else 0,
+                added=len(reached - plain) if compared and not result.symmetry else 0,
             )
         )
     first = rows[0]

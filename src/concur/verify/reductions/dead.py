@@ -44,21 +44,21 @@ class DeadMessages:
             addressed[answers.envelopes[number][1]] |= 1 << number * width
         counter = (1 << width) - 1
         return [
-            [(to_place & ~alive) * counter for alive in self._alive(place, to_place)]
-            for place, to_place in enumerate(addressed)
+            [(to_place & ~alive) * counter for alive in self._alive(actor, to_place)]
+            for actor, to_place in enumerate(addressed)
         ]
 
-    def _alive(self, place: int, addressed: int) -> list[int]:
+    def _alive(self, actor: int, addressed: int) -> list[int]:
         """Return, for each local state of an actor, a mask of the messages that are still live."""
         answers = self.answers
-        effects, leads_to, idle = answers.effects[place], answers.leads_to[place], self._idle[place]
-        count = len(answers.locals[place])
+        effects, leads_to, idle = answers.effects[actor], answers.leads_to[actor], self._idle[actor]
+        count = len(answers.locals[actor])
         before: list[list[int]] = [[] for _ in range(count)]
         for number, following in leads_to.items():
             for after in following:
                 before[after].append(number)
         alive = [effects.get(number, 0) for number in range(count)]
-        spread(alive, before, list(range(count)))
+        propagate(alive, before, list(range(count)))
         for number in reversed(range(count)):  # later states first: they settle earlier ones
             if number % 16 == 0 and self.out_of_time():
                 raise OutOfTime
@@ -68,26 +68,26 @@ class DeadMessages:
             while unknown:
                 low = unknown & -unknown
                 unknown ^= low
-                if self._has_effect(place, number, low):
+                if self._has_effect(actor, number, low):
                     effects[number] = effects.get(number, 0) | low
                     alive[number] |= low
                 else:
                     idle[number] = idle.get(number, 0) | low
-        spread(alive, before, list(range(count)))
+        propagate(alive, before, list(range(count)))
         return alive
 
-    def _has_effect(self, place: int, number: int, bit: int) -> bool:
+    def _has_effect(self, actor: int, number: int, bit: int) -> bool:
         answers = self.answers
-        local = answers.locals[place][number]
+        local = answers.locals[actor][number]
         envelope = (bit.bit_length() - 1) // answers.packing.width
         source, _, message = answers.envelopes[envelope]
         return any(
             step.sends or step.events or not (step.state == local and same(step.state, local))
-            for step in answers.behaviours[place].receive(local, source, message)
+            for step in answers.behaviours[actor].receive(local, source, message)
         )
 
 
-def spread(alive: list[int], before: list[list[int]], changed: list[int]) -> None:
+def propagate(alive: list[int], before: list[list[int]], changed: list[int]) -> None:
     """Propagate backwards: a message that is live in a state is live in its predecessors."""
     while changed:
         number = changed.pop()

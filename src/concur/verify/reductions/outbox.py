@@ -31,14 +31,14 @@ class Outcome(NamedTuple):
 
     value: int
     costs: tuple[str, ...]
-    said: int
+    emitted: int
 
 
-Question = tuple[int, int, int]
+StepKey = tuple[int, int, int]
 """(actor, local state number, message number or MOVES)"""
 MOVES = -1
 
-Taken = tuple[int, tuple[int, ...], tuple[str, ...], int]
+LocalStep = tuple[int, tuple[int, ...], tuple[str, ...], int]
 """(next local state number, numbers of the first copies of the sent messages, costs, number of the
 events)
 """
@@ -50,33 +50,33 @@ class Outboxes:
     def __init__(self, system: System) -> None:
         self.system = system
         self.answers = system.answers
-        places = len(system.behaviours)
-        self.values: list[list[Value]] = [[] for _ in range(places)]
+        actors = len(system.behaviours)
+        self.values: list[list[Value]] = [[] for _ in range(actors)]
         """By actor and value number."""
-        self.sent_to = [0] * places
+        self.sent_to = [0] * actors
         """By actor: a mask of the messages addressed to it."""
-        self.sent_below = [0] * places
+        self.sent_below = [0] * actors
         """By actor: a mask of the messages addressed to actors with a higher index."""
         self.sources: list[int] = []
         self.targets: list[int] = []
         self.stays: list[bool] = []
         """By message number, like `sources` and `targets`."""
-        self.newest: list[dict[int, int]] = [{} for _ in range(places)]
+        self.newest: list[dict[int, int]] = [{} for _ in range(actors)]
         """By actor: maps a superseded value to its replacement (see `widened`)."""
         self.replaced = 0
         """The number of values superseded since the last restart."""
         self._messages = Numbers("messages", 1 << 62)
-        self._numbers: list[dict[Value, int]] = [{} for _ in range(places)]
-        self._steps: dict[Question, list[Taken]] = {}
-        self._sample: Question | None = None
+        self._numbers: list[dict[Value, int]] = [{} for _ in range(actors)]
+        self._steps: dict[StepKey, list[LocalStep]] = {}
+        self._sample: StepKey | None = None
         self._received: dict[tuple[int, int], tuple[int, list[tuple[int, list[Outcome]]]]] = {}
         """By (actor, value): a mask of the messages tried, and those that have an effect."""
         self._moved: dict[tuple[int, int], list[Outcome]] = {}
 
-    def begin_again(self) -> None:
+    def restart(self) -> None:
         """Prepare for a restart. Exact values are never superseded, so there is nothing to drop."""
 
-    def beginning(self, parts: Parts) -> list[int]:
+    def initial_values(self, parts: Parts) -> list[int]:
         """Return the value of each actor in an initial state."""
         sent = [0] * len(self.values)
         for (source, target, message), copies in parts.network:
@@ -84,77 +84,77 @@ class Outboxes:
                 sent[source] = self._send(sent[source], [self._message(source, target, message, 0)])
         locals = zip(self.answers.locals, parts.locals, strict=True)
         return [
-            self._number(place, Value(numbers.number(local), sent[place], 0))
-            for place, (numbers, local) in enumerate(locals)
+            self._number(actor, Value(numbers.number(local), sent[actor], 0))
+            for actor, (numbers, local) in enumerate(locals)
         ]
 
-    def receive(self, place: int, value: int, offered: int) -> list[tuple[int, list[Outcome]]]:
+    def receive(self, actor: int, value: int, offered: int) -> list[tuple[int, list[Outcome]]]:
         """Return the `offered` messages that have an effect, each with its outcomes."""
-        tried, answers = self._received.get((place, value)) or (0, [])
+        tried, answers = self._received.get((actor, value)) or (0, [])
         if offered & ~tried:
             for message in bits(offered & ~tried):
-                if outcomes := self._receive(place, value, message):
+                if outcomes := self._receive(actor, value, message):
                     answers.append((message, outcomes))
-            self._received[place, value] = tried | offered, answers
+            self._received[actor, value] = tried | offered, answers
         return [answer for answer in answers if offered >> answer[0] & 1]
 
-    def _receive(self, place: int, value: int, message: int) -> list[Outcome]:
-        local, _, consumed = self.values[place][value]
+    def _receive(self, actor: int, value: int, message: int) -> list[Outcome]:
+        local, _, consumed = self.values[actor][value]
         source, target, content, copy = self._messages[message]
         earlier = 0  # the bit of the previous copy
         if copy:
             earlier = 1 << self._messages.number((source, target, content, copy - 1))
         if consumed >> message & 1 or earlier & ~consumed:
             return []
-        steps = self._steps_of((place, local, message))
-        return self._outcomes(place, value, steps, 0 if self.stays[message] else 1 << message)
+        steps = self._steps_of((actor, local, message))
+        return self._outcomes(actor, value, steps, 0 if self.stays[message] else 1 << message)
 
-    def move(self, place: int, value: int) -> list[Outcome]:
+    def move(self, actor: int, value: int) -> list[Outcome]:
         """Return the outcomes of an actor's spontaneous moves."""
-        known = self._moved.get((place, value))
+        known = self._moved.get((actor, value))
         if known is None:
-            steps = self._steps_of((place, self.values[place][value].local, MOVES))
-            known = self._moved[place, value] = self._outcomes(place, value, steps, 0)
+            steps = self._steps_of((actor, self.values[actor][value].local, MOVES))
+            known = self._moved[actor, value] = self._outcomes(actor, value, steps, 0)
         return known
 
-    def worse(self, place: int, value: int, other: int) -> bool:
+    def dominated(self, actor: int, value: int, other: int) -> bool:
         """Return whether `value` has the local state of `other`, sent no more and consumed no
         less.
         """
-        one, better = self.values[place][value], self.values[place][other]
+        one, better = self.values[actor][value], self.values[actor][other]
         more, less = one.sent & ~better.sent, better.consumed & ~one.consumed
         return one.local == better.local and not (more or less)
 
     def _outcomes(
-        self, place: int, value: int, steps: Iterable[Taken], consumed: int
+        self, actor: int, value: int, steps: Iterable[LocalStep], consumed: int
     ) -> list[Outcome]:
-        before = self.values[place][value]
+        before = self.values[actor][value]
         consumed |= before.consumed
         found: dict[Outcome, None] = {}
-        for after, sends, costs, said in steps:
+        for after, sends, costs, emitted in steps:
             sent = self._send(before.sent, sends) if sends else before.sent
-            if after == before.local and sent == before.sent and not said:
+            if after == before.local and sent == before.sent and not emitted:
                 continue  # the step has no effect, except perhaps to consume a message or budget
-            then = self._number(place, Value(after, sent, consumed))
-            found[Outcome(then, costs, said)] = None
+            then = self._number(actor, Value(after, sent, consumed))
+            found[Outcome(then, costs, emitted)] = None
         return list(found)
 
-    def _steps_of(self, question: Question) -> list[Taken]:
+    def _steps_of(self, key: StepKey) -> list[LocalStep]:
         """Return the cached steps. Like `Answers`, occasionally recompute some to check purity."""
-        steps = self._steps.get(question)
+        steps = self._steps.get(key)
         if steps is None:
-            steps = self._steps[question] = self._ask(*question)
+            steps = self._steps[key] = self._ask(*key)
             every = self.answers.recheck_every
             if every and len(self._steps) % every == 0:
-                place, local, _ = earlier = self._sample or question
-                self._sample = question
+                actor, local, _ = earlier = self._sample or key
+                self._sample = key
                 if self._ask(*earlier) != self._steps[earlier]:
-                    raise self.answers.impure(place, local, "a step")
+                    raise self.answers.impure(actor, local, "a step")
         return steps
 
-    def _ask(self, place: int, local: int, message: int) -> list[Taken]:
-        locals, said = self.answers.locals[place], self.answers.said.number
-        behaviour = self.system.behaviours[place]
+    def _ask(self, actor: int, local: int, message: int) -> list[LocalStep]:
+        locals, emitted = self.answers.locals[actor], self.answers.events.number
+        behaviour = self.system.behaviours[actor]
         steps: Iterable[Step]
         if message == MOVES:
             steps = (step for _, step in behaviour.moves(locals[local]))
@@ -164,18 +164,18 @@ class Outboxes:
         return [
             (
                 local if step.state is locals[local] else locals.number(step.state),
-                tuple([self._message(place, target, content, 0) for target, content in step.sends]),
+                tuple([self._message(actor, target, content, 0) for target, content in step.sends]),
                 step.costs,
-                said((place, step.events)) if step.events else 0,
+                emitted((actor, step.events)) if step.events else 0,
             )
             for step in steps
         ]
 
-    def _number(self, place: int, value: Value) -> int:
-        numbers = self._numbers[place]
+    def _number(self, actor: int, value: Value) -> int:
+        numbers = self._numbers[actor]
         number = numbers.setdefault(value, len(numbers))
-        if number == len(self.values[place]):
-            self.values[place].append(value)
+        if number == len(self.values[actor]):
+            self.values[actor].append(value)
         return number
 
     def _send(self, sent: int, messages: Iterable[int]) -> int:

@@ -52,21 +52,21 @@ class Images:
         self._ids = {*names, *ids}
         self._renamings = [Renaming(each, self._ids) for each in _group(generators)]
         self._normal = self._renamings[0]
-        self._places = [
+        self._targets = [
             [names.index(renaming.names.get(name, name)) for name in names]
             for renaming in self._renamings
         ]
         """By renaming: the new index of each actor."""
         count = range(len(names))
-        self._sources = [[places.index(at) for at in count] for places in self._places]
+        self._sources = [[targets.index(at) for at in count] for targets in self._targets]
         order = range(len(self._renamings))
         self._locals: list[list[dict[int, int]]] = [[{} for _ in names] for _ in order]
         self._envelopes: list[dict[int, int]] = [{} for _ in order]
         self._origins: list[dict[int, int]] = [{} for _ in order]
         self._observed: list[dict[int, int]] = [{} for _ in order]
-        self._asked = self._checked = self._folds = 0
+        self._computed = self._checked = self._folds = 0
         self._is_checking = False
-        self._listen(system.answers)
+        self._intercept(system.answers)
 
     @property
     def order(self) -> int:
@@ -80,48 +80,52 @@ class Images:
 
     # --- images of interned values ----------------------------------------------------------------
 
-    def _local(self, way: int, place: int, number: int) -> int:
-        known = self._locals[way][place].get(number)
+    def _local(self, perm: int, actor: int, number: int) -> int:
+        known = self._locals[perm][actor].get(number)
         if known is None:
             known = number
-            if way:
-                value = self._value(self._renamings[way], place, self.system._locals[place][number])
-                known = self.system._locals[self._places[way][place]].number(value)
-            self._locals[way][place][number] = known
+            if perm:
+                value = self._value(
+                    self._renamings[perm], actor, self.system._locals[actor][number]
+                )
+                known = self.system._locals[self._targets[perm][actor]].number(value)
+            self._locals[perm][actor][number] = known
         return known
 
-    def _envelope(self, way: int, number: int) -> int:
-        known = self._envelopes[way].get(number)
+    def _envelope(self, perm: int, number: int) -> int:
+        known = self._envelopes[perm].get(number)
         if known is None:
-            answers, places = self.system.answers, self._places[way]
+            answers, targets = self.system.answers, self._targets[perm]
             source, target, message = self.system._envelopes[number]
-            renamed = self._renamings[way].value(message)
-            (known,) = answers.count(places[source], ((places[target], renamed),), {})
-            other = self._origins[way].setdefault(known, number)
+            renamed = self._renamings[perm].value(message)
+            (known,) = answers.count(targets[source], ((targets[target], renamed),), {})
+            other = self._origins[perm].setdefault(known, number)
             if other != number:
                 raise Asymmetric(
                     "two messages that differ only in the order of what is `unordered_`: "
                     f"{answers.route(*self.system._envelopes[other])} and {message!r}"
                 )
-            self._envelopes[way][number] = known
+            self._envelopes[perm][number] = known
         return known
 
-    def _history(self, way: int, number: int) -> int:
-        known = self._observed[way].get(number)
+    def _history(self, perm: int, number: int) -> int:
+        known = self._observed[perm].get(number)
         if known is None:
             value = self.system._observed[number]
-            told = _without_reason(self._told(self._renamings[way], value) if way else value)
-            known = number if told is value else self.system._observe(told)
-            self._observed[way][number] = known
+            image = _without_reason(
+                self._rename_observed(self._renamings[perm], value) if perm else value
+            )
+            known = number if image is value else self.system._observe(image)
+            self._observed[perm][number] = known
             self._check_folds()
         return known
 
-    def _value(self, renaming: Renaming, place: int, value: Any) -> Any:
+    def _value(self, renaming: Renaming, actor: int, value: Any) -> Any:
         if isinstance(value, HostState):
-            return renaming.host(value, _nodes(self.system.behaviours[place]))
+            return renaming.host(value, _nodes(self.system.behaviours[actor]))
         return renaming.value(value)
 
-    def _told(self, renaming: Renaming, value: Any) -> Any:
+    def _rename_observed(self, renaming: Renaming, value: Any) -> Any:
         if isinstance(value, Judged):
             assert isinstance(self.system.observer, Judge)
             return renaming.judged(value, tuple(self.system.observer.scripts))
@@ -129,79 +133,81 @@ class Images:
 
     # --- validation -------------------------------------------------------------------------------
 
-    def _listen(self, answers: Answers) -> None:
+    def _intercept(self, answers: Answers) -> None:
         """Intercept newly computed transitions in order to check a sample of them."""
         plain = answers.answer
 
-        def answer(question: int, key: int) -> Any:
-            found = plain(question, key)
+        def answer(trigger: int, key: int) -> Any:
+            found = plain(trigger, key)
             if not self._is_checking:
-                self._asked += 1
-                if self._asked <= CHECK_ALL or self._asked % CHECK_EVERY == 0:
-                    self.check(question, key)
+                self._computed += 1
+                if self._computed <= CHECK_ALL or self._computed % CHECK_EVERY == 0:
+                    self.check(trigger, key)
             return found
 
         answers.answer = answer  # type: ignore[method-assign]
 
-    def check(self, question: int, key: int) -> None:
+    def check(self, trigger: int, key: int) -> None:
         """Compare the outcomes of a trigger with the outcomes of one of its images."""
         if self.order == 1 or self._is_checking:
             return
         self._is_checking = True
         try:
-            self._check(question, key, 1 + self._checked % (self.order - 1))
+            self._check(trigger, key, 1 + self._checked % (self.order - 1))
             self._checked += 1
         finally:
             self._is_checking = False
 
-    def _check(self, question: int, key: int, way: int) -> None:
+    def _check(self, trigger: int, key: int, perm: int) -> None:
         answers, packing = self.system.answers, self.system.packing
         number = key & LOCAL_MASK
-        if question < 0:
-            place = ~question
-            to = ~self._places[way][place]
+        if trigger < 0:
+            actor = ~trigger
+            to = ~self._targets[perm][actor]
             what = "moves"
         else:
-            envelope = question // packing.width
-            place = self.system._envelopes[envelope][1]
-            to = self._envelope(way, envelope) * packing.width
+            envelope = trigger // packing.width
+            actor = self.system._envelopes[envelope][1]
+            to = self._envelope(perm, envelope) * packing.width
             what = f"receives {self.system._envelopes[envelope][2]!r}"
         left = key >> LOCAL_BITS << LOCAL_BITS
-        image = left | self._local(way, place, number)
-        mine = [(name, step) for name, step, _ in answers.ask(question, key)]
+        image = left | self._local(perm, actor, number)
+        mine = [(name, step) for name, step, _ in answers.ask(trigger, key)]
         theirs = [(name, step) for name, step, _ in answers.ask(to, image)]
-        behaviour = self.system.behaviours[place]
-        state = behaviour.show(self.system._locals[place][number])
-        self._compare(way, place, mine, theirs, f"{what}, in the state {state}")
+        behaviour = self.system.behaviours[actor]
+        state = behaviour.show(self.system._locals[actor][number])
+        self._compare(perm, actor, mine, theirs, f"{what}, in the state {state}")
 
     def _compare(
         self,
-        way: int,
-        place: int,
+        perm: int,
+        actor: int,
         mine: list[tuple[str, Any]],
         theirs: list[tuple[str, Any]],
         what: str,
     ) -> None:
         """Raise Asymmetric unless the images of the outcomes `mine` equal the outcomes `theirs`."""
-        to = self._places[way][place]
-        everybody = list(range(len(self._places[way])))
+        to = self._targets[perm][actor]
+        identity = list(range(len(self._targets[perm])))
         images = [
-            self._outcome(self._renamings[way], self._places[way], place, to, step)
+            self._outcome(self._renamings[perm], self._targets[perm], actor, to, step)
             for _, step in mine
         ]
-        others = [self._outcome(self._normal, everybody, to, to, step) for _, step in theirs]
+        others = [self._outcome(self._normal, identity, to, to, step) for _, step in theirs]
         missing = list((Counter(images) - Counter(others)).elements())
         found = list((Counter(others) - Counter(images)).elements())
         if not missing and not found:
             return
         names = [behaviour.name for behaviour in self.system.behaviours]
-        exchange = self._renamings[way].names
+        exchange = self._renamings[perm].names
         become = ", ".join(f"{name} becomes {exchange[name]}" for name in sorted(exchange))
-        where = f"when {names[place]} {what}, if {become}"
+        where = f"when {names[actor]} {what}, if {become}"
         if not missing or not found:
-            more, less = (place, to) if missing else (to, place)
+            more, less = (actor, to) if missing else (to, actor)
             raise Asymmetric(
-                self._complaint(f"{names[more]} has an outcome that {names[less]} has not", where)
+                self._error_message(
+                    f"{names[more]} has an outcome that {names[less]} has not", where
+                )
             )
         one, other = missing[0], found[0]
         if one[0] != other[0]:
@@ -212,25 +218,25 @@ class Images:
             why += (" and ".join(self._routes(other[1]))) or "anything"
         else:
             why = f"it says or costs {one[2:]}, not {other[2:]}"
-        raise Asymmetric(self._complaint(why, where))
+        raise Asymmetric(self._error_message(why, where))
 
     def _outcome(
-        self, renaming: Renaming, places: list[int], place: int, to: int, step: Any
+        self, renaming: Renaming, targets: list[int], actor: int, to: int, step: Any
     ) -> tuple[Any, ...]:
         answers = self.system.answers
-        state = self.system._locals[to].number(self._value(renaming, place, step.state))
-        sends = ((places[target], renaming.value(message)) for target, message in step.sends)
+        state = self.system._locals[to].number(self._value(renaming, actor, step.state))
+        sends = ((targets[target], renaming.value(message)) for target, message in step.sends)
         copies = answers.count(to, sends, {})
         events = tuple(renaming.value(event) for event in step.events)
-        said = answers.said.number((to, events)) if events else 0
-        return state, tuple(sorted(copies.items())), said, step.costs
+        emitted = answers.events.number((to, events)) if events else 0
+        return state, tuple(sorted(copies.items())), emitted, step.costs
 
     def _routes(self, copies: Iterable[tuple[int, int]]) -> list[str]:
         return [self.system.answers.route(*self.system._envelopes[at]) for at, _ in copies]
 
-    def _difference(self, place: int, one: Any, other: Any) -> str:
+    def _difference(self, actor: int, one: Any, other: Any) -> str:
         if isinstance(one, HostState):
-            return difference_of_hosts(one, other, _nodes(self.system.behaviours[place]))
+            return difference_of_hosts(one, other, _nodes(self.system.behaviours[actor]))
         return difference(one, other)
 
     def _check_folds(self) -> None:
@@ -239,25 +245,28 @@ class Images:
         if len(folds) == self._folds or self._is_checking or self.order == 1:
             return
         self._folds = len(folds)
-        way = 1 + self._folds % (self.order - 1)
-        renaming, key = self._renamings[way], next(reversed(folds))
+        perm = 1 + self._folds % (self.order - 1)
+        renaming, key = self._renamings[perm], next(reversed(folds))
         value = system._observed[key >> LOCAL_BITS]
-        place, events = system.answers.said[key & LOCAL_MASK]
-        image = self._told(renaming, value)
+        actor, events = system.answers.events[key & LOCAL_MASK]
+        image = self._rename_observed(renaming, value)
         for event in events:
-            value = system.observer.after(value, place, event)
-            moved = self._places[way][place]
+            value = system.observer.after(value, actor, event)
+            moved = self._targets[perm][actor]
             image = system.observer.after(image, moved, renaming.value(event))
-        expected, image = self._told(renaming, value), self._told(self._normal, image)
+        expected, image = (
+            self._rename_observed(renaming, value),
+            self._rename_observed(self._normal, image),
+        )
         broken = system.observer.broken
         expected, image = _without_reason(expected), _without_reason(image)
         if expected != image or (broken(value) is None) != (broken(image) is None):
             why = difference(expected, image) or "only one of two images is broken"
-            raise Asymmetric(self._complaint(why, f"in what the observer makes of {events!r}"))
+            raise Asymmetric(self._error_message(why, f"in what the observer makes of {events!r}"))
 
-    def _complaint(self, why: str, where: str) -> str:
-        said = f"interchangeable were said to be {self.words}, but " if self.words else ""
-        return f"{self.system.name}: {said}names matter {where}: {why}"
+    def _error_message(self, why: str, where: str) -> str:
+        emitted = f"interchangeable were said to be {self.words}, but " if self.words else ""
+        return f"{self.system.name}: {emitted}names matter {where}: {why}"
 
 
 def _without_reason(value: Any) -> Any:

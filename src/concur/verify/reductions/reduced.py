@@ -43,10 +43,10 @@ REDUCTIONS: tuple[Reduction, ...] = get_args(Reduction)
 SATURATION: Reduction = "saturation"
 """Not applied by this search, but by a separate one that runs first (see `saturation`)."""
 
-FIRST_LOOK = 1000
-"""Recompute dead messages after this many states, then after each `LOOK_FACTOR`-fold increase."""
-LOOK_FACTOR = 4
-CHEAP = 25_000
+FIRST_UPDATE = 1000
+"""Recompute dead messages after this many states, then after each `UPDATE_FACTOR`-fold increase."""
+UPDATE_FACTOR = 4
+CHEAP_RESTART_MAX = 25_000
 """Up to this many expanded states, restart merely because more messages are known to be dead."""
 
 COMPARED_MAX = 16
@@ -57,7 +57,7 @@ class _Stop(Exception):
     """Ends the search before the state space is exhausted."""
 
 
-class _Afresh(Exception):
+class _Restart(Exception):
     """Restarts the search because the set of dead messages has changed."""
 
 
@@ -77,11 +77,11 @@ def explore_reduced(
         raise BadInput(f"reductions: {unknown[0]!r}, expected some of {', '.join(REDUCTIONS)}")
     search = Search(system, reductions, Meter(budget, progress, "breadth-first"))
     search.run()
-    return search.answer()
+    return search.result()
 
 
 class Search:
-    """One reduced search. After `run`, `outcomes` and `answer` return its results."""
+    """One reduced search. After `run`, `outcomes` and `result` return its results."""
 
     def __init__(self, system: System, reductions: Collection[Reduction], meter: Meter) -> None:
         self.system = system
@@ -98,16 +98,16 @@ class Search:
         )
         self.dead: DeadMessages | None = None
         if "dead messages" in reductions:
-            self.dead = DeadMessages(system.answers, lambda: meter.is_late)
+            self.dead = DeadMessages(system.answers, lambda: meter.timed_out)
         self.masks: Masks = [[] for _ in system.behaviours]
-        self.look_at = FIRST_LOOK
+        self.update_at = FIRST_UPDATE
         self.expanded = 0  # summed over all restarts
-        self.afresh = 0
+        self.restarts = 0
         self.most = (0, 0, 0)
         """(states, transitions, depth) of the largest abandoned attempt."""
         self.exhausted = False
         self.stopped_by: StoppedBy = ""
-        self.wrong: tuple[str, str] | None = None
+        self.violation: tuple[str, str] | None = None
         self.path: list[int] = []
         self.begin()
 
@@ -136,10 +136,10 @@ class Search:
                 try:
                     self.begin()
                     self.layers()
-                    self.look()
+                    self.update_dead()
                     break
-                except _Afresh:
-                    self.afresh += 1
+                except _Restart:
+                    self.restarts += 1
                     seen = len(self.parents), self.transitions, self.depth
                     self.most = max(self.most, seen)
         except _Stop:
@@ -153,7 +153,7 @@ class Search:
         else:
             self.exhausted = True
 
-    def look(self, under_way: bool = False) -> None:
+    def update_dead(self, mid_search: bool = False) -> None:
         """Recompute the dead messages.
 
         Raise _Afresh if a removed message turns out to be live. Early in the search, when a restart
@@ -164,24 +164,24 @@ class Search:
         if self.symmetry:
             self.system.spread()
         known, self.masks = self.masks, self.dead.learn()
-        if under_way and self.expanded <= CHEAP and self.masks != known:
-            raise _Afresh
+        if mid_search and self.expanded <= CHEAP_RESTART_MAX and self.masks != known:
+            raise _Restart
         to_state = self.system.packing.bounds_width
         for key, group in self.kept.items():
             clear = self.to_clear(key << to_state)
             if group[1] & ~clear:
-                raise _Afresh
+                raise _Restart
             group[0] = ~clear
 
     def layers(self) -> None:
         """Search layer by layer. The loop is inlined because calls would dominate its cost."""
         system, meter = self.system, self.meter
         packing, answers = system.packing, system.answers
-        places, width, marks = len(system.behaviours), packing.width, answers.marks
-        by_itself = (1 << places) - 1
+        actors, width, marks = len(system.behaviours), packing.width, answers.marks
+        move_bits = (1 << actors) - 1
         to_key, key_mask = packing.bounds_width, packing.key_mask
         budget_mask, to_observer = packing.budget_mask, packing.observer
-        folds, targets, doors = system.folds, answers.targets, answers.doors
+        folds, targets, deliveries = system.folds, answers.targets, answers.deliveries
         canonical, present_in = system.canonical, system.present
         trimmed = system.trimmed
         parents, kept, asleep, waiting = self.parents, self.kept, self.asleep, self.waiting
@@ -194,7 +194,7 @@ class Search:
             to_wake = asleep[cover] & ~sleeping
             if to_wake:
                 asleep[cover] &= ~to_wake
-                to_wake &= present_in(cover) << places | by_itself
+                to_wake &= present_in(cover) << actors | move_bits
                 if to_wake and cover not in waiting:
                     following.append((cover, to_wake))
 
@@ -247,7 +247,7 @@ class Search:
             waiting.add(state)
             following.append((state, 0))
             if self.pending or system.any_broken:
-                self.judge(state)
+                self.check_state(state)
 
         for state in system.initial():
             self.transitions += 1
@@ -272,7 +272,7 @@ class Search:
                     moving = woken
                 elif not sleeps:
                     moving = -1
-                present &= moving >> places
+                present &= moving >> actors
                 budget = (state & budget_mask) << LOCAL_BITS
                 observed = ((state >> to_observer) & LOCAL_MASK) << LOCAL_BITS
                 visible = costly = 0  # among the events already explored by this loop
@@ -281,54 +281,54 @@ class Search:
                     if present:
                         low = present & -present
                         present ^= low
-                        question = low.bit_length() - 1
-                        shift, memory = doors[question]
-                        mark = low << places
+                        trigger = low.bit_length() - 1
+                        shift, cache = deliveries[trigger]
+                        mark = low << actors
                     elif mover < len(answers.movers):
-                        place, shift, memory = answers.movers[mover]
+                        actor, shift, cache = answers.movers[mover]
                         mover += 1
-                        if not moving >> place & 1:
+                        if not moving >> actor & 1:
                             continue
-                        question, mark = ~place, 1 << place
+                        trigger, mark = ~actor, 1 << actor
                     else:
                         break
                     key = (state >> shift) & LOCAL_MASK | budget
-                    deltas = memory.get(key)
+                    deltas = cache.get(key)
                     if deltas is None:
-                        deltas = memory[key] = answers.answer(question, key)
+                        deltas = cache[key] = answers.answer(trigger, key)
                     if not deltas:
                         continue
                     self.transitions += len(deltas)
                     if not sleeps:
-                        for delta, said, more in deltas:
+                        for delta, emitted, more in deltas:
                             new = state + delta
-                            if said:
-                                fold = folds.get(observed | said)
-                                new += system.fold(observed | said) if fold is None else fold
+                            if emitted:
+                                fold = folds.get(observed | emitted)
+                                new += system.fold(observed | emitted) if fold is None else fold
                             visit(trimmed(new | more), 0, state)
                         continue
-                    place = targets[question // width] if question >= 0 else ~question
-                    sleepers = sleeping & ~marks[place]
-                    tells = costs = crowded = False
-                    for delta, said, more in deltas:
+                    actor = targets[trigger // width] if trigger >= 0 else ~trigger
+                    sleepers = sleeping & ~marks[actor]
+                    is_visible = costs = dropped_copy = False
+                    for delta, emitted, more in deltas:
                         asleep_there = sleepers
                         new = state + delta
                         if (new ^ state) & budget_mask:
                             asleep_there &= ~(costly | inherited)
                             costs = True
-                        if said:
-                            fold = folds.get(observed | said)
-                            new += system.fold(observed | said) if fold is None else fold
+                        if emitted:
+                            fold = folds.get(observed | emitted)
+                            new += system.fold(observed | emitted) if fold is None else fold
                             asleep_there &= ~(visible | inherited)
-                            tells = True
+                            is_visible = True
                         new |= more
                         fitting = trimmed(new)
                         if fitting != new:  # a copy was dropped, so the order of events matters
-                            crowded, asleep_there = True, 0
+                            dropped_copy, asleep_there = True, 0
                         visit(fitting, asleep_there, state)
-                    if not crowded:
+                    if not dropped_copy:
                         sleeping |= mark
-                        visible |= mark if tells else 0
+                        visible |= mark if is_visible else 0
                         costly |= mark if costs else 0
                 for new in system.mishaps(state):
                     self.transitions += 1
@@ -341,9 +341,9 @@ class Search:
                     if stopped_by:
                         self.stopped_by = stopped_by
                         raise _Stop
-                if expanded >= self.look_at and self.dead is not None:
-                    self.look_at *= LOOK_FACTOR
-                    self.look(under_way=True)
+                if expanded >= self.update_at and self.dead is not None:
+                    self.update_at *= UPDATE_FACTOR
+                    self.update_dead(mid_search=True)
             self.complete = self.depth
             if following:
                 self.depth += 1
@@ -359,12 +359,12 @@ class Search:
 
     # --- properties -------------------------------------------------------------------------------
 
-    def judge(self, state: int) -> None:
-        wrong = self.system.broken(state)
-        if wrong is not None:
+    def check_state(self, state: int) -> None:
+        violation = self.system.broken(state)
+        if violation is not None:
             with suppress(OutOfTime):
-                self.look()  # a wrongly removed message might hide a shorter trace
-            self.wrong = wrong
+                self.update_dead()  # a wrongly removed message might hide a shorter trace
+            self.violation = violation
             self.path = self.path_to(state)
             raise _Stop
         for claim in [claim for claim, holds in self.pending.items() if holds(state)]:
@@ -395,17 +395,17 @@ class Search:
                 found.add((*parts.locals, parts.observed))
         return found
 
-    def answer(self) -> Exploration:
+    def result(self) -> Exploration:
         seen = len(self.parents), self.transitions, self.depth
         states, transitions, depth = max(self.most, seen) if self.stopped_by else seen
         verdict: Literal["holds", "violated", "unknown"] = "unknown"
         name = reason = ""
         trace = self.trace(self.path)
-        if self.wrong is not None:
+        if self.violation is not None:
             verdict = "violated"
-            name, reason = self.wrong
-            if self.symmetry:  # use the names of the concrete trace in the reason
-                name, reason = self.system.broken(trace[-1].state) or self.wrong
+            name, reason = self.violation
+            if self.symmetry:  # the reason must use the trace's names
+                name, reason = self.system.broken(trace[-1].state) or self.violation
         elif self.exhausted and self.pending:
             verdict = "violated"
             name, reason = next(iter(self.pending)), "no reachable state is so"

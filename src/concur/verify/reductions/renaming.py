@@ -222,12 +222,12 @@ class Renaming:
         return Judged(clients=moved(tuple(known)), **others)
 
 
-def _as_it_is(renaming: Renaming, value: Any) -> Any:
+def _unchanged(renaming: Renaming, value: Any) -> Any:
     return value
 
 
 _KINDS: dict[type, Callable[[Renaming, Any], Any]] = {
-    **dict.fromkeys((int, bool, float, type(None)), _as_it_is),
+    **dict.fromkeys((int, bool, float, type(None)), _unchanged),
     str: Renaming.text,
     bytes: Renaming.encoded,
     tuple: Renaming._tuple,

@@ -31,7 +31,7 @@ from concur.verify.engine.system import System
 from concur.verify.exploration import Exploration
 from concur.verify.reductions.outbox import Outboxes, Outcome
 from concur.verify.reductions.reduced import SATURATION
-from concur.verify.reductions.sets import Gathered, Node, Sets
+from concur.verify.reductions.sets import Node, NodeBuilder, Sets
 from concur.verify.reductions.widened import Widened
 
 
@@ -40,42 +40,42 @@ def saturable(system: System) -> bool:
     return not (system.packing.is_conditional or system.bounds["duplicate"] or system.sometimes)
 
 
-AGAIN_AFTER = 2_000
+RESTART_AFTER = 2_000
 """If any outbox was widened, restart with the current outboxes after this many steps. Each later
-attempt runs `AGAIN_FACTOR` times as long.
+attempt runs `RESTART_FACTOR` times as long.
 """
-AGAIN_FACTOR = 4
+RESTART_FACTOR = 4
 
 
 class _Stop(Exception):
     """Ends the search before the fixed point is reached."""
 
 
-class _Again(Exception):
+class _Restart(Exception):
     """Restarts the search with the outboxes widened so far."""
 
 
 class Saturation:
-    """One saturation of a `saturable` system. After `run`, `answer` returns the result."""
+    """One saturation of a `saturable` system. After `run`, `result` returns the result."""
 
     def __init__(self, system: System, meter: Meter, outboxes: type[Outboxes] = Widened) -> None:
         self.system = system
         self.meter = meter
-        self.places = len(system.behaviours)
+        self.levels = len(system.behaviours)
         self.steps = 0
         self.exhausted = False
         self.stopped_by: StoppedBy = ""
-        self.wrong: tuple[str, str] | None = None
+        self.violation: tuple[str, str] | None = None
         self.begin(outboxes(system))
 
     def begin(self, outboxes: Outboxes) -> None:
         """Discard all sets and start from `outboxes`."""
         self.outboxes = outboxes
         self.sets = Sets(
-            self.places,
-            lambda place, value: outboxes.values[place][value].local,
-            outboxes.worse,
-            self._poorer,
+            self.levels,
+            lambda actor, value: outboxes.values[actor][value].local,
+            outboxes.dominated,
+            self._leaf_dominated,
         )
         self.all = 0
         """The set of all states, once the fixed point is reached."""
@@ -84,20 +84,22 @@ class Saturation:
         self._offers: dict[int, int] = {}
 
     def run(self) -> None:
-        again_at = AGAIN_AFTER
+        restart_after = RESTART_AFTER
         while not self.exhausted:
-            self._again_at = self.steps + again_at
+            self._restart_at = self.steps + restart_after
             try:
-                self.all = self.saturate(0, self._beginning(), 0)
+                self.all = self.saturate(0, self._initial_set(), 0)
                 self.exhausted = True
-            except _Again:
-                again_at *= AGAIN_FACTOR
-                self.outboxes.begin_again()
+            except _Restart:
+                restart_after *= RESTART_FACTOR
+                self.outboxes.restart()
                 self.begin(self.outboxes)
             except _Stop:
-                if self.wrong is None or type(self.outboxes) is Outboxes:
+                if self.violation is None or type(self.outboxes) is Outboxes:
                     return
-                self.wrong = None  # possibly spurious: widening mixes messages of different runs
+                self.violation = (
+                    None  # possibly spurious: widening mixes messages of different runs
+                )
                 self.begin(Outboxes(self.system))
             except KeyboardInterrupt:
                 self.stopped_by = "interrupted"
@@ -106,32 +108,32 @@ class Saturation:
                 self.stopped_by = "memory"
                 return
 
-    def saturate(self, place: int, begin: int, heard: int) -> int:
+    def saturate(self, actor: int, begin: int, from_above: int) -> int:
         """Return the closure of the set `begin` under the steps of the actors from this level down.
 
-        `heard` is a mask of the messages that the actors above have sent to them.
+        `from_above` is a mask of the messages that the actors above have sent to them.
         """
         sets = self.sets
-        if not begin or place == self.places:
+        if not begin or actor == self.levels:
             return begin
-        closed = sets.closed.setdefault(heard, {})
+        closed = sets.closed.setdefault(from_above, {})
         known = closed.get(begin)
         if known is not None:
             return known
         boxes = self.outboxes
-        values, newest = boxes.values[place], boxes.newest[place]
-        found = Gathered()
+        values, newest = boxes.values[actor], boxes.newest[actor]
+        found = NodeBuilder()
         waiting: dict[int, int] = {}
 
         def add(value: int, below: int) -> None:
             value = newest.get(value, value)
-            below = sets.without(place + 1, below, found.below.get(value, 0))
+            below = sets.without(actor + 1, below, found.below.get(value, 0))
             if below:
-                to_all = (heard | values[value].sent) & boxes.sent_below[place]
-                below = self.saturate(place + 1, below, to_all)
-                new = sets.put(place, found, value, below, sets.closed.setdefault(to_all, {}))
+                to_all = (from_above | values[value].sent) & boxes.sent_below[actor]
+                below = self.saturate(actor + 1, below, to_all)
+                new = sets.put(actor, found, value, below, sets.closed.setdefault(to_all, {}))
                 if new:
-                    waiting[value] = sets.union(place + 1, waiting.get(value, 0), new)
+                    waiting[value] = sets.union(actor + 1, waiting.get(value, 0), new)
 
         for value, below in sets.nodes[begin].items():
             add(value, below)
@@ -140,35 +142,35 @@ class Saturation:
             if value in newest:
                 add(value, new)
                 continue
-            self._look_at_the_clock()
-            here = heard | values[value].sent
-            offered = here | self._offered(place + 1, new)
-            for message, outcomes in boxes.receive(place, value, offered & boxes.sent_to[place]):
-                below = new if here >> message & 1 else self._where_sent(place + 1, new, message)
+            self._check_budget()
+            here = from_above | values[value].sent
+            offered = here | self._offered(actor + 1, new)
+            for message, outcomes in boxes.receive(actor, value, offered & boxes.sent_to[actor]):
+                below = new if here >> message & 1 else self._where_sent(actor + 1, new, message)
                 for outcome in outcomes:
-                    add(outcome.value, self._finish(place + 1, below, outcome))
-            for outcome in boxes.move(place, value):
-                add(outcome.value, self._finish(place + 1, new, outcome))
+                    add(outcome.value, self._finish(actor + 1, below, outcome))
+            for outcome in boxes.move(actor, value):
+                add(outcome.value, self._finish(actor + 1, new, outcome))
         after = sets.node(found.below)
         closed[begin] = closed[after] = after
         return after
 
     # --- steps on sets ----------------------------------------------------------------------------
 
-    def _finish(self, place: int, before: int, outcome: Outcome) -> int:
+    def _finish(self, actor: int, before: int, outcome: Outcome) -> int:
         """Apply the costs and events of `outcome` to the states of `before` that can afford it."""
-        if not before or not (outcome.costs or outcome.said):
+        if not before or not (outcome.costs or outcome.emitted):
             return before
-        key = before, outcome.costs, outcome.said
+        key = before, outcome.costs, outcome.emitted
         known = self._finished.get(key)
         if known is None:
-            if place == self.places:
+            if actor == self.levels:
                 states = (self._after(state, outcome) for state in self.sets.leaves[before])
                 known = self.sets.leaf(frozenset(state for state in states if state is not None))
             else:
                 after: Node = {}
                 for value, below in self.sets.nodes[before].items():
-                    rest = self._finish(place + 1, below, outcome)
+                    rest = self._finish(actor + 1, below, outcome)
                     if rest:
                         after[value] = rest
                 known = self.sets.node(after)
@@ -184,25 +186,25 @@ class Saturation:
         if price is None:
             return None
         state -= price
-        if outcome.said:
+        if outcome.emitted:
             observed = state >> packing.observer
-            state += system.fold(observed << LOCAL_BITS | outcome.said)
-            if system.any_broken and (wrong := system.broken(state)) is not None:
-                self.wrong = wrong
+            state += system.fold(observed << LOCAL_BITS | outcome.emitted)
+            if system.any_broken and (violation := system.broken(state)) is not None:
+                self.violation = violation
                 raise _Stop
         return None if system.ends(state) else state
 
-    def _where_sent(self, place: int, before: int, message: int) -> int:
+    def _where_sent(self, actor: int, before: int, message: int) -> int:
         """Return the states of `before` in which a lower actor has sent `message`."""
         if not before:
             return 0
         known = self._senders.get((before, message))
         if known is None:
-            values, nodes = self.outboxes.values[place], self.sets.nodes[before]
+            values, nodes = self.outboxes.values[actor], self.sets.nodes[before]
             found: Node = {}
             for value, below in nodes.items():
-                if place < self.outboxes.sources[message]:
-                    below = self._where_sent(place + 1, below, message)
+                if actor < self.outboxes.sources[message]:
+                    below = self._where_sent(actor + 1, below, message)
                 elif not values[value].sent >> message & 1:
                     continue
                 if below:
@@ -210,46 +212,46 @@ class Saturation:
             known = self._senders[before, message] = self.sets.node(found)
         return known
 
-    def _offered(self, place: int, states: int) -> int:
+    def _offered(self, actor: int, states: int) -> int:
         """Return a mask of the messages sent from this level down in any of `states`."""
-        if not states or place == self.places:
+        if not states or actor == self.levels:
             return 0
         known = self._offers.get(states)
         if known is None:
             known = 0
-            values = self.outboxes.values[place]
+            values = self.outboxes.values[actor]
             for value, below in self.sets.nodes[states].items():
-                known |= values[value].sent | self._offered(place + 1, below)
+                known |= values[value].sent | self._offered(actor + 1, below)
             self._offers[states] = known
         return known
 
-    def _poorer(self, one: int, other: int) -> bool:
+    def _leaf_dominated(self, one: int, other: int) -> bool:
         """Return whether `one` has the observer value of `other` and no more of any budget."""
         packing = self.system.packing
         return one >> packing.observer == other >> packing.observer and all(
             one >> shift & mask <= other >> shift & mask for shift, mask in packing.fields.values()
         )
 
-    def _beginning(self) -> int:
+    def _initial_set(self) -> int:
         packing, begin = self.system.packing, 0
         for state in self.system.initial():
-            wrong = self.system.broken(state)
-            if wrong is not None:
-                self.wrong = wrong
+            violation = self.system.broken(state)
+            if violation is not None:
+                self.violation = violation
                 raise _Stop
             if self.system.ends(state):
                 continue
             observed = state >> packing.observer & (1 << LOCAL_BITS) - 1
             below = state & packing.budget_mask | observed << packing.observer
             one = self.sets.leaf(frozenset((below,)))
-            for value in reversed(self.outboxes.beginning(self.system.parts(state))):
+            for value in reversed(self.outboxes.initial_values(self.system.parts(state))):
                 one = self.sets.node({value: one})
             begin = self.sets.union(0, begin, one)
         return begin
 
     # --- the result -------------------------------------------------------------------------------
 
-    def _look_at_the_clock(self) -> None:
+    def _check_budget(self) -> None:
         self.steps += 1
         if self.steps >= self.meter.ask_at:
             made = len(self.sets.nodes) + sum(map(len, self.outboxes.values))
@@ -257,8 +259,8 @@ class Saturation:
             if stopped_by:
                 self.stopped_by = stopped_by
                 raise _Stop
-        if self.outboxes.replaced and self.steps >= self._again_at:
-            raise _Again
+        if self.outboxes.replaced and self.steps >= self._restart_at:
+            raise _Restart
 
     def outcomes(self) -> set[tuple[Any, ...]]:
         """Return the reached combinations of local states and observer value.
@@ -268,19 +270,19 @@ class Saturation:
         system, sets = self.system, self.sets
         found: set[tuple[Any, ...]] = set()
 
-        def follow(place: int, states: int, locals: tuple[Any, ...]) -> None:
-            if place == self.places:
+        def follow(actor: int, states: int, locals: tuple[Any, ...]) -> None:
+            if actor == self.levels:
                 found.update((*locals, system.observed(state)) for state in sets.leaves[states])
                 return
-            numbers, values = system.answers.locals[place], self.outboxes.values[place]
+            numbers, values = system.answers.locals[actor], self.outboxes.values[actor]
             for value, below in sets.nodes[states].items():
-                follow(place + 1, below, (*locals, numbers[values[value].local]))
+                follow(actor + 1, below, (*locals, numbers[values[value].local]))
 
         if self.all:
             follow(0, self.all, ())
         return found
 
-    def answer(self) -> Exploration:
+    def result(self) -> Exploration:
         """Return "holds" at a fixed point, else "unknown": a violation needs a trace to count."""
         states = self.sets.count(self.all)
         if self.exhausted:
@@ -290,8 +292,8 @@ class Saturation:
             )
         else:
             why = f"stopped by {self.stopped_by}"
-            if self.wrong is not None:
-                why = f"{self.wrong[0]} is broken, no trace"
+            if self.violation is not None:
+                why = f"{self.violation[0]} is broken, no trace"
             covered = f"not exhausted ({why}): {len(self.sets.nodes):,} sets by saturation"
         return Exploration(
             model=self.system.name,
@@ -302,7 +304,7 @@ class Saturation:
             depth=0,
             exhausted=self.exhausted,
             verdict="holds" if self.exhausted else "unknown",
-            reason=": ".join(self.wrong or ()),
+            reason=": ".join(self.violation or ()),
             seconds=self.meter.seconds,
             stopped_by=self.stopped_by,
             covered=covered,
@@ -318,4 +320,4 @@ def explore_saturating(
     """Saturate a `saturable` system. The verdict is "holds" or "unknown"."""
     search = Saturation(system, Meter(budget, progress, "saturation"))
     search.run()
-    return search.answer()
+    return search.result()

@@ -22,21 +22,21 @@ Orders = Callable[[int, int, int], bool]
 class Sets:
     """A store of decision diagrams with `levels` levels.
 
-    Two values are comparable if `local(level, value)` is equal for both. `worse` is the dominance
-    order on values, and `poorer` is the order on the states in leaves.
+    Two values are comparable if `local(level, value)` is equal for both. `dominated` is the
+    dominance order on values, and `leaf_dominated` is the order on the states in leaves.
     """
 
     def __init__(
         self,
         levels: int,
         local: Callable[[int, int], int],
-        worse: Orders,
-        poorer: Callable[[int, int], bool],
+        dominated: Orders,
+        leaf_dominated: Callable[[int, int], bool],
     ) -> None:
         self.levels = levels
         self.local = local
-        self.worse = worse
-        self.poorer = poorer
+        self.dominated = dominated
+        self.leaf_dominated = leaf_dominated
         self.nodes: list[Node] = [{}]
         self.leaves: dict[int, frozenset[int]] = {0: frozenset()}
         self.closed: dict[int, dict[int, int]] = {}
@@ -79,14 +79,16 @@ class Sets:
             return known
         if level == self.levels:
             theirs = self.leaves[other]
-            left = [s for s in self.leaves[one] if not any(self.poorer(s, t) for t in theirs)]
+            left = [
+                s for s in self.leaves[one] if not any(self.leaf_dominated(s, t) for t in theirs)
+            ]
             found = self.leaf(frozenset(left))
         else:
             alike, nodes = self.alike(level, other), self.nodes[other]
             rest: Node = {}
             for value, below in self.nodes[one].items():
                 for better in alike.get(self.local(level, value), ()):
-                    if value == better or self.worse(level, value, better):
+                    if value == better or self.dominated(level, value, better):
                         below = self.without(level + 1, below, nodes[better])
                         if not below:
                             break
@@ -133,19 +135,19 @@ class Sets:
         return known
 
     def put(
-        self, level: int, into: "Gathered", value: int, below: int, closed: dict[int, int]
+        self, level: int, into: "NodeBuilder", value: int, below: int, closed: dict[int, int]
     ) -> int:
         """Add the states `below` `value` to a node under construction, and return the new ones.
 
         `closed` caches the closures of sets below `value`. A union of closed sets is closed,
         because each successor lies in one of them.
         """
-        kin = into.kin.setdefault(self.local(level, value), [])
+        by_local = into.by_local.setdefault(self.local(level, value), [])
         before = into.below.get(value, 0)
         is_closed = closed.get(below) == below and (not before or closed.get(before) == before)
         below = self.without(level + 1, below, before)
-        for other in kin:
-            if other != value and self.worse(level, value, other):
+        for other in by_local:
+            if other != value and self.dominated(level, value, other):
                 rest = self.without(level + 1, below, into.below[other])
                 is_closed = is_closed and rest == below
                 below = rest
@@ -154,16 +156,16 @@ class Sets:
         both = into.below[value] = self.union(level + 1, before, below)
         if is_closed:
             closed[both] = both
-        if value not in kin:
-            kin.append(value)
-        for other in list(kin):
-            if other != value and self.worse(level, other, value):
+        if value not in by_local:
+            by_local.append(value)
+        for other in list(by_local):
+            if other != value and self.dominated(level, other, value):
                 left = self.without(level + 1, into.below[other], below)
                 if left:
                     into.below[other] = left
                 else:
                     del into.below[other]
-                    kin.remove(other)
+                    by_local.remove(other)
         return below
 
     def count(self, one: int) -> int:
@@ -181,11 +183,11 @@ class Sets:
         return counted(0, one) if one else 0
 
 
-class Gathered:
+class NodeBuilder:
     """A node under construction: the set `below` each value, and its values by local state."""
 
-    __slots__ = ("below", "kin")
+    __slots__ = ("below", "by_local")
 
     def __init__(self) -> None:
         self.below: Node = {}
-        self.kin: dict[int, list[int]] = {}
+        self.by_local: dict[int, list[int]] = {}

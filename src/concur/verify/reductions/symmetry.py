@@ -38,7 +38,7 @@ CHUNK = 80
 KNOWN_MAX = 2_000_000
 """The cache size for images of local-state combinations, and for images of network chunks."""
 
-Ways = tuple[int, ...]
+Perms = tuple[int, ...]
 """The indices of the renamings that produce the least image."""
 
 
@@ -65,7 +65,7 @@ class Symmetry(Images):
         self._piece = CHUNK * packing.width
         self._mask = (1 << self._piece) - 1
         self._pieces: list[list[dict[int, int]]] = [[] for _ in range(self.order)]
-        self._known: dict[int, tuple[int, Ways] | bool] = {}
+        self._known: dict[int, tuple[int, Perms] | bool] = {}
         self._remembered = 0
 
     def apply(self) -> None:
@@ -84,24 +84,26 @@ class Symmetry(Images):
             known = self._least(state & self._below)
         if known is True:
             return state
-        image, ways = known  # type: ignore[misc]
+        image, perms = known  # type: ignore[misc]
         network = state >> self._shift
-        if len(ways) == 1:
-            return image | self._carried(ways[0], network) << self._shift
-        return image | min([self._carried(way, network) for way in ways]) << self._shift
+        if len(perms) == 1:
+            return image | self._network_image(perms[0], network) << self._shift
+        return image | min([self._network_image(perm, network) for perm in perms]) << self._shift
 
     def orbit(self, state: int) -> set[int]:
         """Return all images of `state`."""
         packing = self.system.packing
         found = set()
-        for way in range(self.order):
+        for perm in range(self.order):
             image = state & packing.budget_mask
-            for place, shift in enumerate(packing.places):
+            for actor, shift in enumerate(packing.places):
                 number = (state >> shift) & LOCAL_MASK
-                image |= self._local(way, place, number) << packing.places[self._places[way][place]]
+                image |= (
+                    self._local(perm, actor, number) << packing.places[self._targets[perm][actor]]
+                )
             number = (state >> packing.observer) & LOCAL_MASK
-            image |= self._history(way, number) << packing.observer
-            found.add(image | self._carried(way, state >> self._shift) << self._shift)
+            image |= self._history(perm, number) << packing.observer
+            found.add(image | self._network_image(perm, state >> self._shift) << self._shift)
         return found
 
     def spread(self) -> None:
@@ -111,88 +113,88 @@ class Symmetry(Images):
         """
         answers, width = self.system.answers, self.system.packing.width
         edges = [
-            (place, number, after)
-            for place, follows in enumerate(answers.leads_to)
+            (actor, number, after)
+            for actor, follows in enumerate(answers.leads_to)
             for number, afters in follows.items()
             for after in afters
         ]
         effects = [
-            (place, number, messages)
-            for place, known in enumerate(answers.effects)
+            (actor, number, messages)
+            for actor, known in enumerate(answers.effects)
             for number, messages in known.items()
         ]
         envelopes = range(len(answers.envelopes))
-        for way in range(1, self.order):
-            for place, number, after in edges:
-                to = self._places[way][place]
-                image = self._local(way, place, number)
-                answers.leads_to[to].setdefault(image, set()).add(self._local(way, place, after))
+        for perm in range(1, self.order):
+            for actor, number, after in edges:
+                to = self._targets[perm][actor]
+                image = self._local(perm, actor, number)
+                answers.leads_to[to].setdefault(image, set()).add(self._local(perm, actor, after))
             for envelope in envelopes:
-                self._envelope(way, envelope)
-            for place, number, messages in effects:
-                known = answers.effects[self._places[way][place]]
-                image = self._local(way, place, number)
+                self._envelope(perm, envelope)
+            for actor, number, messages in effects:
+                known = answers.effects[self._targets[perm][actor]]
+                image = self._local(perm, actor, number)
                 while messages:
                     bit = (messages & -messages).bit_length() - 1
                     messages &= messages - 1
-                    effect = 1 << self._envelope(way, bit // width) * width
+                    effect = 1 << self._envelope(perm, bit // width) * width
                     known[image] = known.get(image, 0) | effect
 
-    def _least(self, low: int) -> tuple[int, Ways] | bool:
+    def _least(self, low: int) -> tuple[int, Perms] | bool:
         """Return the least image of the fields below the network, and the renamings that give it.
 
         Return True instead if only the identity does and the fields are unchanged.
         """
         packing = self.system.packing
-        ways: Iterable[int] = range(self.order)
+        perms: Iterable[int] = range(self.order)
         image = low & packing.budget_mask
         for at, shift in enumerate(packing.places):
             best, leading = -1, []
-            for way in ways:
-                place = self._sources[way][at]
-                number = (low >> packing.places[place]) & LOCAL_MASK
-                known = self._locals[way][place].get(number)
+            for perm in perms:
+                actor = self._sources[perm][at]
+                number = (low >> packing.places[actor]) & LOCAL_MASK
+                known = self._locals[perm][actor].get(number)
                 if known is None:
-                    known = self._local(way, place, number)
+                    known = self._local(perm, actor, number)
                 if known == best:
-                    leading.append(way)
+                    leading.append(perm)
                 elif known < best or best < 0:
-                    best, leading = known, [way]
-            ways = leading
+                    best, leading = known, [perm]
+            perms = leading
             image |= best << shift
         number = (low >> packing.observer) & LOCAL_MASK
-        histories = [self._history(way, number) for way in ways]
+        histories = [self._history(perm, number) for perm in perms]
         best = min(histories)
-        ways = [way for way, history in zip(ways, histories, strict=True) if history == best]
+        perms = [perm for perm, history in zip(perms, histories, strict=True) if history == best]
         image |= best << packing.observer
-        known_now: tuple[int, Ways] | bool = (image, tuple(ways))
-        if ways == [0] and image == low:  # `image` differs if a violation's reason was dropped
+        known_now: tuple[int, Perms] | bool = (image, tuple(perms))
+        if perms == [0] and image == low:  # `image` differs if a violation's reason was dropped
             known_now = True
         if len(self._known) >= KNOWN_MAX:
             self._known.clear()
         self._known[low] = known_now
         return known_now
 
-    def _carried(self, way: int, network: int) -> int:
+    def _network_image(self, perm: int, network: int) -> int:
         """Return the image of a network."""
-        if not way:
+        if not perm:
             return network
         image = at = 0
-        pieces, mask, size = self._pieces[way], self._mask, self._piece
+        pieces, mask, size = self._pieces[perm], self._mask, self._piece
         while network:
             piece = network & mask
             if piece:
                 if at >= len(pieces):
                     pieces += [{} for _ in range(at + 1 - len(pieces))]
                 known = pieces[at].get(piece)
-                image += self._carry(way, at, piece) if known is None else known
+                image += self._chunk_image(perm, at, piece) if known is None else known
             network >>= size
             at += 1
         return image
 
-    def _carry(self, way: int, at: int, piece: int) -> int:
+    def _chunk_image(self, perm: int, at: int, piece: int) -> int:
         """Compute and cache the image of the `CHUNK` envelopes that start at number at * CHUNK."""
-        width, envelopes = self.system.packing.width, self._envelopes[way]
+        width, envelopes = self.system.packing.width, self._envelopes[perm]
         counter = (1 << width) - 1
         image, number, rest = 0, at * CHUNK, piece
         while rest:
@@ -200,7 +202,7 @@ class Symmetry(Images):
             if copies:
                 known = envelopes.get(number)
                 if known is None:
-                    known = self._envelope(way, number)
+                    known = self._envelope(perm, number)
                 image |= copies << known * width
             rest >>= width
             number += 1
@@ -210,5 +212,5 @@ class Symmetry(Images):
             for pieces in self._pieces:
                 for known_pieces in pieces:
                     known_pieces.clear()
-        self._pieces[way][at][piece] = image
+        self._pieces[perm][at][piece] = image
         return image

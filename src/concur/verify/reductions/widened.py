@@ -36,11 +36,11 @@ class Widened(Outboxes):
         """A mask of the messages that really arrive only once. They are never widened."""
         self._older: list[dict[Value, list[int]]] = [{} for _ in self.values]
 
-    def begin_again(self) -> None:
+    def restart(self) -> None:
         """Drop superseded values, and add to each remaining one what its predecessors have sent."""
-        for place, values in enumerate(self.values):
-            newest, follows = self.newest[place], self._follows(place)
-            sent = {number: values[number].sent for number in self._numbers[place].values()}
+        for actor, values in enumerate(self.values):
+            newest, follows = self.newest[actor], self._follows(actor)
+            sent = {number: values[number].sent for number in self._numbers[actor].values()}
             todo = list(sent)
             while todo:
                 number = todo.pop()
@@ -49,17 +49,17 @@ class Widened(Outboxes):
                         sent[after] |= sent[number] & ~self._exact
                         todo.append(after)
             kept = [values[number]._replace(sent=more) for number, more in sent.items()]
-            for known in (values, newest, self._numbers[place], self._older[place]):
+            for known in (values, newest, self._numbers[actor], self._older[actor]):
                 known.clear()
             for value in kept:
-                self._number(place, value)
+                self._number(actor, value)
         self._received.clear()
         self._moved.clear()
         self.replaced = 0
 
-    def _follows(self, place: int) -> dict[int, dict[int, None]]:
+    def _follows(self, actor: int) -> dict[int, dict[int, None]]:
         """Return the known successors of each value, replacing superseded values by the newest."""
-        newest = self.newest[place]
+        newest = self.newest[actor]
         found: dict[int, dict[int, None]] = {}
         answers = [
             (at, value, known)
@@ -68,13 +68,13 @@ class Widened(Outboxes):
         ]
         answers += [(at, value, known) for (at, value), known in self._moved.items()]
         for at, value, outcomes in answers:
-            if at == place:
+            if at == actor:
                 after = found.setdefault(newest.get(value, value), {})
                 after.update((newest.get(o.value, o.value), None) for o in outcomes)
         return found
 
-    def _number(self, place: int, value: Value) -> int:
-        numbers, values = self._numbers[place], self.values[place]
+    def _number(self, actor: int, value: Value) -> int:
+        numbers, values = self._numbers[actor], self.values[actor]
         alike = value._replace(sent=value.sent & self._exact)
         known = numbers.get(alike)
         if known is not None:
@@ -84,8 +84,8 @@ class Widened(Outboxes):
             self.replaced += 1
         number = numbers[alike] = len(values)
         values.append(value)
-        older = self._older[place].setdefault(alike, [])
-        self.newest[place].update((old, number) for old in older)
+        older = self._older[actor].setdefault(alike, [])
+        self.newest[actor].update((old, number) for old in older)
         older.append(number)
         return number
 

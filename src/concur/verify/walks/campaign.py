@@ -103,7 +103,7 @@ def walk_many(
     )
     searches = states = steps = depth = 0
     stopped_by: StoppedBy = ""
-    wrong: _Walked | None = None
+    violation: _Walked | None = None
     stream = in_processes(_walk_range, ranges, processes, ordered=True)
     try:
         for walked in stream:
@@ -115,11 +115,11 @@ def walk_many(
             if progress is not None:
                 progress(Progress(states, steps, 0, depth, monotonic() - begin, "walks"))
             if found.verdict == "violated":
-                wrong = walked
+                violation = walked
             stopped_by = found.stopped_by
             if not stopped_by and budget.states is not None and states > budget.states:
                 stopped_by = "states"
-            if wrong is not None or stopped_by:
+            if violation is not None or stopped_by:
                 break
     except KeyboardInterrupt:
         stopped_by = "interrupted"
@@ -129,7 +129,7 @@ def walk_many(
         with warnings.catch_warnings():  # joblib warns about the abandoned searches
             warnings.simplefilter("ignore", UserWarning)
             stream.close()
-    why = "stopped at a violation" if wrong else f"stopped by {stopped_by or 'number'}"
+    why = "stopped at a violation" if violation else f"stopped by {stopped_by or 'number'}"
     words = f"{searches:,} searches of at most {walks_each:,} random walks each from seed {seed}"
     return Exploration(
         model=model.name,
@@ -139,12 +139,12 @@ def walk_many(
         transitions=steps,
         depth=depth,
         exhausted=False,
-        verdict="unknown" if wrong is None else "violated",
-        property=wrong.found.property if wrong else "",
-        reason=wrong.found.reason if wrong else "",
-        trace=follow(model, wrong.path) if wrong else (),
+        verdict="unknown" if violation is None else "violated",
+        property=violation.found.property if violation else "",
+        reason=violation.found.reason if violation else "",
+        trace=follow(model, violation.path) if violation else (),
         seconds=monotonic() - begin,
-        stopped_by="" if wrong else stopped_by,
+        stopped_by="" if violation else stopped_by,
         covered=f"not exhausted ({why}): {words}, {counted(states, 'state')} of {model.name}",
     )
 

@@ -29,10 +29,10 @@ from concur.verify.engine.system import System
 from concur.verify.nodes.histories import Judged
 from concur.verify.nodes.host import HostState
 
-TURNS = (0, 0, 0, 1, 1, 1, 2)
+DEGREE_WEIGHTS = (0, 0, 0, 1, 1, 1, 2)
 """The degrees, repeated by weight. The last degree has the most states, few of which matter."""
 
-Shelves = dict[Hashable, dict[Hashable, deque[int]]]
+Buckets = dict[Hashable, dict[Hashable, deque[int]]]
 
 
 class Sketch(NamedTuple):
@@ -43,7 +43,7 @@ class Sketch(NamedTuple):
     logs: tuple[tuple[Any, ...], ...]
 
 
-class Endings:
+class Corpus:
     """The states of `system` that await expansion. `servers` and `outside` are actor indices."""
 
     def __init__(self, system: System, servers: tuple[int, ...], outside: tuple[int, ...]) -> None:
@@ -51,11 +51,11 @@ class Endings:
         self.servers = servers
         self.outside = outside
         self._names = {behaviour.name for behaviour in system.behaviours}
-        self._waiting: tuple[Shelves, ...] = ({}, {}, {})
+        self._waiting: tuple[Buckets, ...] = ({}, {}, {})
         self._known: set[Hashable] = set()
         self._numbers: dict[Hashable, int] = {}
         self._sketches: dict[tuple[int, int], Sketch] = {}
-        self._stories: dict[int, tuple[int, int, Hashable]] = {}
+        self._observations: dict[int, tuple[int, int, Hashable]] = {}
         self._threats: dict[int, tuple[int, int]] = {}
         """By a server's gist: masks of the envelopes that were tried and of those that are
         threats.
@@ -66,39 +66,39 @@ class Endings:
         system = self.system
         if system.ends(state):
             return None
-        sketches = [self._sketch(state, place) for place in self.servers]
-        asked = sum([getattr(system.local(state, place), "asked", 0) for place in self.outside])
+        sketches = [self._sketch(state, actor) for actor in self.servers]
+        asked = sum([getattr(system.local(state, actor), "asked", 0) for actor in self.outside])
         used = state & system.packing.budget_mask, asked
-        story, history, stage = self._story(state)
-        plot = used, story, *[sketch.outline for sketch in sketches]
-        threatened = plot, self._threatening(state, sketches), history
-        whole = threatened, *[sketch.gist for sketch in sketches]
-        if whole in self._known:
+        record, history, stage = self._observation(state)
+        coarse = used, record, *[sketch.outline for sketch in sketches]
+        medium = coarse, self._threatening(state, sketches), history
+        fine = medium, *[sketch.gist for sketch in sketches]
+        if fine in self._known:
             return None
-        degree = (plot in self._known) + (threatened in self._known)
-        self._known.update((plot, threatened, whole))
-        shelf = self._waiting[degree].setdefault((stage, _branches(sketches)), {})
-        shelf.setdefault(used, deque()).append(state)
+        degree = (coarse in self._known) + (medium in self._known)
+        self._known.update((coarse, medium, fine))
+        bucket = self._waiting[degree].setdefault((stage, _branches(sketches)), {})
+        bucket.setdefault(used, deque()).append(state)
         return degree
 
-    def take(self, dice: Stream) -> int | None:
+    def take(self, rng: Stream) -> int | None:
         """Remove and return the oldest state of a random bucket, or None if all are empty."""
-        degrees = [self._waiting[degree] for degree in TURNS if self._waiting[degree]]
+        degrees = [self._waiting[degree] for degree in DEGREE_WEIGHTS if self._waiting[degree]]
         if not degrees:
             return None
-        shelves = dice.choice(degrees)
-        stage, shelf = dice.choice(list(shelves.items()))
-        used, states = dice.choice(list(shelf.items()))
+        buckets = rng.choice(degrees)
+        stage, bucket = rng.choice(list(buckets.items()))
+        used, states = rng.choice(list(bucket.items()))
         if len(states) == 1:
-            del shelf[used]
-            if not shelf:
-                del shelves[stage]
+            del bucket[used]
+            if not bucket:
+                del buckets[stage]
         return states.popleft()
 
-    def _story(self, state: int) -> tuple[int, int, Hashable]:
+    def _observation(self, state: int) -> tuple[int, int, Hashable]:
         """Return the observer's interned protocol record and client history, and a progress key."""
         observed = state >> self.system.packing.observer & LOCAL_MASK
-        if observed not in self._stories:
+        if observed not in self._observations:
             value = self.system.observed(state)
             history: Hashable = None
             stage: Hashable = None
@@ -108,10 +108,10 @@ class Endings:
                     value, stage = (led, lost), (len(led.inherited), not led.committed, not lost)
                 else:  # the protocol reports no leaders, so use the state of the properties
                     folds = zip(value.folds, self.system.observer.initial().folds, strict=True)
-                    stage = (*[(_roughly(fold), fold == first) for fold, first in folds], not lost)
+                    stage = (*[(_abstract(fold), fold == first) for fold, first in folds], not lost)
                     value = value.folds, lost
-            self._stories[observed] = self._number(value), self._number(history), stage
-        return self._stories[observed]
+            self._observations[observed] = self._number(value), self._number(history), stage
+        return self._observations[observed]
 
     def _threatening(self, state: int, sketches: list[Sketch]) -> int:
         """Return a mask of the in-flight envelopes that are threats.
@@ -120,30 +120,30 @@ class Endings:
         dominate the run time.
         """
         system, found = self.system, 0
-        late = system.present(state)
-        for place, sketch in zip(self.servers, sketches, strict=True):
+        delayed = system.present(state)
+        for actor, sketch in zip(self.servers, sketches, strict=True):
             tried, threats = self._threats.get(sketch.gist, (0, 0))
-            new = late & system.answers.marks[place] >> len(system.behaviours) & ~tried
+            new = delayed & system.answers.marks[actor] >> len(system.behaviours) & ~tried
             if new:
                 for bit in bits(new):
-                    for after, told in system.outcomes(state, bit)[:1]:
-                        if told or self._sketch(after, place).outline != sketch.outline:
+                    for after, emitted in system.outcomes(state, bit)[:1]:
+                        if emitted or self._sketch(after, actor).outline != sketch.outline:
                             threats |= 1 << bit
                 self._threats[sketch.gist] = tried | new, threats
-            found |= threats & late
+            found |= threats & delayed
         return found
 
-    def _sketch(self, state: int, place: int) -> Sketch:
-        key = place, state >> self.system.packing.places[place] & LOCAL_MASK
+    def _sketch(self, state: int, actor: int) -> Sketch:
+        key = actor, state >> self.system.packing.places[actor] & LOCAL_MASK
         if key not in self._sketches:
-            host: HostState = self.system.local(state, place)
+            host: HostState = self.system.local(state, actor)
             fields = [value for seat in host.seats if seat.node for value in seat.node[0]]
             logs = tuple([tuple(value) for value in fields if type(value) is Log])
             flags = [value for value in fields if type(value) is bool]
             words = [v for v in fields if type(v) is str and v and v not in self._names]
             disks = [seat.image for seat in host.seats]
             outline = self._number((host.down, host.incarnation, logs, *disks, *flags, *words))
-            gist = self._number((place, outline, *map(_roughly, fields)))
+            gist = self._number((actor, outline, *map(_abstract, fields)))
             self._sketches[key] = Sketch(outline, gist, logs)
         return self._sketches[key]
 
@@ -151,7 +151,7 @@ class Endings:
         return self._numbers.setdefault(value, len(self._numbers))
 
 
-def _roughly(value: Any) -> int | str | None:
+def _abstract(value: Any) -> int | str | None:
     if isinstance(value, (int, str)):
         return value
     return len(value) if isinstance(value, Sized) else None

@@ -110,16 +110,20 @@ def walk_by_priorities(
     walks = 0
     stopped_by: StoppedBy = ""
     try:
-        while walker.starts and walker.wrong is None and not stopped_by and walks != walks_max:
+        while walker.starts and walker.violation is None and not stopped_by and walks != walks_max:
             stopped_by = walker.walk(Stream(seed + walks, "priorities"), meter)
             walks += 1
     except KeyboardInterrupt:
         stopped_by = "interrupted"
     except MemoryError:
         stopped_by = "memory"
-    wrong = walker.wrong
-    verdict: Literal["violated", "unknown"] = "unknown" if wrong is None else "violated"
-    why = "stopped at a violation" if wrong is not None else f"stopped by {stopped_by or 'number'}"
+    violation = walker.violation
+    verdict: Literal["violated", "unknown"] = "unknown" if violation is None else "violated"
+    why = (
+        "stopped at a violation"
+        if violation is not None
+        else f"stopped by {stopped_by or 'number'}"
+    )
     chances = f"{walker.chains:,} x {events_max:,}^{depth - 1}"
     return Exploration(
         model=system.name,
@@ -130,9 +134,9 @@ def walk_by_priorities(
         depth=walker.depth,
         exhausted=False,
         verdict=verdict,
-        property=wrong[0] if wrong else "",
-        reason=wrong[1] if wrong else "",
-        trace=trace(system, walker.path) if wrong else (),
+        property=violation[0] if violation else "",
+        reason=violation[1] if violation else "",
+        trace=trace(system, walker.path) if violation else (),
         seconds=meter.seconds,
         stopped_by=stopped_by,
         covered=(
@@ -155,61 +159,61 @@ class _Walker:
         self.starts = list(system.initial())
         self.seen: set[int] = set()
         self.steps = self.depth = self.chains = 0
-        self.wrong: tuple[str, str] | None = None
+        self.violation: tuple[str, str] | None = None
         self.path: list[int] = []
         self._names: dict[tuple[int, int], list[str]] = {}
 
-    def walk(self, dice: Stream, meter: Meter) -> StoppedBy:
-        state = dice.choice(self.starts)
-        points = dice.sample(range(self.events_max), self.bug_depth - 1)
+    def walk(self, rng: Stream, meter: Meter) -> StoppedBy:
+        state = rng.choice(self.starts)
+        points = rng.sample(range(self.events_max), self.bug_depth - 1)
         self.path = [state]
         self.number = 0
         self.pending: dict[int, Event] = {}  # at most one per chain
         self.waiting: dict[Key, list[int]] = {}  # the chains of the pending events, by key
-        self.rang: dict[Key, int] = {}  # the causal past of each move's last occurrence
+        self.last_past: dict[Key, int] = {}  # the causal past of each move's last occurrence
         self.partition = Chains()
         self.high: list[int] = []  # chains, the highest priority first
-        self.falls = {point: at for at, point in enumerate(points)}
+        self.change_points = {point: at for at, point in enumerate(points)}
         self.low: list[int | None] = [None] * len(points)  # demoted chains, the lowest first
-        if self.met(state):
+        if self.visit(state):
             return ""
-        for place, _, _ in self.system.answers.movers:
-            self.arrive(self.moves(state, place), 0, dice)
-        self.arrive(self.messages(0, state), 0, dice)
+        for actor, _, _ in self.system.answers.movers:
+            self.add_events(self.moves(state, actor), 0, rng)
+        self.add_events(self.messages(0, state), 0, rng)
         while self.number <= self.events_max and not self.system.ends(state):
-            found = self.next(state, dice)
+            found = self.next(state, rng)
             if found is None:
                 break
             event, after = found
             before = event.before | 1 << event.number
             if not isinstance(event.key, int):
-                self.rang[event.key] = before
-            place = self.place_of(event.key)
-            self.arrive(self.messages(state, after), before, dice)
-            self.arrive(self.moves(after, place), before, dice)
+                self.last_past[event.key] = before
+            actor = self.actor_of(event.key)
+            self.add_events(self.messages(state, after), before, rng)
+            self.add_events(self.moves(after, actor), before, rng)
             state = after
             self.path.append(state)
             self.steps += 1
-            self.depth = max(self.depth, len(self.path) - 1)
-            if self.met(state):
+            depth = len(self.path) - 1
+            self.depth = max(self.depth, depth)
+            if self.visit(state):
                 break
             if self.steps >= meter.ask_at or len(self.seen) > meter.states_max:
-                met = len(self.seen)
-                stopped_by = meter.exceeded(self.steps, met, self.steps, 0, len(self.path) - 1)
+                stopped_by = meter.exceeded(self.steps, len(self.seen), self.steps, 0, depth)
                 if stopped_by:
                     return stopped_by
         self.chains = max(self.chains, self.partition.used())
         return ""
 
-    def met(self, state: int) -> bool:
+    def visit(self, state: int) -> bool:
         """Record `state` as visited, and return whether it violates a property."""
         self.seen.add(state)
-        self.wrong = self.system.broken(state)
-        return self.wrong is not None
+        self.violation = self.system.broken(state)
+        return self.violation is not None
 
     # --- events -----------------------------------------------------------------------------------
 
-    def place_of(self, key: Key) -> int:
+    def actor_of(self, key: Key) -> int:
         if isinstance(key, int):
             return self.system.answers.targets[key // self.system.packing.width]
         return key[0]
@@ -227,43 +231,43 @@ class _Walker:
             found.append((bit, network >> bit & mask))
         return found
 
-    def moves(self, state: int, place: int) -> list[tuple[Key, int]]:
+    def moves(self, state: int, actor: int) -> list[tuple[Key, int]]:
         """Return the enabled moves of an actor, each as (key, 1)."""
-        names = dict.fromkeys(name for name, _ in self.named(state, place))
-        return [((place, name), 1) for name in names]
+        names = dict.fromkeys(name for name, _ in self.named_moves(state, actor))
+        return [((actor, name), 1) for name in names]
 
-    def named(self, state: int, place: int) -> list[tuple[str, int]]:
+    def named_moves(self, state: int, actor: int) -> list[tuple[str, int]]:
         """Return the enabled moves of an actor, each as (name, successor)."""
         system, packing = self.system, self.system.packing
-        if place not in system.answers.moves_of:
+        if actor not in system.answers.moves_of:
             return []
-        key = (state >> packing.places[place]) & LOCAL_MASK
+        key = (state >> packing.places[actor]) & LOCAL_MASK
         key |= (state & packing.budget_mask) << LOCAL_BITS
-        after = [new for new, _ in system.outcomes(state, ~place)]
-        names = self._names.get((place, key))
+        after = [new for new, _ in system.outcomes(state, ~actor)]
+        names = self._names.get((actor, key))
         if names is None:
-            names = [name for name, _, _ in system.answers.ask(~place, key)]
-            self._names[place, key] = names
+            names = [name for name, _, _ in system.answers.ask(~actor, key)]
+            self._names[actor, key] = names
         return list(zip(names, after, strict=True))
 
-    def arrive(self, found: list[tuple[Key, int]], before: int, dice: Stream) -> None:
+    def add_events(self, found: list[tuple[Key, int]], before: int, rng: Stream) -> None:
         """Give each new event a number, a chain and a priority."""
         for key, copies in found:
             chains = self.waiting.setdefault(key, [])
             while len(chains) < copies:
-                event = Event(self.number, key, before | self.rang.get(key, 0))
+                event = Event(self.number, key, before | self.last_past.get(key, 0))
                 self.number += 1
                 chain, is_new = self.partition.add(event.number, event.before)
                 chains.append(chain)
                 self.pending[chain] = event
                 if is_new:
-                    self.high.insert(dice.below(len(self.high) + 1), chain)
-                if (at := self.falls.get(event.number)) is not None:
+                    self.high.insert(rng.below(len(self.high) + 1), chain)
+                if (at := self.change_points.get(event.number)) is not None:
                     self.low = [None if low == chain else low for low in self.low]
                     self.low[at] = chain
                     self.high = [high for high in self.high if high != chain]
 
-    def next(self, state: int, dice: Stream) -> tuple[Event, int] | None:
+    def next(self, state: int, rng: Stream) -> tuple[Event, int] | None:
         """Remove the enabled event with the highest priority, and return it with a successor."""
         for chain in (*self.high, *[low for low in reversed(self.low) if low is not None]):
             event = self.pending.get(chain)
@@ -273,9 +277,9 @@ class _Walker:
             if isinstance(key, int):
                 after = [new for new, _ in self.system.outcomes(state, key)]
             else:
-                after = [new for name, new in self.named(state, key[0]) if name == key[1]]
+                after = [new for name, new in self.named_moves(state, key[0]) if name == key[1]]
             if after:
                 del self.pending[chain]
                 self.waiting[key].remove(chain)
-                return event, self.system.trimmed(dice.choice(after))
+                return event, self.system.trimmed(rng.choice(after))
         return None

@@ -26,7 +26,7 @@ STEPS_MAX = 150
 class Guide(Protocol[T]):
     """Chooses the path of each walk, and may learn from earlier walks."""
 
-    def path(self, dice: Stream) -> Iterator[T]:
+    def path(self, rng: Stream) -> Iterator[T]:
         """Yield the states of one walk, each a successor of the previous one.
 
         The first state is an initial state or a state that an earlier walk visited.
@@ -72,19 +72,23 @@ def walk(
     walks = 0
     stopped_by: StoppedBy = ""
     try:
-        guide = Anywhere(model) if guide is None else guide
-        while walker.wrong is None and not stopped_by and walks != walks_max:
+        guide = UniformGuide(model) if guide is None else guide
+        while walker.violation is None and not stopped_by and walks != walks_max:
             stopped_by = walker.walk(guide.path(Stream(seed + walks, "walk")), meter)
             walks += 1
     except KeyboardInterrupt:
         stopped_by = "interrupted"
     except MemoryError:
         stopped_by = "memory"
-    wrong = walker.wrong
-    verdict: Literal["violated", "unknown"] = "unknown" if wrong is None else "violated"
-    why = "stopped at a violation" if wrong is not None else f"stopped by {stopped_by or 'number'}"
-    walked, met = counted(walks, "random walk"), counted(len(walker.before), "different state")
-    found = f"{walked} from seed {seed}, {met}"
+    violation = walker.violation
+    verdict: Literal["violated", "unknown"] = "unknown" if violation is None else "violated"
+    why = (
+        "stopped at a violation"
+        if violation is not None
+        else f"stopped by {stopped_by or 'number'}"
+    )
+    walked, visited = counted(walks, "random walk"), counted(len(walker.before), "different state")
+    found = f"{walked} from seed {seed}, {visited}"
     return Exploration(
         model=model.name,
         strategy="walks",
@@ -94,28 +98,28 @@ def walk(
         depth=walker.depth,
         exhausted=False,
         verdict=verdict,
-        property=wrong[0] if wrong else "",
-        reason=wrong[1] if wrong else "",
-        trace=trace(model, walker.way(walker.state)) if wrong else (),
+        property=violation[0] if violation else "",
+        reason=violation[1] if violation else "",
+        trace=trace(model, walker.path_to(walker.state)) if violation else (),
         seconds=meter.seconds,
         stopped_by=stopped_by,
         covered=f"not exhausted ({why}): {found} of {model.name}",
     )
 
 
-class Anywhere:
+class UniformGuide:
     """The default guide: starts in an initial state and chooses successors uniformly."""
 
     def __init__(self, model: Model[Any]) -> None:
         self.model = model
         self.starts = list(model.initial())
 
-    def path(self, dice: Stream) -> Iterator[Any]:
+    def path(self, rng: Stream) -> Iterator[Any]:
         options = self.starts
         for _ in range(STEPS_MAX + 1):
             if not options:
                 return
-            state = dice.choice(options)
+            state = rng.choice(options)
             yield state
             options = list(self.model.successors(state))
 
@@ -127,7 +131,7 @@ class _Walker:
         self.model = model
         self.before: dict[Any, Any] = {}
         self.steps = self.depth = self.walks = 0
-        self.wrong: tuple[str, str] | None = None
+        self.violation: tuple[str, str] | None = None
         self.state: Any = None
 
     def walk(self, path: Iterator[Any], meter: Meter) -> StoppedBy:
@@ -136,15 +140,15 @@ class _Walker:
         last, depth = None, -1
         for state in path:
             if last is None:
-                depth = len(self.way(state)) - 1 if state in self.before else 0
+                depth = len(self.path_to(state)) - 1 if state in self.before else 0
             else:
                 depth += 1
                 self.steps += 1
             if state not in self.before:
                 self.before[state] = last
                 self.state = state
-                self.wrong = self.model.broken(state)
-                if self.wrong is not None:
+                self.violation = self.model.broken(state)
+                if self.violation is not None:
                     self.depth = max(self.depth, depth)
                     return ""
             last = state
@@ -155,12 +159,12 @@ class _Walker:
         return self._exceeded(meter)
 
     def _exceeded(self, meter: Meter) -> StoppedBy:
-        done, met = self.steps + self.walks, len(self.before)  # a walk may have no steps
-        if done < meter.ask_at and met <= meter.states_max:
+        done, visited = self.steps + self.walks, len(self.before)  # a walk may have no steps
+        if done < meter.ask_at and visited <= meter.states_max:
             return ""
-        return meter.exceeded(done, met, self.steps, 0, self.depth)
+        return meter.exceeded(done, visited, self.steps, 0, self.depth)
 
-    def way(self, state: Any) -> list[Any]:
+    def path_to(self, state: Any) -> list[Any]:
         """Return the path from an initial state to a visited state."""
         found = [state]
         while (before := self.before[found[-1]]) is not None:

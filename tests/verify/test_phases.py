@@ -8,7 +8,7 @@ from concur._internal.rng import Stream
 from concur.protocols.raft import Raft
 from concur.verify.budget import Budget
 from concur.verify.scenario import Scenario
-from concur.verify.walks.corpus import Endings
+from concur.verify.walks.corpus import Corpus
 from concur.verify.walks.phases import Chapters
 from concur.verify.walks.walk import walk
 from tests.mutants.raft import CALM
@@ -23,10 +23,10 @@ def scenario() -> Scenario:
 
 def test_a_chapter_is_a_path_that_begins_where_one_has_been(scenario: Scenario) -> None:
     system = scenario.system()
-    chapters = Chapters(system)
+    guide = Chapters(system)
     been = set(system.initial())
     for seed in range(60):
-        path = list(chapters.path(Stream(seed, "walk")))
+        path = list(guide.path(Stream(seed, "walk")))
         assert path[0] in been
         for state, after in pairwise(path):
             assert after in system.successors(state)
@@ -48,11 +48,11 @@ def test_the_same_dice_tell_the_same(scenario: Scenario) -> None:
 
 
 def test_each_group_of_servers_hears_of_what_happens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("concur.verify.walks.phases.BY_DICE", 1 << 30)
+    monkeypatch.setattr("concur.verify.walks.phases.RANDOM_ONE_IN", 1 << 30)
     system = Scenario(protocol=Raft(**CALM), commands=0, timeouts_max="election@r1=1").system()
     (first,) = system.initial()
-    chapters = Chapters(system)
-    ends = [list(chapters.path(Stream(seed, "walk")))[-1] for seed in range(4)]
+    guide = Chapters(system)
+    ends = [list(guide.path(Stream(seed, "walk")))[-1] for seed in range(4)]
     heard = [
         [at for at in range(3) if system.local(e, at) != system.local(first, at)] for e in ends
     ]
@@ -61,13 +61,13 @@ def test_each_group_of_servers_hears_of_what_happens(monkeypatch: pytest.MonkeyP
 
 def test_only_endings_that_are_novel_are_gone_on_from_and_each_once(scenario: Scenario) -> None:
     system = scenario.system()
-    chapters = Chapters(system)
-    met = {state for seed in range(1000) for state in chapters.path(Stream(seed, "walk"))}
-    endings = Endings(system, chapters.servers, chapters.outside)
-    degrees = {state: endings.add(state) for state in sorted(met)}
+    guide = Chapters(system)
+    met = {state for seed in range(1000) for state in guide.path(Stream(seed, "walk"))}
+    corpus = Corpus(system, guide.servers, guide.outside)
+    degrees = {state: corpus.add(state) for state in sorted(met)}
     assert set(degrees.values()) == {0, 1, 2, None}
-    dice = Stream(0, "take")
-    taken = sorted(iter(lambda: endings.take(dice), None))
+    rng = Stream(0, "take")
+    taken = sorted(iter(lambda: corpus.take(rng), None))
     assert taken == [state for state, degree in degrees.items() if degree is not None]
 
 
