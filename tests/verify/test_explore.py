@@ -9,7 +9,7 @@ import pytest
 from concur.errors import BadInput
 from concur.verify import Budget, Exploration, Model, Progress, explore
 from concur.verify.budget import memory_bytes
-from concur.verify.explore import Inconsistent
+from concur.verify.exploration import Inconsistent
 from tests.verify.increment_lock import FINISHED, IncrementLock
 from tests.verify.paxos_register import ForgetfulServer, paxos_register
 from tests.verify.single_copy_register import single_copy_register
@@ -275,7 +275,7 @@ def test_a_claim_that_is_never_met_is_a_violation_once_all_is_seen(strategy: Any
     model.sometimes = {"far away": lambda state: state == (9, 9)}
     found = explore(model, strategy)
     assert (found.verdict, found.property, found.exhausted) == ("violated", "far away", True)
-    assert found.reason == "no reachable state is so"
+    assert found.reason == "no reachable state satisfies it"
     assert explore(model, strategy, Budget(states=10)).verdict == "unknown"
 
 

@@ -215,7 +215,7 @@ def test_with_fingerprints_nothing_is_missed_and_the_answer_says_how_sure_it_is(
     )
     assert exact.missed_below == 0.0
     assert 0 < found.missed_below < 1e-25
-    assert "told apart by fingerprints of 128 bits" in found.covered
+    assert "identified by 128-bit fingerprints" in found.covered
     assert "probability of a missed state < 1e-" in found.covered
 
 

@@ -64,7 +64,7 @@ def test_a_full_disk_is_one_clear_error(tmp_path: Path) -> None:
     )  # fmt: skip
     (line,) = done.stdout.splitlines()
     assert line.startswith(f"{tmp_path}: File too large after 1")
-    assert "expected room for those that do not fit into memory" in line
+    assert "set TMPDIR to another directory" in line
     assert list(tmp_path.iterdir()) == []
 
 

@@ -293,7 +293,7 @@ def test_what_the_model_raises_is_raised() -> None:
 
 def test_what_cannot_be_sent_is_refused() -> None:
     lock = threading.Lock()
-    with pytest.raises(BadInput, match="a model that other processes cannot make"):
+    with pytest.raises(BadInput, match="cannot send the model to the workers"):
         explore_parallel(lambda: Walk(at=lambda state: lock.release()), 2)
     no_child_is_left()
 

@@ -127,7 +127,7 @@ def test_the_guarantee_is_told() -> None:
     system = System([Sender(4), Receiver()], InThatOrder((9, 9)))
     found = walk_by_priorities(system, Budget(), depth=3, events_max=7, walks_max=5)
     assert (found.verdict, found.strategy, found.exhausted) == ("unknown", "priorities", False)
-    assert "5 walks by priorities from seed 0" in found.covered
+    assert "5 priority-based walks from seed 0" in found.covered
     assert "a bug of depth 3 among the first 7 events" in found.covered
     assert "probability 1 / (4 x 7^2) or more" in found.covered
 

@@ -126,7 +126,7 @@ def test_a_group_may_be_less_than_all_orders() -> None:
 
 
 def test_what_is_no_exchange_is_refused() -> None:
-    with pytest.raises(BadInput, match="expected one that exchanges names"):
+    with pytest.raises(BadInput, match="expected a permutation of names"):
         Symmetry(commit(3), [{"rm1": "rm2"}])
     with pytest.raises(BadInput, match="more than 5,040 renamings"):
         Symmetry(commit(8), neighbours(8))
@@ -316,8 +316,8 @@ def test_a_place_that_looks_at_its_name_is_found_out() -> None:
     system = commit(3, Favourite)
     Symmetry(system, neighbours(3), "all resource managers").apply()
     message = (
-        r"interchangeable were said to be all resource managers, but names matter when rm2 moves, "
-        r"in the state 'working', if rm1 becomes rm3, .*: rm1 has an outcome that rm2 has not"
+        r"all resource managers were declared interchangeable, but names matter when rm2 moves, "
+        r"in the state 'working', if rm1 becomes rm3, .*: rm1 has an outcome that rm2 lacks"
     )
     with pytest.raises(Asymmetric, match=message):
         explore(system)
@@ -429,7 +429,7 @@ def test_what_has_no_names_in_it_stays_the_same_object() -> None:
 def test_what_cannot_be_renamed_is_refused() -> None:
     with pytest.raises(NotRenamed, match="raise snapshot_every"):
         SWAP.value(Log(["r1"], Base(1, (1, ""), b"hash")))
-    with pytest.raises(NotRenamed, match="a object cannot be renamed"):
+    with pytest.raises(NotRenamed, match="type object cannot be renamed"):
         SWAP.value(object())
 
 
@@ -450,7 +450,7 @@ def test_a_difference_is_told_by_fields() -> None:
     assert difference(one, one) == ""
     assert difference(one, Configuration(("r1",), (), ("r3",))) == "learners[0] is 'r2', not 'r3'"
     assert difference(Map([(1, 2)]), Map([(1, 3)])) == "[0][1] is 2, not 3"
-    assert difference(1, True) == "it is 1, not True"
+    assert difference(1, True) == "the value is 1, not True"
 
 
 class AlwaysFirst(Server):

@@ -134,7 +134,7 @@ def test_copies_of_a_message_are_counted_up_to_the_bound(most: int) -> None:
 @pytest.mark.parametrize("most", [1, 3])
 @pytest.mark.parametrize("strategy", ["breadth-first", "depth-first", "deepening"])
 def test_too_many_copies_are_refused(most: int, strategy: Any) -> None:
-    message = rf"more than {most} cop\w+ on the way at once of sender -> receiver: 'a'; raise"
+    message = rf"more than {most} cop\w+ in flight at once of sender -> receiver: 'a'; raise"
     one_by_one = System([Sender([], ["a"], 20), Unmoved()], envelopes_max=most)
     with pytest.raises(TooMany, match=message):
         explore(one_by_one, strategy)
@@ -202,11 +202,11 @@ def test_a_cost_without_a_bound_is_refused() -> None:
 def test_impossible_systems_are_refused() -> None:
     with pytest.raises(BadInput, match="bound 'timeout': -2"):
         System([Unmoved()], bounds={"timeout": -2})
-    with pytest.raises(BadInput, match="duplicating network doubles every message"):
+    with pytest.raises(BadInput, match="this network duplicates everything"):
         System([Unmoved()], network="duplicating", duplication=1)
     with pytest.raises(BadInput, match="envelopes_max: 0"):
         System([Unmoved()], envelopes_max=0)
-    with pytest.raises(BadInput, match="p sends to place 7: expected 0 to 0"):
+    with pytest.raises(BadInput, match="p sends to actor 7: expected 0 to 0"):
         explore(System([Answering(Step("x", ((7, "hello"),)))]))
 
 

@@ -1,15 +1,20 @@
 """The result of a state-space search: verdict, counts and traces."""
 
 import builtins
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
 from concur.errors import ConcurError
 from concur.verify.budget import StoppedBy
+from concur.verify.model import Model
 
 Strategy = Literal["breadth-first", "depth-first", "deepening", "walks", "priorities"]
+Verdict = Literal["holds", "violated", "unknown"]
+
+DEADLOCK = "deadlock", "the state has no successors and is not a valid end state"
+"""The (property, reason) of a deadlock."""
 
 
 class Moment(NamedTuple):
@@ -83,7 +88,7 @@ class Exploration(msgspec.Struct, frozen=True, kw_only=True):
     transitions: int
     depth: int
     exhausted: bool
-    verdict: Literal["holds", "violated", "unknown"]
+    verdict: Verdict
     property: str = ""
     reason: str = ""
     trace: Trace = ()
@@ -97,3 +102,46 @@ class Exploration(msgspec.Struct, frozen=True, kw_only=True):
     @builtins.property
     def states_per_second(self) -> float:
         return self.unique_states / self.seconds if self.seconds else 0.0
+
+
+def conclude(
+    violation: tuple[str, str] | None, exhausted: bool = False, unreached: Collection[str] = ()
+) -> tuple[Verdict, str, str]:
+    """Return (verdict, property, reason). `unreached` are the unsatisfied `Model.sometimes`."""
+    if violation is not None:
+        return "violated", *violation
+    if exhausted and unreached:
+        return "violated", next(iter(unreached)), "no reachable state satisfies it"
+    return "holds" if exhausted else "unknown", "", ""
+
+
+def coverage(found: str, exhausted: bool, stopped_by: str, complete: int = -1) -> str:
+    """Return `Exploration.covered`. An early end without `stopped_by` is due to a violation.
+
+    `complete` is the depth up to which every state was visited, or -1.
+    """
+    if exhausted:
+        return f"exhausted: {found}"
+    why = f"stopped by {stopped_by}" if stopped_by else "stopped at a violation"
+    within = f"; all states within {complete} steps were seen" if complete >= 0 else ""
+    return f"not exhausted ({why}): {found}{within}"
+
+
+def reconstruct(
+    model: Model[Any], path: Iterable[Any], key: Callable[[Any], Any], problem: str
+) -> Trace:
+    """Return a trace of `model` in which the `key` of each state is the next item of `path`.
+
+    Raise Inconsistent, with `problem` as the explanation, if no step matches.
+    """
+    moments: list[Moment] = []
+    for target in path:
+        options = model.steps(moments[-1].state) if moments else (("", s) for s in model.initial())
+        for label, state in options:
+            if key(state) == target:
+                moments.append(Moment(label, state))
+                break
+        else:
+            where = f"after {moments[-1].label!r}" if moments else "in the initial state"
+            raise Inconsistent(f"{model.name}: {problem} {where}")
+    return tuple(moments)

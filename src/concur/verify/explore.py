@@ -14,12 +14,20 @@ the trace of concrete states that have those canonical forms.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, TypeVar, get_args
+from typing import Generic, TypeVar, get_args
 
 from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.exploration import Exploration, Inconsistent, Moment, Strategy, Trace
+from concur.verify.exploration import (
+    DEADLOCK,
+    Exploration,
+    Strategy,
+    Trace,
+    conclude,
+    coverage,
+    reconstruct,
+)
 from concur.verify.large.compact import Checkpoint, continue_with_fingerprints
 from concur.verify.large.frontier import DiskFull
 from concur.verify.model import Model
@@ -101,12 +109,7 @@ class _Stop(Exception):
 
 class _Search(Generic[S]):
     def __init__(
-        self,
-        model: Model[S],
-        symmetry: bool,
-        deadlock: bool,
-        meter: Meter,
-        fingerprints: bool = False,
+        self, model: Model[S], symmetry: bool, deadlock: bool, meter: Meter, fingerprints: bool
     ) -> None:
         self.model = model
         self.symmetry = symmetry
@@ -296,11 +299,8 @@ class _Search(Generic[S]):
                     self.expanded += 1
                     if self.expanded >= meter.ask_at or len(distances) > meter.states_max:
                         states = len(distances)
-                        self.stop_if(
-                            meter.exceeded(
-                                self.expanded, states, self.transitions, len(path), limit
-                            )
-                        )
+                        counts = self.expanded, states, self.transitions
+                        self.stop_if(meter.exceeded(*counts, len(path), limit))
                     break
                 else:
                     stack.pop()
@@ -341,7 +341,7 @@ class _Search(Generic[S]):
     def check_deadlock(self, state: S, path: Callable[[S], list[S]]) -> None:
         """Check a state without successors for deadlock."""
         if self.deadlock and not self.model.done(state):
-            self.violation = "deadlock", "nothing can happen any more, and it is not done"
+            self.violation = DEADLOCK
             self.path = path(state)
             raise _Stop
 
@@ -354,19 +354,10 @@ class _Search(Generic[S]):
 
     def result(self, strategy: Strategy) -> Exploration:
         seconds = self.meter.seconds
-        verdict: Any = "unknown"
-        name = reason = ""
-        trace = self.trace(self.path)
-        if self.violation is not None:
-            verdict = "violated"
-            name, reason = self.violation
-            if self.symmetry and trace:  # the reason must use the trace's names
-                name, reason = self.model.broken(trace[-1].state) or self.violation
-        elif self.exhausted and self.pending:
-            verdict = "violated"
-            name, reason = next(iter(self.pending)), "no reachable state is so"
-        elif self.exhausted:
-            verdict = "holds"
+        trace, violation = self.trace(self.path), self.violation
+        if violation and self.symmetry and trace:  # the reason must use the trace's names
+            violation = self.model.broken(trace[-1].state) or violation
+        verdict, name, reason = conclude(violation, self.exhausted, self.pending)
         return Exploration(
             model=self.model.name,
             strategy=strategy,
@@ -392,30 +383,10 @@ class _Search(Generic[S]):
             found += ", symmetric states counted once"
         if self.remark:
             found += f", {self.remark}"
-        if self.exhausted:
-            return f"exhausted: {found}"
-        why = f"stopped by {self.stopped_by}" if self.stopped_by else "stopped at a violation"
-        if self.complete >= 0:
-            found += f"; all states within {self.complete} steps were seen"
-        return f"not exhausted ({why}): {found}"
+        return coverage(found, self.exhausted, self.stopped_by, self.complete)
 
     def trace(self, path: list[S]) -> Trace:
         """Return the concrete states and labels for a path of possibly canonical states."""
         canonical: Callable[[S], S] = self.model.canonical if self.symmetry else lambda state: state
-        moments: list[Moment] = []
-        for target in path:
-            options = (
-                self.model.steps(moments[-1].state)
-                if moments
-                else (("", state) for state in self.model.initial())
-            )
-            for label, state in options:
-                if canonical(state) == target:
-                    moments.append(Moment(label, state))
-                    break
-            else:
-                where = f"after {moments[-1].label!r}" if moments else "at the beginning"
-                raise Inconsistent(
-                    f"{self.model.name}: successors and steps (or canonical) disagree {where}"
-                )
-        return tuple(moments)
+        problem = "successors and steps (or canonical) disagree"
+        return reconstruct(self.model, path, canonical, problem)

@@ -41,7 +41,7 @@ class Answers:
         packing: Packing,
         keep_ineffective: bool,
         recheck_every: int,
-        stays: Stays | None = None,
+        stays: Stays | None,
     ) -> None:
         self.behaviours = behaviours
         self.packing = packing
@@ -97,7 +97,7 @@ class Answers:
         again = tuple(delta for _, _, delta in self.ask(trigger, key, fresh=True))
         if trigger < 0:
             actor, what = ~trigger, "moves"
-            cache = next(cache for mover, _, cache in self.movers if mover == actor)
+            cache = self.moves_of[actor][1]
         else:
             source, actor, message = self.envelopes[trigger // self.packing.width]
             what = f"receive from {self.behaviours[source].name} of {message!r}"
@@ -108,7 +108,7 @@ class Answers:
     def impure(self, actor: int, local: int, what: str) -> Impure:
         return Impure(
             f"{self.behaviours[actor].name}: {what} had two different outcomes in the state "
-            f"{self.locals[actor][local]!r}; they must depend on the arguments alone"
+            f"{self.locals[actor][local]!r}; the outcome must depend only on the arguments"
         )
 
     def ask(self, trigger: int, key: int, fresh: bool = False) -> list[tuple[str, Step, Delta]]:
@@ -152,6 +152,10 @@ class Answers:
             effects[number] = effects.get(number, 0) | 1 << trigger
         return result
 
+    def actor_of(self, trigger: int) -> int:
+        """Return the index of the actor that takes the step for `trigger`."""
+        return ~trigger if trigger < 0 else self.targets[trigger // self.packing.width]
+
     def remains(self, envelope: int) -> bool:
         """Return whether this envelope stays in flight after delivery."""
         if self.packing.is_set:
@@ -176,7 +180,7 @@ class Answers:
             source, target, _ = self.envelopes[number]
             if not 0 <= target < len(self.behaviours):
                 raise BadInput(
-                    f"{self.behaviours[source].name} sends to place {target!r}: "
+                    f"{self.behaviours[source].name} sends to actor {target!r}: "
                     f"expected 0 to {len(self.behaviours) - 1}"
                 )
             self.packing.grow(number)
@@ -206,9 +210,9 @@ class Answers:
     def _too_many_copies(self, envelope: int) -> None:
         most = self.packing.copies_max
         raise TooMany(
-            f"more than {most} {'copies' if most > 1 else 'copy'} on the way at once of "
-            f"{self.route(*self.envelopes[envelope])}; raise envelopes_max, or bound what makes "
-            f"it be sent again"
+            f"more than {most} {'copies' if most > 1 else 'copy'} in flight at once of "
+            f"{self.route(*self.envelopes[envelope])}; raise envelopes_max, or limit how often "
+            f"the message is sent"
         )
 
     def price(self, costs: tuple[str, ...], budget: int, actor: int) -> int | None:

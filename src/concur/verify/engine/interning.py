@@ -91,7 +91,7 @@ class Numbers:
                     return twin
         number = len(values)
         if number >= self.most:
-            raise TooMany(f"more than {self.most:,} {self.what}: bound what makes them differ")
+            raise TooMany(f"more than {self.most:,} {self.what}: use smaller bounds")
         values.append(value)  # before publishing the number: Ctrl-C can arrive at any time
         if known is None:
             self._numbers[value] = number

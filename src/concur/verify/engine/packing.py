@@ -89,6 +89,17 @@ class Packing:
         guard = self.guard << self.network
         return ((state | guard) - other) & guard == guard
 
+    def changes(self, before: int, after: int) -> list[tuple[int, int, int]]:
+        """Return (first bit, old copies, new copies) for each counter that differs."""
+        width, mask = self.width, (1 << self.width) - 1
+        before, after = before >> self.network, after >> self.network
+        changed, found = before ^ after, []
+        while changed:
+            bit = ((changed & -changed).bit_length() - 1) // width * width
+            changed &= ~(mask << bit)
+            found.append((bit, before >> bit & mask, after >> bit & mask))
+        return found
+
     def fits(self, copies: int) -> bool:
         """Return whether adding `copies` can at most set a guard bit, and never carry past it."""
         return self.is_set or copies <= self.copies_max + 1

@@ -27,6 +27,7 @@ stays in flight: removing the message would only hide that it can still arrive l
 `keep_ineffective`, such an outcome is a transition that consumes the message.
 """
 
+import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import product
 from typing import Any, ClassVar, Literal, NamedTuple
@@ -35,7 +36,7 @@ from concur.errors import BadInput
 from concur.verify.engine.answers import Answers, Envelope, Stays
 from concur.verify.engine.behaviour import Behaviour, Observer, Step, Unobserved
 from concur.verify.engine.interning import Numbers
-from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing
+from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing, bits
 from concur.verify.model import Model
 
 RECHECK_EVERY = 32
@@ -154,20 +155,20 @@ class System(Model[int]):
         recheck_every: int = RECHECK_EVERY,
     ) -> None:
         if network == "duplicating" and duplication:
-            raise BadInput("duplication: a duplicating network doubles every message already")
+            raise BadInput("duplication: expected 0, because this network duplicates everything")
         self.name = name
         self.behaviours = tuple(behaviours)
         self.observer: Observer = Unobserved() if observer is None else observer
         self.bounds = {"loss": loss, "duplicate": duplication, **(bounds or {})}
         self._is_done = done
         copies_max = None if network == "duplicating" else envelopes_max
-        self._packing = self.layout(len(self.behaviours), self.bounds, copies_max)
-        self._answers = Answers(
-            self.behaviours, self._packing, keep_ineffective, recheck_every, stays
+        self.packing = self.layout(len(self.behaviours), self.bounds, copies_max)
+        self.answers = Answers(
+            self.behaviours, self.packing, keep_ineffective, recheck_every, stays
         )
-        self.packing, self.answers = self._packing, self._answers
-        self._locals = self._answers.locals
-        self._envelopes = self._answers.envelopes
+        self._packing = self.packing
+        self._locals = self.answers.locals
+        self._envelopes = self.answers.envelopes
         self._observed = Numbers("values of the observer", 1 << LOCAL_BITS)
         self._verdicts: list[tuple[str, str] | None] = []
         self.any_broken = False
@@ -179,7 +180,7 @@ class System(Model[int]):
     # --- the model --------------------------------------------------------------------------------
 
     def initial(self) -> Iterator[int]:
-        packing, answers = self._packing, self._answers
+        packing, answers = self.packing, self.answers
         for steps in product(*(tuple(behaviour.start()) for behaviour in self.behaviours)):
             budget = packing.full_budget
             observed = self.observer.initial()
@@ -200,10 +201,10 @@ class System(Model[int]):
                 yield state + more | kept
 
     def successors(self, state: int) -> list[int]:
-        packing, answers = self._packing, self._answers
+        packing, answers = self.packing, self.answers
         present = network = state >> packing.network
         if network & packing.guard:
-            self._answers.overflowed(network)
+            self.answers.overflowed(network)
         for _ in range(2, packing.width):
             network >>= 1
             present |= network
@@ -259,7 +260,7 @@ class System(Model[int]):
     def broken(self, state: int) -> tuple[str, str] | None:
         if not self.any_broken:
             return None
-        return self._verdicts[(state >> self._packing.observer) & LOCAL_MASK]
+        return self._verdicts[(state >> self.packing.observer) & LOCAL_MASK]
 
     def done(self, state: int) -> bool:
         return self._is_done is not None and self._is_done(self.parts(state))
@@ -272,9 +273,8 @@ class System(Model[int]):
             for behaviour, local in zip(self.behaviours, parts.locals, strict=True)
         ]
         for envelope, copies in parts.network:
-            lines.append(
-                self._answers.route(*envelope) + (f" ({copies} copies)" if copies > 1 else "")
-            )
+            count = f" ({copies} copies)" if copies > 1 else ""
+            lines.append(self.answers.route(*envelope) + count)
         lines += [f"{bound}: {rest} left" for bound, rest in parts.left.items()]
         return "\n".join(lines)
 
@@ -282,7 +282,7 @@ class System(Model[int]):
 
     def present(self, state: int) -> int:
         """Return a mask with the lowest counter bit of each in-flight envelope set."""
-        packing = self._packing
+        packing = self.packing
         present = network = state >> packing.network
         for _ in range(2, packing.width):
             network >>= 1
@@ -294,7 +294,7 @@ class System(Model[int]):
 
         Each is paired with the interned number of the emitted events, or 0 if there are none.
         """
-        answers, packing = self._answers, self._packing
+        answers, packing = self.answers, self.packing
         shift, cache = answers.deliveries[trigger] if trigger >= 0 else answers.moves_of[~trigger]
         key = (state >> shift) & LOCAL_MASK | (state & packing.budget_mask) << LOCAL_BITS
         deltas = cache.get(key)
@@ -310,21 +310,17 @@ class System(Model[int]):
 
     def mishaps(self, state: int) -> list[int]:
         """Return the successors of `state` in which one message is lost or duplicated."""
-        packing = self._packing
-        after = []
-        for _, sign, price in self._network_faults(state):
-            rest = self.present(state)
-            while rest:
-                low = rest & -rest
-                rest ^= low
-                after.append(state + sign * (low << packing.network) - price)
-        return after
+        return [
+            state + sign * (1 << bit + self.packing.network) - price
+            for _, sign, price in self._network_faults(state)
+            for bit in bits(self.present(state))
+        ]
 
     def trimmed(self, state: int) -> int:
         """Return `state`, or raise TooMany on excess copies. Subclasses may drop them instead."""
-        over = state >> self._packing.network & self._packing.guard
+        over = state >> self.packing.network & self.packing.guard
         if over:
-            self._answers.overflowed(over)
+            self.answers.overflowed(over)
         return state
 
     def spread(self) -> None:
@@ -332,7 +328,7 @@ class System(Model[int]):
 
     def keeps(self, source: int, target: int, message: Any) -> bool:
         """Return whether a message stays in flight after delivery."""
-        return self._answers.remains(self._envelopes.number((source, target, message)))
+        return self.answers.remains(self._envelopes.number((source, target, message)))
 
     def ends(self, state: int) -> bool:
         """Return whether the search should treat `state` as terminal, even if steps are enabled."""
@@ -342,7 +338,7 @@ class System(Model[int]):
 
     def parts(self, state: int) -> Parts:
         """Unpack `state`."""
-        packing = self._packing
+        packing = self.packing
         return Parts(
             tuple(
                 numbers[(state >> shift) & LOCAL_MASK]
@@ -355,16 +351,16 @@ class System(Model[int]):
 
     def local(self, state: int, place: int) -> Any:
         """Return the local state of the actor with index `place`."""
-        return self._locals[place].values[(state >> self._packing.places[place]) & LOCAL_MASK]
+        return self._locals[place].values[(state >> self.packing.places[place]) & LOCAL_MASK]
 
     def observed(self, state: int) -> Any:
         """Return the observer's value in `state`."""
-        return self._observed[(state >> self._packing.observer) & LOCAL_MASK]
+        return self._observed[(state >> self.packing.observer) & LOCAL_MASK]
 
     def actions(self, state: int) -> list[tuple[Action, int]]:
         """Return the states of `successors`, in the same order, each with its `Action`."""
         self.successors(state)  # interns new values in the same order as a search does
-        packing, answers = self._packing, self._answers
+        packing, answers = self.packing, self.answers
         network = self._network(state)
         observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
         questions = [(number * packing.width, self._envelopes[number]) for number, _ in network]
@@ -390,12 +386,12 @@ class System(Model[int]):
             text = f"{self.behaviours[action.place].name}: {action.name}"
         else:
             verb = {"receive": "", "lose": "lost: ", "duplicate": "doubled: "}[action.kind]
-            text = verb + self._answers.route(action.source, action.place, action.message)
+            text = verb + self.answers.route(action.source, action.place, action.message)
         return f"{text} ({action.step.label})" if action.step.label else text
 
     def _network(self, state: int) -> list[tuple[int, int]]:
         """Return (number, copies) for each in-flight envelope."""
-        network, width = state >> self._packing.network, self._packing.width
+        network, width = state >> self.packing.network, self.packing.width
         counted = (
             (number, (network >> number * width) & ((1 << width) - 1))
             for number in range(len(self._envelopes))
@@ -407,10 +403,10 @@ class System(Model[int]):
     def _network_faults(self, state: int) -> list[tuple[Literal["lose", "duplicate"], int, int]]:
         """Return the affordable network faults, each as (kind, change in copies, price)."""
         possible: list[tuple[Literal["lose", "duplicate"], int, int]] = []
-        if self.bounds["loss"] and (price := self._packing.price(("loss",), state)) is not None:
+        if self.bounds["loss"] and (price := self.packing.price(("loss",), state)) is not None:
             possible.append(("lose", -1, price))
         if self.bounds["duplicate"]:
-            price = self._packing.price(("duplicate",), state)
+            price = self.packing.price(("duplicate",), state)
             if price is not None:
                 possible.append(("duplicate", 1, price))
         return possible
@@ -423,11 +419,11 @@ class System(Model[int]):
         known = self.folds.get(key)
         if known is None:
             number = key >> LOCAL_BITS
-            actor, events = self._answers.events[key & LOCAL_MASK]
+            actor, events = self.answers.events[key & LOCAL_MASK]
             value = self._observed[number]
             for event in events:
                 value = self.observer.after(value, actor, event)
-            known = (self._observe(value) - number) << self._packing.observer
+            known = (self._observe(value) - number) << self.packing.observer
             self.folds[key] = known
         return known
 
@@ -440,13 +436,5 @@ class System(Model[int]):
         return number
 
     def _of_observed(self, holds: Callable[[Any], bool]) -> Callable[[int], bool]:
-        answers: dict[int, bool] = {}
-
-        def predicate(state: int) -> bool:
-            number = (state >> self._packing.observer) & LOCAL_MASK
-            answer = answers.get(number)
-            if answer is None:
-                answer = answers[number] = holds(self._observed[number])
-            return answer
-
-        return predicate
+        of_number = functools.cache(lambda number: holds(self._observed[number]))
+        return lambda state: of_number((state >> self.packing.observer) & LOCAL_MASK)

@@ -173,10 +173,8 @@ def _spill(checkpoint: Checkpoint, of: Callable[[int], int], table: Table, layer
 def remark(search: "_Search[Any]") -> tuple[float, str]:
     """Return the bound on the probability of a missed state, and a phrase that reports it."""
     model = search.model
-    copies_max = model._packing.copies_max if isinstance(model, System) else 1
+    copies_max = model.packing.copies_max if isinstance(model, System) else 1
     below = missed_below(search.unique, copies_max)
     words = f"1e{ceil(log10(below))}" if 0 < below < 1 else f"{below:g}"
-    return (
-        below,
-        f"told apart by fingerprints of {BITS} bits, probability of a missed state < {words}",
-    )
+    phrase = f"identified by {BITS}-bit fingerprints, probability of a missed state < {words}"
+    return below, phrase

@@ -18,6 +18,7 @@ differ, as do a NamedTuple and the tuple of its fields, because the checker dist
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass
 from enum import Enum
+from functools import cache
 from hashlib import blake2b
 from typing import Any, Protocol
 
@@ -86,16 +87,15 @@ class SystemFingerprints:
     """Fingerprints of packed states. Each interned value is digested once."""
 
     def __init__(self, system: System) -> None:
-        packing = system._packing
+        packing = system.packing
         self._system = system
         self._budget_mask = packing.budget_mask
         self._budget_bits = packing.budget_mask.bit_length()
         self._budgets: dict[int, int] = {}
+        actors = zip(packing.places, system._locals, strict=True)
         self._fields: list[tuple[int, Numbers, list[int], bytes]] = [
             (shift, numbers, [], b"place %d" % actor)
-            for actor, (shift, numbers) in enumerate(
-                zip(packing.places, system._locals, strict=True)
-            )
+            for actor, (shift, numbers) in enumerate(actors)
         ]
         self._fields.append((packing.observer, system._observed, [], b"observed"))
         self._envelopes: list[int] = []
@@ -107,7 +107,7 @@ class SystemFingerprints:
         self.after = self._stepper()
 
     def of(self, state: int) -> int:
-        packing = self._system._packing
+        packing = self._system.packing
         total = self._of_budget(state & self._budget_mask)
         for field in self._fields:
             number = (state >> field[0]) & LOCAL_MASK
@@ -170,7 +170,7 @@ class SystemFingerprints:
     def _of_budget(self, budget: int) -> int:
         known = self._budgets.get(budget)
         if known is None:
-            left = tuple(self._system._packing.left(budget).items())
+            left = tuple(self._system.packing.left(budget).items())
             known = self._budgets[budget] = digest(b"left", left)
         return known
 
@@ -184,9 +184,7 @@ class SystemFingerprints:
 
 def digest(what: bytes, value: Any) -> int:
     """Return a 128-bit digest of `value`, with `what` as a domain separator."""
-    parts: list[bytes] = []
-    _encode(value, parts.append)
-    hashed = blake2b(b"".join(parts), digest_size=BITS // 8, person=what[:16])
+    hashed = blake2b(encode(value), digest_size=BITS // 8, person=what[:16])
     return int.from_bytes(hashed.digest(), "little")
 
 
@@ -201,7 +199,7 @@ def encode(value: Any) -> bytes:
 
 
 def _encode(value: Any, add: Callable[[bytes], None]) -> None:
-    kind = type(value)
+    kind: type = type(value)
     if kind is tuple:
         add(b"(%d:" % len(value))
         for item in value:
@@ -237,7 +235,7 @@ def _encode(value: Any, add: Callable[[bytes], None]) -> None:
         _encode_rare(value, kind, add)
 
 
-def _encode_rare(value: Any, kind: type[Any], add: Callable[[bytes], None]) -> None:
+def _encode_rare(value: Any, kind: type, add: Callable[[bytes], None]) -> None:
     if kind is float:
         add(b"f%s;" % value.hex().encode())
     elif kind is Log:
@@ -272,12 +270,7 @@ def _encode_rare(value: Any, kind: type[Any], add: Callable[[bytes], None]) -> N
 _CONSTANTS: dict[bool | None, bytes] = {None: b"N", False: b"0", True: b"1"}
 
 
-_names: dict[type[Any], bytes] = {}
-
-
-def _name(kind: type[Any]) -> bytes:
-    known = _names.get(kind)
-    if known is None:
-        name = f"{kind.__module__}.{kind.__qualname__}".encode()
-        known = _names[kind] = b"%d:%s" % (len(name), name)
-    return known
+@cache
+def _name(kind: type) -> bytes:
+    name = f"{kind.__module__}.{kind.__qualname__}".encode()
+    return b"%d:%s" % (len(name), name)

@@ -104,8 +104,8 @@ class Layers:
                 written += os.pwrite(self._file.fileno(), data[written:], begin + written)
         except OSError as error:
             raise DiskFull(
-                f"{self.folder}: {error.strerror} after {begin:,} bytes of states; expected room "
-                "for those that do not fit into memory (TMPDIR names another folder)"
+                f"{self.folder}: {error.strerror} after {begin:,} bytes of states; free some "
+                "disk space, or set TMPDIR to another directory"
             ) from None
         self.file_bytes = begin + len(data)
         return begin
@@ -116,8 +116,6 @@ class Layers:
         while len(data) < length:
             more = os.pread(self._file.fileno(), length - len(data), begin + len(data))
             if not more:
-                raise DiskFull(
-                    f"{self.folder}: the file of states is shorter than what was written"
-                )
+                raise DiskFull(f"{self.folder}: the temporary file of states was truncated")
             data += more
         return data

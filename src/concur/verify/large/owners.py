@@ -33,7 +33,7 @@ def owner_of(model: Model[Any], fields: Fields, processes: int) -> Callable[[Any
     if not fields or not isinstance(model, System):
         of = fingerprints(model).of
         return lambda state: of(state) % processes
-    packing = model._packing
+    packing = model.packing
     shifts = (*packing.places, packing.observer)
     numbers = (*model._locals, model._observed)
     shares: list[list[int]] = [[] for _ in fields]

@@ -15,12 +15,12 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from multiprocessing.connection import Connection, wait
 from time import monotonic
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 from joblib import wrap_non_picklable_objects
@@ -30,7 +30,13 @@ from concur._internal.plural import counted
 from concur.errors import BadInput, whole
 from concur.verify.budget import SHOW_EVERY_S, Budget, Meter, Progress, StoppedBy
 from concur.verify.engine.system import System
-from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace
+from concur.verify.exploration import (
+    Exploration,
+    Trace,
+    conclude,
+    coverage,
+    reconstruct,
+)
 from concur.verify.explore import explore
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import choose
@@ -171,7 +177,7 @@ class _Search:
                 raise WorkerLost from None
             except Exception as error:
                 raise BadInput(
-                    f"a model that other processes cannot make: {error}; expected a function "
+                    f"cannot send the model to the workers: {error}; expected a function "
                     "or a method that can be pickled"
                 ) from None
 
@@ -219,8 +225,7 @@ class _Search:
                         self.stopped_by = message.stopped_by
                         raise _Stop
                 elif isinstance(message, Progress):
-                    queue = message.queue
-                    self.parts[number] = Done(message.states, message.transitions, queue)
+                    self.parts[number] = Done(message.states, message.transitions, message.queue)
                 else:
                     workers[message[1]].send_bytes(ready.recv_bytes())
             self.check()
@@ -290,26 +295,15 @@ class _Search:
             self.exchange.learn(number, _receive(connection))
 
     def result(self) -> Exploration:
-        verdict: Literal["holds", "violated", "unknown"] = "unknown"
-        name = reason = ""
-        missing = [claim for claim in self.model.sometimes if claim not in self.examples]
+        violation = None
         if self.violation is not None and not self.stopped_by:
-            verdict, name, reason = "violated", self.violation[0].name, self.violation[0].why
-        elif self.exhausted and missing:
-            verdict, name, reason = "violated", missing[0], "no reachable state is so"
-        elif self.exhausted:
-            verdict = "holds"
+            violation = self.violation[0].name, self.violation[0].why
+        missing = [claim for claim in self.model.sometimes if claim not in self.examples]
+        verdict, name, reason = conclude(violation, self.exhausted, missing)
         unique = sum(part.unique for part in self.parts)
         found = f"{counted(unique, 'state')} of {self.model.name}, depth {self.depth}"
         if self.symmetry:
             found += ", symmetric states counted once"
-        if self.exhausted:
-            covered = f"exhausted: {found}"
-        else:
-            why = f"stopped by {self.stopped_by}" if self.stopped_by else "stopped at a violation"
-            covered = f"not exhausted ({why}): {found}"
-            if self.complete >= 0:
-                covered += f"; all states within {self.complete} steps were seen"
         return Exploration(
             model=self.model.name,
             strategy="breadth-first",
@@ -325,26 +319,15 @@ class _Search:
             examples=self.example_traces,
             seconds=self.meter.seconds,
             stopped_by=self.stopped_by,
-            covered=covered,
+            covered=coverage(found, self.exhausted, self.stopped_by, self.complete),
         )
 
 
 def follow(model: Model[Any], path: Sequence[int], symmetry: bool = False) -> Trace:
     """Return the trace of `model` through the states with the fingerprints in `path`."""
     of = fingerprints(model).of
-    moments: list[Moment] = []
-    for target in path:
-        options: Iterable[tuple[str, Any]] = (
-            model.steps(moments[-1].state) if moments else (("", s) for s in model.initial())
-        )
-        for label, state in options:
-            if of(model.canonical(state) if symmetry else state) == target:
-                moments.append(Moment(label, state))
-                break
-        else:
-            where = f"after {moments[-1].label!r}" if moments else "at the beginning"
-            raise Inconsistent(f"{model.name}: another process found other steps {where}")
-    return tuple(moments)
+    key = (lambda state: of(model.canonical(state))) if symmetry else of
+    return reconstruct(model, path, key, "a worker's model has different steps")
 
 
 # --- processes ------------------------------------------------------------------------------------

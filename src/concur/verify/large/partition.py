@@ -30,6 +30,7 @@ from joblib import wrap_non_picklable_objects
 
 from concur.errors import ConcurError
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
+from concur.verify.exploration import DEADLOCK
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import Fields, owner_of
 from concur.verify.large.state_exchange import exchange
@@ -181,8 +182,7 @@ class Partition:
                     boxes[owner] = [], array("Q")
             self.transitions += len(after)
             if not after and self.deadlock and not self.model.done(state):
-                why = "nothing can happen any more, and it is not done"
-                end = Found(self.fingerprints.of(state), index, "deadlock", why)
+                end = Found(self.fingerprints.of(state), index, *DEADLOCK)
                 self.deadlock_found = _least(self.deadlock_found, end)
             self.steps += 1
             if self.stop or self.steps >= self.meter.ask_at:

@@ -26,9 +26,6 @@ class Definitions(NamedTuple):
     observed: list[Any]
     envelopes: list[Any]
 
-    def __len__(self) -> int:
-        return sum(map(len, self.locals)) + len(self.observed) + len(self.envelopes)
-
 
 class Exchange:
     """Transfers the states of any model between workers, without translation."""
@@ -107,7 +104,7 @@ class SystemExchange(Exchange):
     def learn(self, peer: int, definitions: Any) -> None:
         if definitions is None:
             return
-        system, packing = self._system, self._system._packing
+        system, packing = self._system, self._system.packing
         if peer not in self._tables:
             self._tables[peer] = [[] for _ in range(len(packing.places) + 1)]
             self._chunks[peer] = []
@@ -120,7 +117,7 @@ class SystemExchange(Exchange):
             table += [numbers.number(value) << shift for value in values]
         tables[-1] += [system._observe(value) << packing.observer for value in definitions.observed]
         for source, target, message in definitions.envelopes:
-            (number,) = system._answers.count(source, ((target, message),), {})
+            (number,) = system.answers.count(source, ((target, message),), {})
             self._field(peer, packing.width, [packing.copy(number)], counts=True)
 
     def _field(self, peer: int, width: int, adds: list[int], *, counts: bool) -> None:
@@ -134,7 +131,7 @@ class SystemExchange(Exchange):
         return states
 
     def decode(self, peer: int, states: Any) -> list[Any]:
-        bits = self._system._packing.budget_mask.bit_length()
+        bits = self._system.packing.budget_mask.bit_length()
         mask = (1 << bits) - 1
         chunks = [(c.bits, c.mask, c.known.get, c.learn) for c in self._chunks[peer]]
         decoded = []

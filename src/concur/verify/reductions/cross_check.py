@@ -6,11 +6,11 @@ value, because properties depend on nothing else.
 
 from collections.abc import Callable
 from time import perf_counter
-from typing import Literal
 
 import msgspec
 
 from concur.verify.budget import Budget, Meter, Progress
+from concur.verify.exploration import Verdict
 from concur.verify.reductions.interchangeable import symmetry_of
 from concur.verify.reductions.reduced import REDUCTIONS, SATURATION, Search
 from concur.verify.reductions.saturation import Saturation, saturable
@@ -26,7 +26,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     reductions: tuple[str, ...]
-    verdict: Literal["holds", "violated", "unknown"]
+    verdict: Verdict
     property: str
     unique_states: int
     transitions: int
@@ -126,6 +126,6 @@ def cross_check(
         and (not row.added or row.reductions == (SATURATION,))
         for row in rows
     )
-    if first.verdict == "unknown" or any(row.verdict == "unknown" for row in rows):
+    if any(row.verdict == "unknown" for row in rows):
         agrees = None
     return CrossCheck(agrees=agrees, rows=tuple(rows))

@@ -64,7 +64,9 @@ class Images:
         self._envelopes: list[dict[int, int]] = [{} for _ in order]
         self._origins: list[dict[int, int]] = [{} for _ in order]
         self._observed: list[dict[int, int]] = [{} for _ in order]
-        self._computed = self._checked = self._folds = 0
+        self._computed = self._folds = 0
+        self.checked = 0
+        """The number of local transitions that were compared with those of an image."""
         self._is_checking = False
         self._intercept(system.answers)
 
@@ -73,11 +75,6 @@ class Images:
         """The number of renamings, including the identity."""
         return len(self._renamings)
 
-    @property
-    def checked(self) -> int:
-        """The number of local transitions that were compared with those of an image."""
-        return self._checked
-
     # --- images of interned values ----------------------------------------------------------------
 
     def _local(self, perm: int, actor: int, number: int) -> int:
@@ -85,9 +82,8 @@ class Images:
         if known is None:
             known = number
             if perm:
-                value = self._value(
-                    self._renamings[perm], actor, self.system._locals[actor][number]
-                )
+                value = self.system._locals[actor][number]
+                value = self._value(self._renamings[perm], actor, value)
                 known = self.system._locals[self._targets[perm][actor]].number(value)
             self._locals[perm][actor][number] = known
         return known
@@ -102,7 +98,7 @@ class Images:
             other = self._origins[perm].setdefault(known, number)
             if other != number:
                 raise Asymmetric(
-                    "two messages that differ only in the order of what is `unordered_`: "
+                    "two messages that differ only in the order of an `unordered_` field: "
                     f"{answers.route(*self.system._envelopes[other])} and {message!r}"
                 )
             self._envelopes[perm][number] = known
@@ -112,9 +108,8 @@ class Images:
         known = self._observed[perm].get(number)
         if known is None:
             value = self.system._observed[number]
-            image = _without_reason(
-                self._rename_observed(self._renamings[perm], value) if perm else value
-            )
+            image = self._rename_observed(self._renamings[perm], value) if perm else value
+            image = _without_reason(image)
             known = number if image is value else self.system._observe(image)
             self._observed[perm][number] = known
             self._check_folds()
@@ -153,8 +148,8 @@ class Images:
             return
         self._is_checking = True
         try:
-            self._check(trigger, key, 1 + self._checked % (self.order - 1))
-            self._checked += 1
+            self._check(trigger, key, 1 + self.checked % (self.order - 1))
+            self.checked += 1
         finally:
             self._is_checking = False
 
@@ -205,9 +200,7 @@ class Images:
         if not missing or not found:
             more, less = (actor, to) if missing else (to, actor)
             raise Asymmetric(
-                self._error_message(
-                    f"{names[more]} has an outcome that {names[less]} has not", where
-                )
+                self._error_message(f"{names[more]} has an outcome that {names[less]} lacks", where)
             )
         one, other = missing[0], found[0]
         if one[0] != other[0]:
@@ -217,7 +210,7 @@ class Images:
             why = "it sends " + " and ".join(self._routes(one[1])) + ", not "
             why += (" and ".join(self._routes(other[1]))) or "anything"
         else:
-            why = f"it says or costs {one[2:]}, not {other[2:]}"
+            why = f"its events and costs are {one[2:]}, not {other[2:]}"
         raise Asymmetric(self._error_message(why, where))
 
     def _outcome(
@@ -254,19 +247,17 @@ class Images:
             value = system.observer.after(value, actor, event)
             moved = self._targets[perm][actor]
             image = system.observer.after(image, moved, renaming.value(event))
-        expected, image = (
-            self._rename_observed(renaming, value),
-            self._rename_observed(self._normal, image),
-        )
+        expected = self._rename_observed(renaming, value)
+        image = self._rename_observed(self._normal, image)
         broken = system.observer.broken
         expected, image = _without_reason(expected), _without_reason(image)
         if expected != image or (broken(value) is None) != (broken(image) is None):
-            why = difference(expected, image) or "only one of two images is broken"
-            raise Asymmetric(self._error_message(why, f"in what the observer makes of {events!r}"))
+            why = difference(expected, image) or "only one of two symmetric values is a violation"
+            raise Asymmetric(self._error_message(why, f"when the observer handles {events!r}"))
 
     def _error_message(self, why: str, where: str) -> str:
-        emitted = f"interchangeable were said to be {self.words}, but " if self.words else ""
-        return f"{self.system.name}: {emitted}names matter {where}: {why}"
+        declared = f"{self.words} were declared interchangeable, but " if self.words else ""
+        return f"{self.system.name}: {declared}names matter {where}: {why}"
 
 
 def _without_reason(value: Any) -> Any:
@@ -289,7 +280,7 @@ def _group(generators: Sequence[Mapping[str, str]]) -> list[dict[str, str]]:
     words = sorted({word for each in generators for pair in each.items() for word in pair})
     for each in generators:
         if sorted(each.get(word, word) for word in words) != words:
-            raise BadInput(f"renaming {dict(each)!r}: expected one that exchanges names")
+            raise BadInput(f"renaming {dict(each)!r}: expected a permutation of names")
     found = {tuple(words): None}
     queue = list(found)
     for known in queue:
@@ -299,5 +290,5 @@ def _group(generators: Sequence[Mapping[str, str]]) -> list[dict[str, str]]:
                 found[new] = None
                 queue.append(new)
         if len(found) > RENAMINGS_MAX:
-            raise BadInput(f"more than {RENAMINGS_MAX:,} renamings: make fewer interchangeable")
+            raise BadInput(f"more than {RENAMINGS_MAX:,} renamings: use a smaller group")
     return [dict(zip(words, image, strict=True)) for image in found]

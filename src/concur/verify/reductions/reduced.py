@@ -35,7 +35,7 @@ from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.engine.interning import TooMany
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
-from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace
+from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace, conclude, coverage
 from concur.verify.reductions.dead import DeadMessages, Masks, OutOfTime
 
 Reduction = Literal["dead messages", "dominated states", "sleep sets", "symmetry", "saturation"]
@@ -102,7 +102,6 @@ class Search:
         self.masks: Masks = [[] for _ in system.behaviours]
         self.update_at = FIRST_UPDATE
         self.expanded = 0  # summed over all restarts
-        self.restarts = 0
         self.most = (0, 0, 0)
         """(states, transitions, depth) of the largest abandoned attempt."""
         self.exhausted = False
@@ -139,7 +138,6 @@ class Search:
                     self.update_dead()
                     break
                 except _Restart:
-                    self.restarts += 1
                     seen = len(self.parents), self.transitions, self.depth
                     self.most = max(self.most, seen)
         except _Stop:
@@ -398,19 +396,10 @@ class Search:
     def result(self) -> Exploration:
         seen = len(self.parents), self.transitions, self.depth
         states, transitions, depth = max(self.most, seen) if self.stopped_by else seen
-        verdict: Literal["holds", "violated", "unknown"] = "unknown"
-        name = reason = ""
-        trace = self.trace(self.path)
-        if self.violation is not None:
-            verdict = "violated"
-            name, reason = self.violation
-            if self.symmetry:  # the reason must use the trace's names
-                name, reason = self.system.broken(trace[-1].state) or self.violation
-        elif self.exhausted and self.pending:
-            verdict = "violated"
-            name, reason = next(iter(self.pending)), "no reachable state is so"
-        elif self.exhausted:
-            verdict = "holds"
+        trace, violation = self.trace(self.path), self.violation
+        if violation and self.symmetry:  # the reason must use the trace's names
+            violation = self.system.broken(trace[-1].state) or violation
+        verdict, name, reason = conclude(violation, self.exhausted, self.pending)
         return Exploration(
             model=self.system.name,
             strategy="breadth-first",
@@ -434,10 +423,7 @@ class Search:
         found = f"{counted(states, 'state')} of {self.system.name}, depth {depth}"
         if self.reductions:
             found += f", reduced by {', '.join(self.reductions)}"
-        if self.exhausted:
-            return f"exhausted: {found}"
-        why = f"stopped by {self.stopped_by}" if self.stopped_by else "stopped at a violation"
-        return f"not exhausted ({why}): {found}"
+        return coverage(found, self.exhausted, self.stopped_by)
 
     def trace(self, path: list[int]) -> Trace:
         """Return a concrete trace whose states cover those of `path`, up to renaming.
@@ -465,6 +451,6 @@ class Search:
                     moments.append(Moment(label, state))
                     break
             else:
-                where = f"after {moments[-1].label!r}" if moments else "at the beginning"
-                raise Inconsistent(f"{system.name}: no real path follows the reduced one {where}")
+                where = f"after {moments[-1].label!r}" if moments else "in the initial state"
+                raise Inconsistent(f"{system.name}: no step matches the reduced path {where}")
         return tuple(moments)

@@ -67,7 +67,7 @@ class Renaming:
             return kind(*(self.value(item) for item in value))
         if isinstance(value, type | Protocol | Machine):
             return value
-        raise NotRenamed(f"a {kind.__name__} cannot be renamed: {value!r}")
+        raise NotRenamed(f"a value of type {kind.__name__} cannot be renamed: {value!r}")
 
     def text(self, text: str) -> str:
         known = self._texts.get(text)
@@ -93,7 +93,7 @@ class Renaming:
         if same(plain, renamed) and plain == renamed:
             return data
         if msgspec.msgpack.encode(plain) != data:
-            raise NotRenamed(f"bytes with names in them, in an encoding of their own: {data!r}")
+            raise NotRenamed(f"bytes contain names in a non-standard encoding: {data!r}")
         return msgspec.msgpack.encode(renamed)
 
     def _plain(self, plain: Any) -> Any:
@@ -117,7 +117,7 @@ class Renaming:
     def _struct(self, value: Any) -> Any:
         kind = type(value)
         if kind is HostState:
-            raise NotRenamed("the state of a host is renamed by `host`, which knows its nodes")
+            raise NotRenamed("a HostState must be renamed with Renaming.host")
         if kind in (SnapshotChunk, Incoming, Outgoing) and value.digest and self.names:
             raise NotRenamed("a snapshot in transfer holds a hash that depends on names")
         if kind is Snapshot and self.value(value.members) != value.members:
@@ -274,7 +274,7 @@ def difference(one: Any, other: Any, where: str = "") -> str:
             return ""
         if one == other:
             return ""
-    return f"{where or 'it'} is {one!r}, not {other!r}"
+    return f"{where or 'the value'} is {one!r}, not {other!r}"
 
 
 def _items(value: Any) -> tuple[Any, ...]:

@@ -97,9 +97,7 @@ class Saturation:
             except _Stop:
                 if self.violation is None or type(self.outboxes) is Outboxes:
                     return
-                self.violation = (
-                    None  # possibly spurious: widening mixes messages of different runs
-                )
+                self.violation = None  # may be spurious: widening mixes different runs
                 self.begin(Outboxes(self.system))
             except KeyboardInterrupt:
                 self.stopped_by = "interrupted"
@@ -293,7 +291,7 @@ class Saturation:
         else:
             why = f"stopped by {self.stopped_by}"
             if self.violation is not None:
-                why = f"{self.violation[0]} is broken, no trace"
+                why = f"{self.violation[0]} is violated, no trace"
             covered = f"not exhausted ({why}): {len(self.sets.nodes):,} sets by saturation"
         return Exploration(
             model=self.system.name,

@@ -28,7 +28,7 @@ explored state is still an image of a reachable state, and no more is claimed.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from concur.verify.engine.packing import LOCAL_MASK
+from concur.verify.engine.packing import LOCAL_MASK, bits
 from concur.verify.engine.system import System
 from concur.verify.reductions.permuted import Images
 
@@ -98,9 +98,8 @@ class Symmetry(Images):
             image = state & packing.budget_mask
             for actor, shift in enumerate(packing.places):
                 number = (state >> shift) & LOCAL_MASK
-                image |= (
-                    self._local(perm, actor, number) << packing.places[self._targets[perm][actor]]
-                )
+                to = self._targets[perm][actor]
+                image |= self._local(perm, actor, number) << packing.places[to]
             number = (state >> packing.observer) & LOCAL_MASK
             image |= self._history(perm, number) << packing.observer
             found.add(image | self._network_image(perm, state >> self._shift) << self._shift)
@@ -134,9 +133,7 @@ class Symmetry(Images):
             for actor, number, messages in effects:
                 known = answers.effects[self._targets[perm][actor]]
                 image = self._local(perm, actor, number)
-                while messages:
-                    bit = (messages & -messages).bit_length() - 1
-                    messages &= messages - 1
+                for bit in bits(messages):
                     effect = 1 << self._envelope(perm, bit // width) * width
                     known[image] = known.get(image, 0) | effect
 

@@ -18,7 +18,7 @@ from concur._internal.parallel import in_processes
 from concur._internal.plural import counted
 from concur.errors import whole
 from concur.verify.budget import Budget, Progress, StoppedBy
-from concur.verify.exploration import Exploration
+from concur.verify.exploration import Exploration, coverage
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.parallel import PROCESSES_MAX, Make, follow
 from concur.verify.model import Model
@@ -36,9 +36,8 @@ Walker = Callable[[Model[Any], Budget, int, int], Exploration]
 
 def walk_from(model: Model[Any], budget: Budget, seed: int, walks: int) -> Exploration:
     """Run walks with the best guide that is available for `model`."""
-    if isinstance(model, NodeSystem):
-        return walk(model, budget, seed=seed, walks_max=walks, guide=Chapters(model))
-    return walk(model, budget, seed=seed, walks_max=walks)
+    guide = Chapters(model) if isinstance(model, NodeSystem) else None
+    return walk(model, budget, seed=seed, walks_max=walks, guide=guide)
 
 
 class _Range(msgspec.Struct, frozen=True):
@@ -51,7 +50,6 @@ class _Range(msgspec.Struct, frozen=True):
 
 
 class _Walked(msgspec.Struct, frozen=True):
-    seed: int
     found: Exploration
     path: list[int]
     """Fingerprints of the states of the trace."""
@@ -90,21 +88,15 @@ def walk_many(
     firsts: Iterable[int] = (
         count(seed, walks_each) if last is None else range(seed, last, walks_each)
     )
-    ranges = (
-        _Range(
-            make,
-            walker,
-            first,
-            walks_each if last is None else min(walks_each, last - first),
-            budget,
-            until,
-        )
-        for first in firsts
-    )
+
+    def search_from(first: int) -> _Range:
+        walks = walks_each if last is None else min(walks_each, last - first)
+        return _Range(make, walker, first, walks, budget, until)
+
     searches = states = steps = depth = 0
     stopped_by: StoppedBy = ""
     violation: _Walked | None = None
-    stream = in_processes(_walk_range, ranges, processes, ordered=True)
+    stream = in_processes(_walk_range, map(search_from, firsts), processes, ordered=True)
     try:
         for walked in stream:
             found = walked.found
@@ -129,7 +121,7 @@ def walk_many(
         with warnings.catch_warnings():  # joblib warns about the abandoned searches
             warnings.simplefilter("ignore", UserWarning)
             stream.close()
-    why = "stopped at a violation" if violation else f"stopped by {stopped_by or 'number'}"
+    limit = "" if violation else stopped_by or "the number of walks"
     words = f"{searches:,} searches of at most {walks_each:,} random walks each from seed {seed}"
     return Exploration(
         model=model.name,
@@ -145,7 +137,7 @@ def walk_many(
         trace=follow(model, violation.path) if violation else (),
         seconds=monotonic() - begin,
         stopped_by="" if violation else stopped_by,
-        covered=f"not exhausted ({why}): {words}, {counted(states, 'state')} of {model.name}",
+        covered=coverage(f"{words}, {counted(states, 'state')} of {model.name}", False, limit),
     )
 
 
@@ -157,4 +149,4 @@ def _walk_range(item: _Range) -> _Walked:
     found = item.walker(model, budget, item.seed, item.walks)
     of = fingerprints(model).of
     path = [of(moment.state) for moment in found.trace]
-    return _Walked(item.seed, msgspec.structs.replace(found, trace=()), path)
+    return _Walked(msgspec.structs.replace(found, trace=()), path)

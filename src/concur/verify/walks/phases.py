@@ -73,9 +73,8 @@ class Chapters:
         self.servers = tuple(hosts)
         self.outside = tuple(actor for actor in movers if actor not in hosts)
         """Clients, operators and clocks."""
-        network = (
-            [len(system.behaviours)] if system.bounds["loss"] or system.bounds["duplicate"] else []
-        )
+        has_faults = system.bounds["loss"] or system.bounds["duplicate"]
+        network = [len(system.behaviours)] if has_faults else []
         self.sources = (*movers, *network)
         """The sources of stimuli: actors, and the network, which has the next index."""
         self.corpus = Corpus(system, self.servers, self.outside)
@@ -100,7 +99,7 @@ class Chapters:
         self._expanded.append(state)
         outside = sum(1 << actor for actor in self.outside)
         for trigger in (*(~actor for actor in self._answers.moves_of), *self._in_flight(state)):
-            reachable = outside | 1 << self._actor(trigger)
+            reachable = outside | 1 << self._answers.actor_of(trigger)
             for step in self.system.outcomes(state, trigger):
                 self._pending.append(PendingPhase(state, step, (), reachable, 0))
 
@@ -121,20 +120,15 @@ class Chapters:
             if not waiting:
                 break
             trigger = waiting.pop(0)
-            actor = 1 << self._actor(trigger)
-            free = (
-                [] if isolated & actor else self._free(state, self.system.outcomes(state, trigger))
-            )
+            actor = 1 << self._answers.actor_of(trigger)
+            steps = [] if isolated & actor else self.system.outcomes(state, trigger)
+            free = self._free(state, steps)
             step = rng.choice(free) if len(free) > 1 else next(iter(free), None)
             if step is not None and not reachable & actor:
-                self._pending.append(
-                    PendingPhase(state, None, tuple(waiting), reachable, isolated | actor)
-                )
+                without = PendingPhase(state, None, tuple(waiting), reachable, isolated | actor)
+                self._pending.append(without)
                 reachable |= actor
         self.corpus.add(state)
-
-    def _actor(self, trigger: int) -> int:
-        return ~trigger if trigger < 0 else self._answers.targets[trigger // self._packing.width]
 
     # --- random phases ----------------------------------------------------------------------------
 
@@ -234,17 +228,7 @@ class Chapters:
 
     def _sent(self, before: int, after: int) -> list[int]:
         """Return the bits of the envelopes that have more copies in `after` than in `before`."""
-        width, found = self._packing.width, []
-        mask = (1 << width) - 1
-        before, after = before >> self._packing.network, after >> self._packing.network
-        changed = before ^ after
-        while changed:
-            bit = (changed & -changed).bit_length() - 1
-            bit -= bit % width
-            changed &= ~(mask << bit)
-            if after >> bit & mask > before >> bit & mask:
-                found.append(bit)
-        return found
+        return [bit for bit, old, new in self._packing.changes(before, after) if new > old]
 
     def _busy(self, before: int, after: int, waiting: list[int]) -> list[int]:
         """Return the move trigger of the server that stepped, if it has work not yet `waiting`."""

@@ -28,7 +28,7 @@ duplicated here, but a message that is delayed forever is equivalent to a lost o
 """
 
 from collections.abc import Callable
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from concur._internal.plural import counted
 from concur._internal.rng import Stream
@@ -36,7 +36,7 @@ from concur.errors import whole
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
-from concur.verify.exploration import Exploration
+from concur.verify.exploration import Exploration, conclude, coverage
 from concur.verify.walks.walk import trace
 
 DEPTH = 4
@@ -118,13 +118,15 @@ def walk_by_priorities(
     except MemoryError:
         stopped_by = "memory"
     violation = walker.violation
-    verdict: Literal["violated", "unknown"] = "unknown" if violation is None else "violated"
-    why = (
-        "stopped at a violation"
-        if violation is not None
-        else f"stopped by {stopped_by or 'number'}"
+    verdict, name, reason = conclude(violation)
+    limit = "" if violation else stopped_by or "the number of walks"
+    found = (
+        f"{walks:,} priority-based walks from seed {seed}, "
+        f"{counted(len(walker.seen), 'distinct state')} of {system.name}; each walk finds "
+        f"a bug of depth {depth} among the first {events_max:,} events with probability "
+        f"1 / ({walker.chains:,} x {events_max:,}^{depth - 1}) or more, "
+        "provided that the set of events does not depend on their order"
     )
-    chances = f"{walker.chains:,} x {events_max:,}^{depth - 1}"
     return Exploration(
         model=system.name,
         strategy="priorities",
@@ -134,18 +136,12 @@ def walk_by_priorities(
         depth=walker.depth,
         exhausted=False,
         verdict=verdict,
-        property=violation[0] if violation else "",
-        reason=violation[1] if violation else "",
+        property=name,
+        reason=reason,
         trace=trace(system, walker.path) if violation else (),
         seconds=meter.seconds,
         stopped_by=stopped_by,
-        covered=(
-            f"not exhausted ({why}): {walks:,} walks by priorities from seed {seed}, "
-            f"{counted(len(walker.seen), 'different state')} of {system.name}; "
-            f"a bug of depth {depth} among "
-            f"the first {events_max:,} events shows in one walk with probability 1 / ({chances}) "
-            "or more, as far as the same events come about in whatever order"
-        ),
+        covered=coverage(found, False, limit),
     )
 
 
@@ -214,22 +210,11 @@ class _Walker:
     # --- events -----------------------------------------------------------------------------------
 
     def actor_of(self, key: Key) -> int:
-        if isinstance(key, int):
-            return self.system.answers.targets[key // self.system.packing.width]
-        return key[0]
+        return self.system.answers.actor_of(key) if isinstance(key, int) else key[0]
 
     def messages(self, before: int, after: int) -> list[tuple[Key, int]]:
         """Return (bit, copies in `after`) for each envelope whose counter has changed."""
-        packing = self.system.packing
-        width, mask = packing.width, (1 << packing.width) - 1
-        network = after >> packing.network
-        changed = network ^ before >> packing.network
-        found: list[tuple[Key, int]] = []
-        while changed:
-            bit = ((changed & -changed).bit_length() - 1) // width * width
-            changed &= ~(mask << bit)
-            found.append((bit, network >> bit & mask))
-        return found
+        return [(bit, new) for bit, _, new in self.system.packing.changes(before, after)]
 
     def moves(self, state: int, actor: int) -> list[tuple[Key, int]]:
         """Return the enabled moves of an actor, each as (key, 1)."""

@@ -8,12 +8,12 @@ The sequence of walks is determined by the model and the first seed.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from concur._internal.plural import counted
 from concur._internal.rng import Stream
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.exploration import Exploration, Moment, Trace
+from concur.verify.exploration import Exploration, Moment, Trace, conclude, coverage
 from concur.verify.model import Model
 
 S = TypeVar("S")
@@ -81,14 +81,10 @@ def walk(
     except MemoryError:
         stopped_by = "memory"
     violation = walker.violation
-    verdict: Literal["violated", "unknown"] = "unknown" if violation is None else "violated"
-    why = (
-        "stopped at a violation"
-        if violation is not None
-        else f"stopped by {stopped_by or 'number'}"
-    )
-    walked, visited = counted(walks, "random walk"), counted(len(walker.before), "different state")
-    found = f"{walked} from seed {seed}, {visited}"
+    verdict, name, reason = conclude(violation)
+    limit = "" if violation else stopped_by or "the number of walks"
+    visited = counted(len(walker.before), "distinct state")
+    found = f"{counted(walks, 'random walk')} from seed {seed}, {visited}"
     return Exploration(
         model=model.name,
         strategy="walks",
@@ -98,12 +94,12 @@ def walk(
         depth=walker.depth,
         exhausted=False,
         verdict=verdict,
-        property=violation[0] if violation else "",
-        reason=violation[1] if violation else "",
+        property=name,
+        reason=reason,
         trace=trace(model, walker.path_to(walker.state)) if violation else (),
         seconds=meter.seconds,
         stopped_by=stopped_by,
-        covered=f"not exhausted ({why}): {found} of {model.name}",
+        covered=coverage(f"{found} of {model.name}", False, limit),
     )
 
 
