@@ -1,7 +1,7 @@
-"""Two-phase commit once more, as places that exchange messages (compare `two_phase_commit`).
+"""Two-phase commit as actors that exchange messages (compare `two_phase_commit`).
 
-The network keeps what it delivers, as the specification's set of messages does, so this system has
-exactly the states of the model. The transaction manager notes who is prepared by name.
+The network keeps delivered messages, like the specification's set of messages, so this system has
+exactly the states of that model. The transaction manager records the prepared managers by name.
 """
 
 from collections.abc import Iterable

@@ -1,7 +1,6 @@
-"""Ctrl-C ends a run of pytest, also while a search of the model checker is under way.
+"""Make Ctrl-C end the pytest run even during a search.
 
-A search takes Ctrl-C for a wish to know what it has found so far, and answers. So its test went on,
-and all others after it.
+A search catches Ctrl-C and returns a partial result, so the test run would otherwise continue.
 """
 
 import signal

@@ -130,7 +130,7 @@ class Remainder(Observer):
 class Scripted(Behaviour):
     """Does what a table says that is drawn from a seed.
 
-    A local state is (fuel, number). Whoever sends burns fuel, so there are finitely many states.
+    A local state is (fuel, number). Sending consumes fuel, so there are finitely many states.
     """
 
     def __init__(self, seed: int, place: int, places: int, fuel: int, bounds: list[str]) -> None:

@@ -5,7 +5,7 @@ Each server proposes the first value that a client asks it to store, under a bal
 `Prepared` promises it and says what its sender accepted last. With promises from a majority the
 server proposes the value accepted under the highest ballot, or its client's if there is none:
 `Accept`. Once a majority has `Accepted`, the value is decided, all servers are told, and the client
-whose value it *is* gets its `PutOk`, whoever proposed it. Only servers that know of the decision
+whose value it *is* gets its `PutOk`, from any proposer. Only servers that know of the decision
 answer a `Get`.
 
 The encoding follows Stateright's well-known example, so that counts can be compared. A server is

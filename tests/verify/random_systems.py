@@ -1,5 +1,4 @@
-"""Random small systems: places whose behaviour is a table that was drawn, and an observer to whom
-the order of what it hears matters."""
+"""Small random systems: actors with random transition tables, and an order-sensitive observer."""
 
 from typing import Any
 

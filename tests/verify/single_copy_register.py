@@ -1,8 +1,8 @@
-"""A register of which each server keeps a copy of its own, without telling anybody.
+"""A register in which each server keeps its own copy and never replicates it.
 
-With one server this is a correct register. With two it is not linearizable: one client writes at
-the first server, is confirmed, and reads the old value at the second. The smallest example that has
-a counter-example.
+With one server the register is correct. With two it is not linearizable: a client writes at the
+first server, gets an acknowledgement, and reads the old value at the second. This is the smallest
+model with a counterexample.
 """
 
 from collections.abc import Iterable

@@ -6,6 +6,7 @@ import pytest
 
 from concur._internal.rng import Stream
 from concur.verify import UNBOUNDED, Budget, System, explore
+from tests.scale import scaled
 from tests.verify.naive import Naive, Plain, Remainder, Scripted, plain
 
 STATES_MAX = 1_000
@@ -49,7 +50,7 @@ def reached_naively(naive: Naive) -> tuple[dict[Plain, int], int]:
     return seen, transitions
 
 
-@pytest.mark.parametrize("block", range(8))
+@pytest.mark.parametrize("block", range(scaled(2, 8)))
 def test_packed_states_are_the_states(block: int) -> None:
     compared = 0
     for seed in range(block * 20, block * 20 + 20):
@@ -76,7 +77,7 @@ def test_packed_states_are_the_states(block: int) -> None:
     assert compared >= 8, f"only {compared} of the drawn systems are small enough"
 
 
-@pytest.mark.parametrize("block", range(3))
+@pytest.mark.parametrize("block", range(scaled(1, 3)))
 def test_strategies_agree(block: int) -> None:
     compared = 0
     for seed in range(block * 20, block * 20 + 20):

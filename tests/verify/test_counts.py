@@ -58,8 +58,8 @@ def test_states_are_counted_exactly(
     [
         (TwoPhaseCommit, 3, 80, 318),
         (TwoPhaseCommit, 5, 314, 2_048),
-        (TwoPhaseCommit, 7, 920, 8_410),
-        (TwoPhaseCommit, 9, 2_232, 26_316),
+        pytest.param(TwoPhaseCommit, 7, 920, 8_410, marks=pytest.mark.long),
+        pytest.param(TwoPhaseCommit, 9, 2_232, 26_316, marks=pytest.mark.long),
         (IncrementLock, 2, 9, None),
         (IncrementLock, 3, 13, None),
         (IncrementLock, 4, 17, None),

@@ -1,4 +1,4 @@
-"""What `explore` answers: shortest traces, honest ends, claims that must be met, deadlocks."""
+"""Results of `explore`: shortest traces, partial results, reachability and deadlocks."""
 
 import signal
 from collections.abc import Callable, Iterable
@@ -10,6 +10,8 @@ from concur.errors import BadInput
 from concur.verify import Budget, Exploration, Model, Progress, explore
 from concur.verify.budget import memory_bytes
 from concur.verify.exploration import Inconsistent
+from tests.scale import scaled
+from tests.verify.grid import Walk, assert_replays
 from tests.verify.increment_lock import FINISHED, IncrementLock
 from tests.verify.paxos_register import ForgetfulServer, paxos_register
 from tests.verify.single_copy_register import single_copy_register
@@ -18,47 +20,6 @@ from tests.verify.voting import Voting
 
 STRATEGIES: list[Any] = ["breadth-first", "depth-first", "deepening"]
 every_strategy = pytest.mark.parametrize("strategy", STRATEGIES)
-
-
-class Walk(Model[tuple[int, int]]):
-    """North and east from the origin, without end unless `size` bounds it."""
-
-    name = "a walk"
-
-    def __init__(
-        self,
-        size: int | None = None,
-        at: Callable[[tuple[int, int]], None] = lambda state: None,
-        forbidden: tuple[int, int] | None = None,
-    ) -> None:
-        self.size = size
-        self.at = at
-        self.forbidden = forbidden
-
-    def initial(self) -> Iterable[tuple[int, int]]:
-        return [(0, 0)]
-
-    def steps(self, state: tuple[int, int]) -> Iterable[tuple[str, tuple[int, int]]]:
-        self.at(state)
-        north, east = state
-        if self.size is None or north < self.size:
-            yield "north", (north + 1, east)
-        if self.size is None or east < self.size:
-            yield "east", (north, east + 1)
-
-    def broken(self, state: tuple[int, int]) -> tuple[str, str] | None:
-        return ("avoid", f"it went to {state}") if state == self.forbidden else None
-
-    def done(self, state: tuple[int, int]) -> bool:
-        return state == (self.size, self.size)
-
-
-def assert_replays(model: Model[Any], found: Exploration) -> None:
-    """Each state of the trace follows from the one before by the step with that label."""
-    assert found.trace[0].label == ""
-    assert found.trace[0].state in list(model.initial())
-    for before, after in zip(found.trace, found.trace[1:], strict=False):
-        assert (after.label, after.state) in list(model.steps(before.state))
 
 
 # --- traces ---------------------------------------------------------------------------------------
@@ -81,7 +42,7 @@ def test_a_trace_replays_and_ends_where_it_is_wrong(strategy: Any) -> None:
 
 
 @every_strategy
-def test_a_wrong_beginning_is_a_trace_of_one_state(strategy: Any) -> None:
+def test_a_violating_initial_state_is_a_trace_of_one_state(strategy: Any) -> None:
     found = explore(Walk(forbidden=(0, 0)), strategy)
     assert found.verdict == "violated"
     assert [moment.state for moment in found.trace] == [(0, 0)]
@@ -191,7 +152,7 @@ def test_an_infinite_space_ends_with_the_memory(strategy: Any) -> None:
             for label, place in super().steps(state[:2]):
                 yield label, (*place, str(place) * (100_000 // len(str(place))))
 
-    most = memory_bytes() + (32 << 20)
+    most = memory_bytes() + (scaled(8, 32) << 20)
     found = explore(Heavy(), strategy, Budget(bytes=most, seconds=60))
     assert_honest(found, "memory")
     assert found.unique_states > 20
@@ -222,7 +183,7 @@ def test_control_c_gives_a_partial_answer(strategy: Any) -> None:
         assert "all states within 20 steps were seen" in found.covered
 
 
-def test_an_unknown_strategy_is_refused() -> None:
+def test_an_unknown_strategy_is_rejected() -> None:
     with pytest.raises(BadInput, match="strategy: 'random', expected one of breadth-first, depth"):
         explore(Walk(3), "random")  # type: ignore[arg-type]
 
@@ -237,7 +198,7 @@ def test_what_a_model_raises_is_raised(strategy: Any) -> None:
 
 
 @every_strategy
-def test_progress_is_told(strategy: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_is_reported(strategy: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("concur.verify.budget.SHOW_EVERY_S", 0.0)
     reports: list[Progress] = []
     found = explore(Walk(), strategy, Budget(states=2_000), progress=reports.append)
@@ -324,11 +285,11 @@ def test_a_deadlock_is_found_where_nothing_follows(strategy: Any) -> None:
 
 
 @every_strategy
-def test_an_end_that_is_meant_is_no_deadlock(strategy: Any) -> None:
+def test_a_valid_end_state_is_no_deadlock(strategy: Any) -> None:
     assert explore(Walk(3), strategy, deadlock=True).verdict == "holds"
 
 
-def test_nothing_to_begin_with_is_exhausted_at_once() -> None:
+def test_a_model_without_initial_states_is_exhausted() -> None:
     class Nothing(Walk):
         def initial(self) -> Iterable[tuple[int, int]]:
             return []

@@ -1,4 +1,4 @@
-"""Fingerprints are of the content, the same everywhere, and as good as the states themselves."""
+"""Fingerprints depend only on content, agree across processes and can replace states."""
 
 import os
 import subprocess
@@ -25,10 +25,11 @@ from concur.verify import Budget, Model, Scenario, explore
 from concur.verify.engine.interning import same
 from concur.verify.large.compact import LOAD, Table
 from concur.verify.large.fingerprints import encode, fingerprints, missed_below
+from tests.scale import scaled
 from tests.verify.abd_register import abd_register
+from tests.verify.grid import assert_replays
 from tests.verify.increment_lock import IncrementLock
 from tests.verify.paxos_register import ForgetfulServer, paxos_register
-from tests.verify.test_explore import assert_replays
 from tests.verify.two_phase_commit import TwoPhaseCommit
 
 PUTS = ((Put("x", "a"),), (Put("x", "b"),))
@@ -66,7 +67,7 @@ def some_states(model: Model[Any], most: int) -> dict[Any, Any]:
 def test_states_and_fingerprints_are_one_to_one_and_steps_lead_to_them(name: str) -> None:
     model = MODELS[name]()
     prints = fingerprints(model)
-    seen = some_states(model, 3000)
+    seen = some_states(model, scaled(500, 3000))
     of = {state: prints.of(state) for state in seen}
     assert len(set(of.values())) == len(seen)
     assert all(0 <= fingerprint < 1 << 128 for fingerprint in of.values())
@@ -77,11 +78,11 @@ def test_states_and_fingerprints_are_one_to_one_and_steps_lead_to_them(name: str
 
 
 SCRIPT = """
-from tests.verify.test_fingerprints import MODELS, fingerprints, some_states
+from tests.verify.test_fingerprints import MODELS, fingerprints, scaled, some_states
 for name, make in MODELS.items():
     model = make()
     prints = fingerprints(model)
-    print(name, sorted(map(prints.of, some_states(model, 400))))
+    print(name, sorted(map(prints.of, some_states(model, scaled(50, 400)))))
 """
 
 
@@ -165,7 +166,7 @@ def test_equal_values_have_one_encoding_however_they_were_made() -> None:
     assert encode(frozenset("abcdef")) == encode(frozenset("fedcba"))
 
 
-def test_what_has_no_encoding_is_refused_by_name() -> None:
+def test_what_has_no_encoding_is_rejected_by_name() -> None:
     with pytest.raises(BadInput, match=r"holds a builtins\.object, which has no fingerprint"):
         encode((1, object()))
 
@@ -236,7 +237,7 @@ def test_with_fingerprints_a_trace_is_still_a_shortest_one(make: Any) -> None:
     assert "fingerprints" in found.covered
 
 
-def test_without_leave_to_use_fingerprints_memory_is_the_end() -> None:
+def test_without_fingerprints_the_memory_limit_ends_the_search() -> None:
     found = explore(paxos_register(2), budget=Budget(bytes=1))
     assert (found.verdict, found.stopped_by) == ("unknown", "memory")
     assert "fingerprints" not in found.covered
@@ -248,7 +249,7 @@ def test_with_fingerprints_memory_may_still_be_used_up() -> None:
     assert "fingerprints" in found.covered
 
 
-def test_the_bound_is_that_of_birthdays() -> None:
+def test_the_collision_probability_is_the_birthday_bound() -> None:
     assert missed_below(1) == 0.0
     assert missed_below(2) == 2.0**-128
     assert missed_below(2, copies_max=3) == 3 * 2.0**-128

@@ -1,4 +1,4 @@
-"""Layers on disk: what was written is read, nothing is left, and a full disk is an answer."""
+"""Layers on disk: round trips, no leftover files, and a partial result on a full disk."""
 
 import os
 import subprocess

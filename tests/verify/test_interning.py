@@ -1,4 +1,4 @@
-"""Numbers of values: equal only if types agree as well, at any depth."""
+"""Interned values share a number only if their types agree at every depth."""
 
 from dataclasses import dataclass
 from enum import IntEnum

@@ -1,4 +1,4 @@
-"""Several processes find exactly what one finds, and end as honestly."""
+"""A parallel search finds what a sequential one finds, and reports early stops correctly."""
 
 import os
 import signal
@@ -6,7 +6,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,10 +21,12 @@ from concur.verify import Budget, Exploration, Model, Progress, Scenario, explor
 from concur.verify.large.parallel import explore_parallel
 from concur.verify.walks.campaign import walk_many
 from tests.processes import hear_ctrl_c
+from tests.scale import scaled
 from tests.verify.abd_register import abd_register
+from tests.verify.cases import cases
+from tests.verify.grid import Dying, Meeting, Raising, Stuck, Walk, assert_replays
 from tests.verify.increment_lock import IncrementLock
 from tests.verify.paxos_register import ForgetfulServer, paxos_register
-from tests.verify.test_explore import Walk, assert_replays
 from tests.verify.test_verify import CALM, MUTANTS
 from tests.verify.two_phase_commit import TwoPhaseCommit
 
@@ -49,6 +51,7 @@ RIGHT: dict[str, tuple[Callable[[], Model[Any]], bool]] = {
         False,
     ),
 }  # fmt: skip
+LARGE = ("Paxos register", "ABD register", "two-phase commit", "Paxos, two proposers")
 
 
 def counts(found: Exploration) -> tuple[Any, ...]:
@@ -58,7 +61,7 @@ def counts(found: Exploration) -> tuple[Any, ...]:
     )  # fmt: skip
 
 
-@pytest.mark.parametrize("name", RIGHT)
+@pytest.mark.parametrize("name", cases(RIGHT, *LARGE))
 def test_counts_and_verdict_are_those_of_one_process(name: str) -> None:
     make, symmetry = RIGHT[name]
     assert counts(explore_parallel(make, 2, symmetry=symmetry)) == counts(
@@ -84,8 +87,10 @@ def test_the_number_of_processes_does_not_matter() -> None:
     "make",
     [
         partial(IncrementLock, 3, locks=False),
-        partial(TwoPhaseCommit, 3, hears_all=False),
-        Scenario(protocol=MUTANTS["R3"][0], **MUTANTS["R3"][1]).system,
+        pytest.param(partial(TwoPhaseCommit, 3, hears_all=False), marks=pytest.mark.long),
+        pytest.param(
+            Scenario(protocol=MUTANTS["R3"][0], **MUTANTS["R3"][1]).system, marks=pytest.mark.long
+        ),
     ],
 )
 def test_a_trace_is_a_shortest_one_of_real_states(make: Callable[[], Model[Any]]) -> None:
@@ -94,15 +99,6 @@ def test_a_trace_is_a_shortest_one_of_real_states(make: Callable[[], Model[Any]]
     assert (found.verdict, found.property) == ("violated", alone.property)
     assert len(found.trace) == len(alone.trace)
     assert_replays(model, found)
-
-
-class Meeting(Walk):
-    """With claims, one of which is not true, and a place where it stops."""
-
-    sometimes = {
-        "far north": lambda state: state[0] == 3,
-        "off the map": lambda state: state[0] > 9,
-    }
 
 
 def test_claims_and_dead_ends_are_as_with_one_process() -> None:
@@ -116,13 +112,11 @@ def test_claims_and_dead_ends_are_as_with_one_process() -> None:
     assert len(stuck.trace) == 1 + 6
 
 
-class Stuck(Walk):
-    def done(self, state: tuple[int, int]) -> bool:
-        return False
-
-
-def test_the_callers_model_knows_afterwards_what_the_others_have_met() -> None:
-    make = RIGHT["Paxos, two proposers"][0]
+def test_the_callers_model_learns_the_workers_values() -> None:
+    commands = scaled(PUTS[:1], PUTS)
+    make = Scenario(
+        protocol=Paxos(), clients=len(commands), commands=commands, timeouts_max=0
+    ).system
     alone, system = make(), make()
     explore(alone)
     explore_parallel(make, 2, model=system)
@@ -200,7 +194,8 @@ def test_control_c_gives_a_partial_answer() -> None:
 
 INTERRUPTED = """
 from concur.verify.large.parallel import explore_parallel
-from tests.verify.test_parallel import Budget, Walk
+from concur.verify import Budget
+from tests.verify.grid import Walk
 told = []
 def progress(now):
     if not told:
@@ -224,15 +219,6 @@ def test_control_c_from_a_terminal_prints_no_traceback() -> None:
     assert (out, errors) == ("interrupted True\n", "")
 
 
-class Dying(Walk):
-    """Whoever looks after (9, 9) dies of it."""
-
-    def steps(self, state: tuple[int, int]) -> Iterable[tuple[str, tuple[int, int]]]:
-        if state == (9, 9):
-            os.kill(os.getpid(), signal.SIGKILL)
-        return super().steps(state)
-
-
 def test_a_process_that_is_killed_ends_the_search_with_a_partial_answer() -> None:
     assert_partial(explore_parallel(Dying, 2, Budget(seconds=60)), "lost process")
 
@@ -240,7 +226,8 @@ def test_a_process_that_is_killed_ends_the_search_with_a_partial_answer() -> Non
 ORPHANS = """
 import os, sys
 from concur.verify.large.parallel import explore_parallel
-from tests.verify.test_parallel import Budget, Walk
+from concur.verify import Budget
+from tests.verify.grid import Walk
 def progress(now):
     found = [pid for pid in os.listdir("/proc") if pid.isdigit() and parent(pid) == os.getpid()]
     print(*found, flush=True)
@@ -278,20 +265,13 @@ def _is_alive(pid: str) -> bool:
         return False
 
 
-class Raising(Walk):
-    def steps(self, state: tuple[int, int]) -> Iterable[tuple[str, tuple[int, int]]]:
-        if state == (4, 4):
-            raise BadInput("nobody may go to (4, 4)")
-        return super().steps(state)
-
-
 def test_what_the_model_raises_is_raised() -> None:
-    with pytest.raises(BadInput, match=r"nobody may go to \(4, 4\)"):
+    with pytest.raises(BadInput, match=r"\(4, 4\) is forbidden"):
         explore_parallel(Raising, 2)
     no_child_is_left()
 
 
-def test_what_cannot_be_sent_is_refused() -> None:
+def test_an_unpicklable_model_is_rejected() -> None:
     lock = threading.Lock()
     with pytest.raises(BadInput, match="cannot send the model to the workers"):
         explore_parallel(lambda: Walk(at=lambda state: lock.release()), 2)

@@ -1,4 +1,4 @@
-"""Walks by chapters: they are walks, they learn, and the same dice tell the same."""
+"""Phase-guided walks follow real transitions, are deterministic and expand only novel states."""
 
 from itertools import pairwise
 
@@ -21,7 +21,7 @@ def scenario() -> Scenario:
     return Scenario(protocol=Raft(**CALM), commands=PUTS, **bounds)
 
 
-def test_a_chapter_is_a_path_that_begins_where_one_has_been(scenario: Scenario) -> None:
+def test_a_phase_is_a_path_from_a_visited_state(scenario: Scenario) -> None:
     system = scenario.system()
     guide = Chapters(system)
     been = set(system.initial())
@@ -34,7 +34,7 @@ def test_a_chapter_is_a_path_that_begins_where_one_has_been(scenario: Scenario) 
     assert len(been) > 60
 
 
-def test_the_same_dice_tell_the_same(scenario: Scenario) -> None:
+def test_the_same_seed_gives_the_same_walks(scenario: Scenario) -> None:
     one, other = (
         walk(system, Budget(), seed=5, walks_max=200, guide=Chapters(system))
         for system in (scenario.system(), scenario.system())
@@ -47,7 +47,7 @@ def test_the_same_dice_tell_the_same(scenario: Scenario) -> None:
     assert one.transitions > 200
 
 
-def test_each_group_of_servers_hears_of_what_happens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_subset_of_servers_is_made_reachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("concur.verify.walks.phases.RANDOM_ONE_IN", 1 << 30)
     system = Scenario(protocol=Raft(**CALM), commands=0, timeouts_max="election@r1=1").system()
     (first,) = system.initial()
@@ -59,7 +59,7 @@ def test_each_group_of_servers_hears_of_what_happens(monkeypatch: pytest.MonkeyP
     assert sorted(heard) == [[0], [0, 1], [0, 1, 2], [0, 2]]
 
 
-def test_only_endings_that_are_novel_are_gone_on_from_and_each_once(scenario: Scenario) -> None:
+def test_only_novel_end_states_are_expanded_and_each_once(scenario: Scenario) -> None:
     system = scenario.system()
     guide = Chapters(system)
     met = {state for seed in range(1000) for state in guide.path(Stream(seed, "walk"))}

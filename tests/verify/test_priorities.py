@@ -1,4 +1,4 @@
-"""Walks by priorities: the partition into chains, the guarantee, and what they find."""
+"""Priority-based walks (PCTCP): chain partitioning, the probability bound, and protocols."""
 
 from collections import Counter as Tally
 from itertools import permutations
@@ -16,6 +16,7 @@ from concur.verify.scenario import Scenario
 from concur.verify.verify import verify_scenario
 from concur.verify.walks.priorities import Chains, walk_by_priorities
 from tests.mutants.raft import R3Term
+from tests.scale import scaled
 
 CALM = {"pre_vote": False, "check_quorum": False, "batch_max": 1}
 
@@ -110,7 +111,7 @@ class InThatOrder(Observer):
 
 def test_each_bug_shows_as_often_as_is_guaranteed() -> None:
     """Two of four messages come last, in an order: depth 2, 4 chains, 4 events, 12 such bugs."""
-    walks = 2000
+    walks = scaled(500, 2000)
     shown: Tally[tuple[int, ...]] = Tally()
     for seed in range(walks):
         system = System([Sender(4), Receiver()], InThatOrder(()))
@@ -123,7 +124,7 @@ def test_each_bug_shows_as_often_as_is_guaranteed() -> None:
         assert shown[order] / walks > guarantee - 3 * spread, order
 
 
-def test_the_guarantee_is_told() -> None:
+def test_the_guarantee_is_reported() -> None:
     system = System([Sender(4), Receiver()], InThatOrder((9, 9)))
     found = walk_by_priorities(system, Budget(), depth=3, events_max=7, walks_max=5)
     assert (found.verdict, found.strategy, found.exhausted) == ("unknown", "priorities", False)
@@ -156,12 +157,14 @@ def test_nothing_is_found_in_a_protocol_that_is_right() -> None:
         timeouts_max="election=2",
         faults="crash=1",
     )
-    found = verify_scenario(scenario, strategy="priorities", budget=Budget(states=2_000))
+    found = verify_scenario(
+        scenario, strategy="priorities", budget=Budget(states=scaled(500, 2_000))
+    )
     assert (found.verdict, found.stopped_by) == ("unknown", "states")
 
 
 @pytest.mark.parametrize(("depth", "events_max"), [(0, 10), (5, 4), (3, 10**9)])
-def test_what_makes_no_sense_is_refused(depth: int, events_max: int) -> None:
+def test_invalid_parameters_are_rejected(depth: int, events_max: int) -> None:
     system = System([Sender(1), Receiver()])
     with pytest.raises(BadInput, match="expected a whole number"):
         walk_by_priorities(system, Budget(), depth=depth, events_max=events_max)

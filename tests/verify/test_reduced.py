@@ -1,4 +1,4 @@
-"""Reductions: what they leave out is never what a property could have seen."""
+"""Reductions preserve verdicts and all combinations of local states and observer value."""
 
 from typing import Any
 
@@ -18,8 +18,10 @@ from concur.verify.engine.system import System
 from concur.verify.reductions.cross_check import cross_check
 from concur.verify.reductions.reduced import REDUCTIONS, Reduction, Search, explore_reduced
 from concur.verify.scenario import Scenario
-from concur.verify.verify import verify
+from concur.verify.verify import Verification, verify
 from tests.mutants.raft import R3
+from tests.scale import scaled
+from tests.verify.cases import cases
 from tests.verify.random_systems import random_system
 from tests.verify.test_verify import CALM
 
@@ -40,6 +42,10 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any]]] = {
     "Multi-Paxos, a command": (
         MultiPaxos(batch_max=1),
         {"commands": PUT, "clients": 1, "timeouts_max": "election=1"},
+    ),
+    "Raft, two replicas": (
+        Raft(**CALM),
+        {"clients": 0, "replicas": 2, "timeouts_max": "election=1", "faults": "crash=1"},
     ),
     "Raft, an election": (
         Raft(**CALM),
@@ -62,9 +68,11 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any]]] = {
 }
 
 
-@pytest.mark.parametrize("story", SMALL)
-def test_no_reduction_loses_a_combination_of_local_states_and_history(story: str) -> None:
-    protocol, bounds = SMALL[story]
+@pytest.mark.parametrize(
+    "name", cases(SMALL, "Paxos, two proposers", "Multi-Paxos, a command", "Raft, an election")
+)
+def test_no_reduction_loses_a_combination_of_local_states_and_history(name: str) -> None:
+    protocol, bounds = SMALL[name]
     found = cross_check(Scenario(protocol=protocol, **bounds), Budget())
     assert found.agrees, str(found)
     assert found.rows[0].reductions == ()
@@ -72,7 +80,7 @@ def test_no_reduction_loses_a_combination_of_local_states_and_history(story: str
 
 
 STATES_MAX = 3_000
-"""Of a random system without reductions; larger ones are left."""
+"""Random systems with more unreduced states are skipped."""
 
 SHORTEST = {"dead messages", "symmetry"}
 """Reductions that keep a shortest path."""
@@ -90,7 +98,7 @@ SUBSETS: tuple[tuple[Reduction, ...], ...] = (
 
 
 def compare(seed: int) -> bool:
-    """Hold a random system against itself with each set of reductions. Whether it was small."""
+    """Compare each set of reductions with none. Return False if the system is too large."""
     plain = Search(random_system(seed, False), (), Meter(Budget(states=STATES_MAX), None))
     plain.run()
     if not plain.result().exhausted:
@@ -119,8 +127,9 @@ def test_reductions_agree_on_random_systems(
 ) -> None:
     monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
     monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP_RESTART_MAX", cheap)
-    small = sum(compare(seed) for seed in range(first_update * 1000, first_update * 1000 + 150))
-    assert small > 50  # else this shows less than it seems to
+    count = scaled(20, 150)
+    small = sum(compare(seed) for seed in range(first_update * 1000, first_update * 1000 + count))
+    assert small > count // 3  # enough systems were small enough to compare
 
 
 @pytest.mark.campaign
@@ -147,11 +156,18 @@ MUTANTS: dict[str, tuple[Protocol, dict[str, Any]]] = {
 }
 
 
-@pytest.mark.parametrize("reduction", [*REDUCTIONS, "all"])
-def test_a_mutant_is_found_with_each_reduction_by_a_trace_of_real_states(reduction: str) -> None:
+@pytest.fixture(scope="module")
+def plain() -> Verification:
+    protocol, bounds = MUTANTS["R3"]
+    return verify(protocol, strategy="breadth-first", reductions="none", **bounds)
+
+
+@pytest.mark.parametrize("reduction", cases([*REDUCTIONS, "all"], "saturation"))
+def test_a_mutant_is_found_with_each_reduction_by_a_trace_of_real_states(
+    reduction: str, plain: Verification
+) -> None:
     protocol, bounds = MUTANTS["R3"]
     chosen: tuple[Reduction, ...] = REDUCTIONS if reduction == "all" else (reduction,)  # type: ignore[assignment]
-    plain = verify(protocol, strategy="breadth-first", reductions="none", **bounds)
     reduced = verify(protocol, strategy="breadth-first", reductions=chosen, **bounds)
     assert plain.verdict == reduced.verdict == "violated"
     assert reduced.property == plain.property
@@ -166,7 +182,7 @@ def test_a_mutant_is_found_with_each_reduction_by_a_trace_of_real_states(reducti
     assert any(system.broken(state) for state in states)
 
 
-def test_what_is_dead_is_learnt_again_when_it_comes_to_life() -> None:
+def test_a_dead_message_that_becomes_live_is_delivered() -> None:
     """A message that has no effect in all local states that were known first, and one later."""
 
     class Sleeper(Behaviour):
@@ -206,10 +222,12 @@ def test_what_is_dead_is_learnt_again_when_it_comes_to_life() -> None:
     assert len(result.trace) == 1 + 60 + 1
 
 
-def test_reductions_are_named_in_the_answer_and_unknown_ones_refused() -> None:
+def test_reductions_are_named_in_the_answer_and_unknown_ones_rejected() -> None:
+    commands = scaled(PUT, PUTS)
     result = verify(
         Paxos(),
-        commands=PUTS,
+        clients=len(commands),
+        commands=commands,
         timeouts_max=0,
         strategy="breadth-first",
         reductions=("dead messages", "dominated states"),
@@ -218,7 +236,12 @@ def test_reductions_are_named_in_the_answer_and_unknown_ones_refused() -> None:
     assert "dead messages" in result.reductions
     assert "reduced by dead messages" in result.covered
     plain = verify(
-        Paxos(), commands=PUTS, timeouts_max=0, strategy="breadth-first", reductions="none"
+        Paxos(),
+        clients=len(commands),
+        commands=commands,
+        timeouts_max=0,
+        strategy="breadth-first",
+        reductions="none",
     )
     assert plain.reductions == ()
     assert result.unique_states < plain.unique_states

@@ -1,4 +1,4 @@
-"""Saturation reaches what the plain search reaches, on systems that were drawn and on protocols."""
+"""Saturation reaches the same states as the plain search, on random systems and protocols."""
 
 import json
 import subprocess
@@ -21,14 +21,15 @@ from concur.verify.reductions.saturation import Saturation, saturable
 from concur.verify.reductions.widened import Widened
 from concur.verify.scenario import Scenario
 from tests.mutants.raft import R3
+from tests.scale import scaled
 from tests.verify.mutants_found import MUTANTS, Found
 from tests.verify.random_systems import TOLL, random_system
 from tests.verify.test_verify import CALM
 
 STATES_MAX = 2_000
-"""Of a random system in the plain search; larger ones are left."""
+"""Random systems with more states in the plain search are skipped."""
 SETS_MAX = 1_000
-"""Where messages go to and fro for ever, and each may arrive once, there is no end of them."""
+"""An endless exchange of messages that each arrive once produces infinitely many sets."""
 
 
 def system_of(seed: int, faulty: bool) -> System:
@@ -46,7 +47,7 @@ def system_of(seed: int, faulty: bool) -> System:
 
 
 def compare(seed: int, outboxes: type[Outboxes]) -> bool:
-    """Hold both searches against each other. Whether both came to an end."""
+    """Compare saturation with the plain search. Return whether both finished."""
     plain = Search(system_of(seed, False), (), Meter(Budget(states=STATES_MAX), None))
     meter = Meter(Budget(states=SETS_MAX), None)
     saturation = Saturation(system_of(seed, False), meter, outboxes)
@@ -77,8 +78,9 @@ def compare(seed: int, outboxes: type[Outboxes]) -> bool:
 
 @pytest.mark.parametrize("outboxes", [Outboxes, Widened])
 def test_it_reaches_what_the_plain_search_reaches(outboxes: type[Outboxes]) -> None:
-    ended = sum(compare(seed, outboxes) for seed in range(150))
-    assert ended > 40  # else this shows less than it seems to
+    count = scaled(40, 150)
+    ended = sum(compare(seed, outboxes) for seed in range(count))
+    assert ended > count * 4 // 15  # enough searches finished to compare
 
 
 @pytest.mark.campaign
@@ -96,7 +98,7 @@ BROKEN = [
 
 
 @pytest.mark.parametrize("found", BROKEN, ids=lambda found: found.name)
-def test_it_meets_what_is_wrong_with_a_mutant(found: Found) -> None:
+def test_saturation_reaches_the_violation_of_a_mutant(found: Found) -> None:
     search = Saturation(found.scenario().system(), Meter(Budget(), None))
     search.run()
     assert search.violation is not None
@@ -114,7 +116,7 @@ def test_a_space_that_is_not_small_is_saturated(monkeypatch: pytest.MonkeyPatch)
     assert result.local_states["r1"] > 1
 
 
-def test_a_search_that_tells_a_trace_follows_a_saturation_without_proof(
+def test_an_explicit_search_follows_an_inconclusive_saturation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(import_module("concur.verify.verify"), "GLANCE_STATES", 100)
@@ -127,12 +129,13 @@ def test_a_search_that_tells_a_trace_follows_a_saturation_without_proof(
     assert "by saturation" in result.covered
 
 
-def test_what_is_doubled_a_counted_number_of_times_is_left_to_others() -> None:
+def test_counted_duplication_is_not_saturable() -> None:
     scenario = Scenario(protocol=Raft(**CALM), faults="duplicate=1")
     assert not saturable(scenario.system())
     assert saturable(Scenario(protocol=Raft(**CALM), faults="duplicate=servers").system())
 
 
+@pytest.mark.long
 def test_the_search_has_room_when_saturation_has_run_out_of_memory() -> None:
     command = "verify raft --faults duplicate=servers --strategy breadth-first --max-memory 90MB"
     done = subprocess.run(
@@ -146,7 +149,13 @@ def test_the_search_has_room_when_saturation_has_run_out_of_memory() -> None:
     assert result["unique_states"] > 1_000
 
 
-def test_what_makes_a_verdict_less_reassuring_is_said() -> None:
+def test_saturation_stops_at_the_memory_limit() -> None:
+    search = Saturation(BROKEN[0].scenario().system(), Meter(Budget(bytes=1), None))
+    search.run()
+    assert (search.result().verdict, search.stopped_by) == ("unknown", "memory")
+
+
+def test_a_weak_verdict_has_a_caveat() -> None:
     assert "no command is ever answered" in verify(R3(), timeouts_max=0, faults="crash=1").caveat
     assert verify(Paxos(), clients=1, commands=1, timeouts_max=0).caveat == ""
     found = verify(

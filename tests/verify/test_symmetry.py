@@ -1,4 +1,4 @@
-"""Symmetry of systems: one representative for each orbit, the same verdicts, no false claims."""
+"""Symmetry reduction: one representative per orbit, equal verdicts, and validation."""
 
 from collections.abc import Callable, Iterable
 from itertools import permutations
@@ -26,6 +26,8 @@ from concur.verify.reductions.reduced import REDUCTIONS, Search, explore_reduced
 from concur.verify.reductions.renaming import NotRenamed, Renaming, difference
 from concur.verify.reductions.symmetry import Symmetry
 from tests.mutants.raft import R3, R3Term, SendsBeforeSync, WipedKeepsItsName
+from tests.scale import scaled
+from tests.verify.cases import cases
 from tests.verify.commit import Favourite, Manager, Prepared, commit
 
 CALM: dict[str, Any] = {"pre_vote": False, "check_quorum": False, "batch_max": 1}
@@ -125,7 +127,7 @@ def test_a_group_may_be_less_than_all_orders() -> None:
     assert explore(system).unique_states == len(orbits) == 104
 
 
-def test_what_is_no_exchange_is_refused() -> None:
+def test_invalid_generators_are_rejected() -> None:
     with pytest.raises(BadInput, match="expected a permutation of names"):
         Symmetry(commit(3), [{"rm1": "rm2"}])
     with pytest.raises(BadInput, match="more than 5,040 renamings"):
@@ -143,7 +145,7 @@ SCENARIOS: dict[str, tuple[Protocol, dict[str, Any], str, int, int]] = {
         2_389,
         400,
     ),
-    "Raft that tells the time": (
+    "Raft with pre-vote": (
         Raft(check_quorum=False, batch_max=1),
         {"clients": 1, "commands": NOTHING, "timeouts_max": "election=1"},
         "r1, r2 and r3",
@@ -186,9 +188,10 @@ SCENARIOS: dict[str, tuple[Protocol, dict[str, Any], str, int, int]] = {
         9_118,
     ),
 }
+LARGE = ("Raft, a crash", "Paxos, five acceptors", "Raft with pre-vote")
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize("name", cases(SCENARIOS, *LARGE))
 def test_exploring_canonical_states_finds_every_orbit_of_a_protocol(name: str) -> None:
     protocol, bounds, words, unique, orbits = SCENARIOS[name]
     scenario = Scenario(protocol=protocol, **bounds)
@@ -207,9 +210,9 @@ def test_exploring_canonical_states_finds_every_orbit_of_a_protocol(name: str) -
     assert symmetry.checked > 100
 
 
-@pytest.mark.parametrize("first_update", [50, 1000])
-@pytest.mark.parametrize("name", SCENARIOS)
-def test_with_the_other_reductions_every_outcome_is_still_reached_but_for_names(
+@pytest.mark.parametrize("first_update", scaled([50], [50, 1000]))
+@pytest.mark.parametrize("name", cases(SCENARIOS, *LARGE, "Unreplicated, two clients"))
+def test_with_the_other_reductions_every_outcome_is_still_reached_up_to_renaming(
     name: str, first_update: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
@@ -235,32 +238,34 @@ MUTANTS: dict[str, tuple[Protocol, str]] = {
 }
 
 
-@pytest.mark.parametrize("reduced", [False, True])
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_mutant_breaks_in_as_many_steps_and_its_story_is_real(name: str, reduced: bool) -> None:
+def test_a_mutant_has_a_concrete_trace_of_the_same_length(name: str) -> None:
     protocol, faults = MUTANTS[name]
     scenario = Scenario(
         protocol=protocol, clients=0, commands=(), timeouts_max="election=2", faults=faults
     )
     plain = explore(scenario.system())
-    system = scenario.system()
-    symmetry = symmetry_of(scenario, system)
-    assert symmetry is not None
-    symmetry.apply()
-    found = explore_reduced(system) if reduced else explore(system)
-    assert found.symmetry
-    assert (found.verdict, found.property) == (plain.verdict, plain.property)
-    assert found.verdict == "violated"
-    assert len(found.trace) == len(plain.trace)
-    assert found.unique_states < plain.unique_states
-    fresh = scenario.system()
-    states = list(fresh.initial())
-    for moment in found.trace[1:]:
-        states = [after for s in states for label, after in fresh.steps(s) if label == moment.label]
-    assert (found.property, found.reason) in [fresh.broken(state) for state in states]
+    for search in (explore, explore_reduced):
+        system = scenario.system()
+        symmetry = symmetry_of(scenario, system)
+        assert symmetry is not None
+        symmetry.apply()
+        found = search(system)
+        assert found.symmetry
+        assert (found.verdict, found.property) == (plain.verdict, plain.property)
+        assert found.verdict == "violated"
+        assert len(found.trace) == len(plain.trace)
+        assert found.unique_states < plain.unique_states
+        fresh = scenario.system()
+        states = list(fresh.initial())
+        for moment in found.trace[1:]:
+            states = [
+                after for s in states for label, after in fresh.steps(s) if label == moment.label
+            ]
+        assert (found.property, found.reason) in [fresh.broken(state) for state in states]
 
 
-# --- what a scenario tells apart ------------------------------------------------------------------
+# --- asymmetric scenarios -------------------------------------------------------------------------
 
 
 def words(protocol: Protocol, **bounds: Any) -> str:
@@ -309,10 +314,10 @@ def test_only_clients_of_viewstamped_replication_are_interchangeable() -> None:
     )
 
 
-# --- false claims are found out -------------------------------------------------------------------
+# --- false claims are detected --------------------------------------------------------------------
 
 
-def test_a_place_that_looks_at_its_name_is_found_out() -> None:
+def test_an_actor_that_depends_on_its_name_is_detected() -> None:
     system = commit(3, Favourite)
     Symmetry(system, neighbours(3), "all resource managers").apply()
     message = (
@@ -332,7 +337,7 @@ class Claims(MultiPaxos):
         return (world.config.members,)
 
 
-def test_a_protocol_that_claims_too_much_is_found_out() -> None:
+def test_a_protocol_that_claims_too_much_is_detected() -> None:
     scenario = Scenario(
         protocol=Claims(batch_max=1), clients=0, commands=(), timeouts_max="election=2"
     )
@@ -426,7 +431,7 @@ def test_what_has_no_names_in_it_stays_the_same_object() -> None:
         assert SWAP.value(value) is value
 
 
-def test_what_cannot_be_renamed_is_refused() -> None:
+def test_what_cannot_be_renamed_is_rejected() -> None:
     with pytest.raises(NotRenamed, match="raise snapshot_every"):
         SWAP.value(Log(["r1"], Base(1, (1, ""), b"hash")))
     with pytest.raises(NotRenamed, match="type object cannot be renamed"):
@@ -445,7 +450,7 @@ def test_local_states_are_renamed_and_back(make: Callable[[], Protocol]) -> None
         assert symmetry.orbit(other) == symmetry.orbit(state)
 
 
-def test_a_difference_is_told_by_fields() -> None:
+def test_a_difference_names_the_field() -> None:
     one = Configuration(("r1",), (), ("r2",))
     assert difference(one, one) == ""
     assert difference(one, Configuration(("r1",), (), ("r3",))) == "learners[0] is 'r2', not 'r3'"
@@ -468,7 +473,7 @@ class OneSlot(Unreplicated):
         return msgspec.structs.replace(server, node=AlwaysFirst), client
 
 
-def test_why_something_breaks_may_quote_names() -> None:
+def test_the_reason_for_a_violation_may_quote_names() -> None:
     found = verify(OneSlot(), replicas=1, commands=2, timeouts_max=0, strategy="breadth-first")
     assert (found.verdict, found.property) == ("violated", "agreement")
     assert "session='open:c1-1'" in found.reason

@@ -1,4 +1,4 @@
-"""What a `System` promises: networks, bounds, refusals, purity."""
+"""The behaviour of a `System`: networks, bounds, invalid input and purity checks."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -133,7 +133,7 @@ def test_copies_of_a_message_are_counted_up_to_the_bound(most: int) -> None:
 
 @pytest.mark.parametrize("most", [1, 3])
 @pytest.mark.parametrize("strategy", ["breadth-first", "depth-first", "deepening"])
-def test_too_many_copies_are_refused(most: int, strategy: Any) -> None:
+def test_too_many_copies_are_rejected(most: int, strategy: Any) -> None:
     message = rf"more than {most} cop\w+ in flight at once of sender -> receiver: 'a'; raise"
     one_by_one = System([Sender([], ["a"], 20), Unmoved()], envelopes_max=most)
     with pytest.raises(TooMany, match=message):
@@ -193,13 +193,13 @@ def test_a_step_is_paid_for_in_full_or_not_taken() -> None:
     assert found.transitions == 1 + 3 + 2  # from 0, 1 and 2 coins by one; from 0 and 1 by two
 
 
-def test_a_cost_without_a_bound_is_refused() -> None:
+def test_a_cost_without_a_bound_is_rejected() -> None:
     system = System([Answering(Step("x", costs=("crash",)))], bounds={"timeout": 1})
     with pytest.raises(BadInput, match="p has a step that costs 'crash', which has no bound"):
         explore(system)
 
 
-def test_impossible_systems_are_refused() -> None:
+def test_impossible_systems_are_rejected() -> None:
     with pytest.raises(BadInput, match="bound 'timeout': -2"):
         System([Unmoved()], bounds={"timeout": -2})
     with pytest.raises(BadInput, match="this network duplicates everything"):
@@ -210,7 +210,7 @@ def test_impossible_systems_are_refused() -> None:
         explore(System([Answering(Step("x", ((7, "hello"),)))]))
 
 
-def test_an_impure_behaviour_is_found_out() -> None:
+def test_an_impure_behaviour_is_detected() -> None:
     class Random(Unmoved):
         rolled = 0
 
@@ -294,7 +294,7 @@ def test_a_system_survives_control_c_at_any_time() -> None:
         assert sorted(judged) == values
 
 
-def test_what_is_known_is_not_asked_for_again() -> None:
+def test_local_transitions_are_cached() -> None:
     class Slow(Counting):
         asked = 0
 
@@ -308,7 +308,7 @@ def test_what_is_known_is_not_asked_for_again() -> None:
     assert slow.asked < 20
 
 
-def test_an_observer_is_part_of_the_state_and_judged_once_a_value() -> None:
+def test_the_observer_is_part_of_the_state_and_checked_once_per_value() -> None:
     class Judge(Unobserved):
         judged: list[Any] = []
 
