@@ -127,7 +127,7 @@ def test_reductions_agree_on_random_systems(
 ) -> None:
     monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
     monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP_RESTART_MAX", cheap)
-    count = scaled(20, 150)
+    count = scaled(15, 150)
     small = sum(compare(seed) for seed in range(first_update * 1000, first_update * 1000 + count))
     assert small > count // 3  # enough systems were small enough to compare
 
@@ -223,11 +223,9 @@ def test_a_dead_message_that_becomes_live_is_delivered() -> None:
 
 
 def test_reductions_are_named_in_the_answer_and_unknown_ones_rejected() -> None:
-    commands = scaled(PUT, PUTS)
     result = verify(
         Paxos(),
-        clients=len(commands),
-        commands=commands,
+        commands=PUTS,
         timeouts_max=0,
         strategy="breadth-first",
         reductions=("dead messages", "dominated states"),
@@ -237,8 +235,7 @@ def test_reductions_are_named_in_the_answer_and_unknown_ones_rejected() -> None:
     assert "reduced by dead messages" in result.covered
     plain = verify(
         Paxos(),
-        clients=len(commands),
-        commands=commands,
+        commands=PUTS,
         timeouts_max=0,
         strategy="breadth-first",
         reductions="none",

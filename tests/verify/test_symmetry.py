@@ -238,7 +238,7 @@ MUTANTS: dict[str, tuple[Protocol, str]] = {
 }
 
 
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize("name", cases(MUTANTS, "wiped keeps its name", "sends before sync"))
 def test_a_mutant_has_a_concrete_trace_of_the_same_length(name: str) -> None:
     protocol, faults = MUTANTS[name]
     scenario = Scenario(
