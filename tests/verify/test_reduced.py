@@ -127,7 +127,7 @@ def test_reductions_agree_on_random_systems(
 ) -> None:
     monkeypatch.setattr("concur.verify.reductions.reduced.FIRST_UPDATE", first_update)
     monkeypatch.setattr("concur.verify.reductions.reduced.CHEAP_RESTART_MAX", cheap)
-    count = scaled(15, 150)
+    count = scaled(20, 150)
     small = sum(compare(seed) for seed in range(first_update * 1000, first_update * 1000 + count))
     assert small > count // 3  # enough systems were small enough to compare
 
