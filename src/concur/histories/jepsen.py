@@ -59,11 +59,11 @@ class Tally(Verdict, frozen=True, kw_only=True):
     figures: dict[str, int]
 
     def details(self) -> tuple[str, ...]:
-        told = ", ".join(f"{name} {value}" for name, value in self.figures.items())
-        return (*self.anomaly, told)
+        counts = ", ".join(f"{name} {value}" for name, value in self.figures.items())
+        return (*self.anomaly, counts)
 
 
-class _Judge:
+class _Report:
     """Validates the operation names, collects anomalies, and builds the Tally."""
 
     def __init__(self, history: History, name: str, known: Iterable[str]) -> None:
@@ -79,13 +79,13 @@ class _Judge:
                 )
         self.anomaly: list[str] = []
 
-    def complain(self, what: str, operations: Sequence[Operation], but: str = "") -> None:
+    def add(self, what: str, operations: Sequence[Operation], note: str = "") -> None:
         """Record an anomaly, with one operation for each occurrence. Do nothing if there is
         none.
         """
         if not operations:
             return
-        self.anomaly.append(f"{what} ({len(operations)}{but}):")
+        self.anomaly.append(f"{what} ({len(operations)}{note}):")
         self.anomaly += ["  " + describe(op) for op in operations[:SHOWN_MAX]]
         if len(operations) > SHOWN_MAX:
             self.anomaly.append(f"  and {len(operations) - SHOWN_MAX} more")
@@ -147,10 +147,10 @@ def set_(history: History) -> Tally:
     BadInput
         For any other operation, or a read whose result is not a list.
     """
-    judge = _Judge(history, "set", ("add", "read"))
+    report = _Report(history, "set", ("add", "read"))
     figures = Counter[str]()
     never_read = False
-    for operations in judge.by_key():
+    for operations in report.by_key():
         adds = [op for op in operations if op.f == "add"]
         reads = [op for op in operations if op.f == "read" and op.type == "ok"]
         figures["attempts"] += len(adds)
@@ -170,12 +170,12 @@ def set_(history: History) -> Tally:
             if op.type == "ok" and _ended_before(op, last) and identity(op.value) not in found
         )
         figures["lost"] += len(lost)
-        judge.complain("elements that were added are not in the last read", lost)
+        report.add("elements that were added are not in the last read", lost)
         unexpected = [v for v in _distinct(_elements(last)) if identity(v) not in possible]
         figures["unexpected"] += len(unexpected)
         if unexpected:
-            judge.complain(f"nobody added {_some(unexpected)}, which the last read has", [last])
-    return judge.tally(
+            report.add(f"nobody added {_some(unexpected)}, which the last read has", [last])
+    return report.tally(
         "the last read holds all that was added before it, and nothing else",
         "the set was never read" if never_read else "",
         _complete(figures, "attempts acknowledged ok lost unexpected recovered"),
@@ -211,14 +211,14 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
     BadInput
         For any other operation, or a read whose result is not a list.
     """
-    judge = _Judge(history, "set-full", ("add", "read"))
+    report = _Report(history, "set-full", ("add", "read"))
     figures = Counter[str]()
     delays: list[int] = []
-    for operations in judge.by_key():
-        stories = _Stories(operations)
+    for operations in report.by_key():
+        elements = _Elements(operations)
         lost, stale = [], []
-        for name, add in stories.added.items():
-            outcome, delay = stories.outcome(name)
+        for name, add in elements.added.items():
+            outcome, delay = elements.outcome(name)
             figures[outcome] += 1
             if outcome == "lost":
                 lost.append(add)
@@ -226,30 +226,30 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
                 delays.append(delay or 0)
                 if delay is not None:
                     stale.append(add)
-        figures["attempts"] += len(stories.added)
+        figures["attempts"] += len(elements.added)
         figures["stale"] += len(stale)
-        judge.complain("elements were there or acknowledged, and are lost", lost)
+        report.add("elements were there or acknowledged, and are lost", lost)
         if linearizable:
-            judge.complain("elements were missed by a read after they were known", stale)
-        figures["unexpected"] += len(stories.unexpected)
-        judge.complain("elements were read that nobody added, here", stories.unexpected)
-        figures["duplicated"] += len(stories.duplicated)
-        judge.complain("a read has an element twice", stories.duplicated)
-    told = _complete(figures, "attempts stable lost never_read stale unexpected duplicated")
+            report.add("elements were missed by a read after they were known", stale)
+        figures["unexpected"] += len(elements.unexpected)
+        report.add("elements were read that nobody added, here", elements.unexpected)
+        figures["duplicated"] += len(elements.duplicated)
+        report.add("a read has an element twice", elements.duplicated)
+    counts = _complete(figures, "attempts stable lost never_read stale unexpected duplicated")
     delays.sort()
-    told["stale_ns_p50"] = delays[len(delays) // 2] if delays else 0
-    told["stale_ns_max"] = delays[-1] if delays else 0
-    return judge.tally(
+    counts["stale_ns_p50"] = delays[len(delays) // 2] if delays else 0
+    counts["stale_ns_max"] = delays[-1] if delays else 0
+    return report.tally(
         "every element that was known stayed",
         "" if figures["stable"] else "no element was ever read",
-        told,
+        counts,
     )
 
 
 Moment = tuple[int, int]  # rank, and time in nanoseconds
 
 
-class _Stories:
+class _Elements:
     """For each element of one set: when it became known, and which reads contain or miss it."""
 
     def __init__(self, operations: Iterable[Operation]) -> None:
@@ -313,10 +313,10 @@ def queue_(history: History) -> Tally:
     BadInput
         For any other operation.
     """
-    judge = _Judge(history, "queue", ("enqueue", "dequeue"))
+    report = _Report(history, "queue", ("enqueue", "dequeue"))
     figures = Counter[str]()
     wrong = []
-    for operations in judge.by_key():
+    for operations in report.by_key():
         events: list[tuple[Moment, Operation]] = []
         for op, called, returned in _moments(operations):
             if op.f == "enqueue":
@@ -334,9 +334,9 @@ def queue_(history: History) -> Tally:
                 wrong.append(op)
         figures["left"] += inside.total()
     figures["unexpected"] = len(wrong)
-    judge.complain("values came out that were not there", wrong)
-    told = _complete(figures, "enqueues dequeues unexpected left")
-    return judge.tally("every value that came out had been put in before", "", told)
+    report.add("values came out that were not there", wrong)
+    counts = _complete(figures, "enqueues dequeues unexpected left")
+    return report.tally("every value that came out had been put in before", "", counts)
 
 
 def total_queue(history: History, exactly_once: bool = False) -> Tally:
@@ -362,14 +362,14 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
     BadInput
         For any other operation, or a drain whose result is not a list.
     """
-    judge = _Judge(history, "total-queue", ("enqueue", "dequeue", "drain"))
+    report = _Report(history, "total-queue", ("enqueue", "dequeue", "drain"))
     figures = Counter[str]()
-    for operations in judge.by_key():
-        tried, acknowledged, came = Counter[Any](), Counter[Any](), Counter[Any]()
+    for operations in report.by_key():
+        tried, acknowledged, dequeued = Counter[Any](), Counter[Any](), Counter[Any]()
         where: dict[Any, Operation] = {}
         puts: dict[Any, list[tuple[Moment, Operation]]] = {}
         seen_empty: Moment = (-1, 0)
-        takers = 0
+        pending_takes = 0
         for op, called, returned in _moments(operations):
             if op.f == "enqueue":
                 tried[identity(op.value)] += 1
@@ -378,7 +378,7 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
                     puts.setdefault(identity(op.value), []).append((returned, op))
                 continue
             if op.type == "info":
-                takers = len(operations) if op.f == "drain" else takers + 1
+                pending_takes = len(operations) if op.f == "drain" else pending_takes + 1
             empty = op.type == "fail"
             taken: tuple[Any, ...] = ()
             if op.type == "ok":
@@ -388,9 +388,9 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
                 seen_empty = max(seen_empty, called)
             for value in taken:
                 if value is not None:
-                    came[identity(value)] += 1
+                    dequeued[identity(value)] += 1
                     where[identity(value)] = op
-        missing = acknowledged - came
+        missing = acknowledged - dequeued
         gone = [
             op
             for name, count in missing.items()
@@ -398,24 +398,24 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
             if returned < seen_empty
         ]
         # A pending dequeue takes at most one value, so any further values are certainly lost.
-        lost = gone if len(gone) > takers else []
-        but = f", of which open dequeues may have taken {takers}" if takers else ""
-        judge.complain("values were enqueued and never came out", lost, but)
-        unexpected = [name for name in came if name not in tried]
-        judge.complain("values came out that nobody put in", [where[n] for n in unexpected])
-        duplicated = {n: count for n, count in (came - tried).items() if n in tried}
+        lost = gone if len(gone) > pending_takes else []
+        note = f", of which open dequeues may have taken {pending_takes}" if pending_takes else ""
+        report.add("values were enqueued and never came out", lost, note)
+        unexpected = [name for name in dequeued if name not in tried]
+        report.add("values came out that nobody put in", [where[n] for n in unexpected])
+        duplicated = {n: count for n, count in (dequeued - tried).items() if n in tried}
         if exactly_once:
-            judge.complain("values came out too often", [where[n] for n in duplicated])
+            report.add("values came out too often", [where[n] for n in duplicated])
         figures["attempts"] += tried.total()
         figures["acknowledged"] += acknowledged.total()
-        figures["ok"] += (came & tried).total()
-        figures["lost"] += len(lost) and len(lost) - takers
-        figures["left"] += missing.total() - (len(lost) and len(lost) - takers)
-        figures["unexpected"] += sum(came[name] for name in unexpected)
+        figures["ok"] += (dequeued & tried).total()
+        figures["lost"] += len(lost) and len(lost) - pending_takes
+        figures["left"] += missing.total() - (len(lost) and len(lost) - pending_takes)
+        figures["unexpected"] += sum(dequeued[name] for name in unexpected)
         figures["duplicated"] += sum(duplicated.values())
-        figures["recovered"] += ((came & tried) - acknowledged).total()
+        figures["recovered"] += ((dequeued & tried) - acknowledged).total()
     left = figures["left"]
-    return judge.tally(
+    return report.tally(
         "every value that was put in came out",
         f"of {left} values nobody can tell whether they are still inside" if left else "",
         _complete(figures, "attempts acknowledged ok lost left unexpected duplicated recovered"),
@@ -447,10 +447,10 @@ def counter(history: History, initial: int = 0) -> Tally:
     BadInput
         For any other operation, or an amount or result that is not an integer.
     """
-    judge = _Judge(history, "counter", ("add", "read"))
+    report = _Report(history, "counter", ("add", "read"))
     figures = Counter[str]()
     worst = 0
-    for part in judge.by_key():
+    for part in report.by_key():
         operations = [op for op in part if op.type == "ok" or (op.type == "info" and op.f == "add")]
         timeline = loose(operations)
         events: list[tuple[int, int, bool]] = []
@@ -487,14 +487,14 @@ def counter(history: History, initial: int = 0) -> Tally:
                     at_call[read] = low + min(op.value, 0), high + max(op.value, 0)
         figures["adds"] += sum(op.f == "add" for op in operations)
         figures["errors"] += len(wrong)
-        judge.complain("reads are out of bounds", [op for op, _, _ in wrong])
-        judge.anomaly += [
+        report.add("reads are out of bounds", [op for op, _, _ in wrong])
+        report.anomaly += [
             f"  event {op.index} must be from {low} to {high}"
             for op, low, high in wrong[:SHOWN_MAX]
         ]
-    told = _complete(figures, "adds reads errors")
-    told["error_max"] = worst
-    return judge.tally("every read is within its bounds", "", told)
+    counts = _complete(figures, "adds reads errors")
+    counts["error_max"] = worst
+    return report.tally("every read is within its bounds", "", counts)
 
 
 def unique_ids(history: History) -> Tally:
@@ -516,20 +516,20 @@ def unique_ids(history: History) -> Tally:
     BadInput
         For any other operation.
     """
-    judge = _Judge(history, "unique-ids", ("generate",))
+    report = _Report(history, "unique-ids", ("generate",))
     given: dict[Any, list[Operation]] = {}
-    for op in judge.operations:
+    for op in report.operations:
         if op.type == "ok":
             given.setdefault((identity(op.key), identity(op.result)), []).append(op)
     twice = [ops for ops in given.values() if len(ops) > 1]
     for ops in twice[:SHOWN_MAX]:
-        judge.complain(f"id {phrase(ops[0].result)} was given more than once", ops)
+        report.add(f"id {phrase(ops[0].result)} was given more than once", ops)
     figures = {
-        "attempts": len(judge.operations),
+        "attempts": len(report.operations),
         "acknowledged": sum(map(len, given.values())),
         "duplicated": len(twice),
     }
-    return judge.tally("all ids are different", "", figures)
+    return report.tally("all ids are different", "", figures)
 
 
 CHECKERS: dict[str, Callable[[History], Tally]] = {

@@ -19,9 +19,9 @@ from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.models.queue import QueueModel
 from concur.histories.models.stack import StackModel
 from concur.histories.polynomial import Decider
-from concur.histories.polynomial.priority_queue import priority_queue
-from concur.histories.polynomial.queue import queue
-from concur.histories.polynomial.stack import stack
+from concur.histories.polynomial.priority_queue import decide_priority_queue
+from concur.histories.polynomial.queue import decide_queue
+from concur.histories.polynomial.stack import decide_stack
 from concur.machines.queue import Queue
 from tests.histories.helpers import Call, brute_force, history_of
 from tests.histories.polynomial.agreement import object_of
@@ -45,10 +45,10 @@ class Kind:
     decider: Decider
 
 
-QUEUE = Kind("queue", QueueModel, "enqueue", "dequeue", "peek", queue)
-STACK = Kind("stack", StackModel, "push", "pop", "peek", stack)
+QUEUE = Kind("queue", QueueModel, "enqueue", "dequeue", "peek", decide_queue)
+STACK = Kind("stack", StackModel, "push", "pop", "peek", decide_stack)
 PRIORITY_QUEUE = Kind(
-    "priority-queue", PriorityQueueModel, "insert", "delete-min", "find-min", priority_queue
+    "priority-queue", PriorityQueueModel, "insert", "delete-min", "find-min", decide_priority_queue
 )
 
 

@@ -12,7 +12,7 @@ from concur.histories import History
 from concur.histories.linearizability.admission import admitted
 from concur.histories.models import model
 from concur.histories.polynomial.base import SHOWN_MAX
-from concur.histories.polynomial.cas_register import blocks
+from concur.histories.polynomial.cas_register import decide_cas_register
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
@@ -99,7 +99,7 @@ def compared(name: str, seeds: range) -> Counter[str]:
     def brute(found: History) -> bool:
         return brute_force(admitted(found, machine), machine)
 
-    return agree(blocks, machine, histories(), brute)
+    return agree(decide_cas_register, machine, histories(), brute)
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -155,7 +155,7 @@ def test_bad_result_in_a_long_valid_history_is_found() -> None:
         chance = Stream(seed, "planted")
         clean = long_history(chance, evidence=seed % 2 == 0)
         found = object_of(history_of(clean), specification)
-        decision = blocks(*found, specification)
+        decision = decide_cas_register(*found, specification)
         assert decision is not None
         assert not decision.anomaly
         check_order(*found, specification, decision.order())
@@ -170,7 +170,7 @@ def test_bad_result_in_a_long_valid_history_is_found() -> None:
         else:
             told = (early, call.value[1])
             spoilt[at] = replace(call, type="ok", error=None, value=told, result=told)
-        decision = blocks(*object_of(history_of(spoilt), specification), specification)
+        decision = decide_cas_register(*object_of(history_of(spoilt), specification), specification)
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -181,7 +181,10 @@ def test_blocks_decline_a_value_that_was_seen_and_written_twice() -> None:
     compare = Call(3, "cas", None, (1, 2), 5, 15, "ok", (1, 2))
 
     def declined(*calls: Call) -> bool:
-        return blocks(*object_of(history_of(list(calls)), specification), specification) is None
+        return (
+            decide_cas_register(*object_of(history_of(list(calls)), specification), specification)
+            is None
+        )
 
     assert not declined(*writes)
     assert not declined(writes[0], compare)
@@ -195,7 +198,7 @@ def test_order_is_found_for_long_histories_with_refusals() -> None:
     for seed in range(100):
         clean = long_history(Stream(seed, "long"), 5000, 3 + seed % 20)
         found = object_of(history_of(clean), specification)
-        decision = blocks(*found, specification)
+        decision = decide_cas_register(*found, specification)
         assert decision is not None, seed
         check_order(*found, specification, decision.order())
 
@@ -212,7 +215,9 @@ def test_circle_of_many_compare_and_sets_is_told_in_few_lines() -> None:
 
 def explained(*calls: Call) -> list[str]:
     specification = Register()
-    decision = blocks(*object_of(history_of(list(calls)), specification), specification)
+    decision = decide_cas_register(
+        *object_of(history_of(list(calls)), specification), specification
+    )
     assert decision is not None
     return list(decision.anomaly)
 

@@ -9,7 +9,7 @@ import pytest
 from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
-from concur.histories.polynomial.fetch_add import totals
+from concur.histories.polynomial.fetch_add import decide_counter
 from concur.machines.counter import Counter as CounterMachine
 from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
@@ -45,7 +45,7 @@ def compared(name: str, seeds: range) -> Counter[str]:
         for seed in seeds:
             yield small_history(name, plain, seed)
 
-    return agree(totals, model(kind, **initial), histories(), lambda h: valid(h, plain))
+    return agree(decide_counter, model(kind, **initial), histories(), lambda h: valid(h, plain))
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -84,7 +84,7 @@ def test_bad_total_in_a_long_valid_history_is_found() -> None:
     for seed in range(20):
         chance = Stream(seed, "planted")
         clean = long_history(chance)
-        decision = totals(*object_of(history_of(clean), machine), machine)
+        decision = decide_counter(*object_of(history_of(clean), machine), machine)
         assert decision is not None
         assert not decision.anomaly
         told = [i for i, call in enumerate(clean) if call.f != "add" and call.call > 200]
@@ -92,7 +92,7 @@ def test_bad_total_in_a_long_valid_history_is_found() -> None:
         before = sum(call.f != "read" and call.end < clean[bad].call for call in clean)
         spoilt = clean.copy()
         spoilt[bad] = replace(clean[bad], result=before - 1)
-        decision = totals(*object_of(history_of(spoilt), machine), machine)
+        decision = decide_counter(*object_of(history_of(spoilt), machine), machine)
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -101,7 +101,7 @@ def test_totals_decline_what_they_cannot_tell_apart() -> None:
     machine = CounterMachine()
 
     def declined(*calls: Call) -> bool:
-        return totals(*object_of(history_of(list(calls)), machine), machine) is None
+        return decide_counter(*object_of(history_of(list(calls)), machine), machine) is None
 
     read = Call(9, "read", None, None, 0, 50, result=3)
     one, two = (Call(i, "add", None, i, 0, 10, result=i) for i in (1, 2))
@@ -114,7 +114,7 @@ def test_totals_decline_what_they_cannot_tell_apart() -> None:
 def test_two_fetch_adds_with_the_same_total_contradict_each_other() -> None:
     machine = CounterMachine()
     calls = [Call(i, "fetch-add", None, 1, 10 * i, 10 * i + 5, result=0) for i in range(2)]
-    decision = totals(*object_of(history_of(calls), machine), machine)
+    decision = decide_counter(*object_of(history_of(calls), machine), machine)
     assert decision is not None
     assert decision.anomaly == [
         "process 0: fetch-add(1) -> 0, 0s to 0.000000005s (events 0-1)",

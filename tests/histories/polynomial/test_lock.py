@@ -10,7 +10,7 @@ import pytest
 from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
-from concur.histories.polynomial.lock import holds
+from concur.histories.polynomial.lock import decide_lock
 from concur.machines.lock import Lock
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
 from tests.histories.models.generate import small_history
@@ -79,10 +79,12 @@ def with_tokens(name: str, seed: int) -> History:
 def compared(name: str, seeds: range) -> Counter[str]:
     if name in TOKENS:
         machine, _ = TOKENS[name]
-        return agree(holds, machine, histories(name, seeds), lambda h: brute_force(h, machine))
+        return agree(
+            decide_lock, machine, histories(name, seeds), lambda h: brute_force(h, machine)
+        )
     plain = PROCESSES[name]
     found = model("lock", **dict(plain.arguments))
-    return agree(holds, found, histories(name, seeds), lambda h: valid(h, plain))
+    return agree(decide_lock, found, histories(name, seeds), lambda h: valid(h, plain))
 
 
 @pytest.mark.parametrize("name", [*PROCESSES, *TOKENS])
@@ -138,7 +140,7 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
     for seed in range(20):
         chance = Stream(seed, "planted")
         clean = long_history(chance, fencing)
-        decision = holds(*object_of(history_of(clean), specification), specification)
+        decision = decide_lock(*object_of(history_of(clean), specification), specification)
         assert decision is not None
         assert not decision.anomaly
         told = [
@@ -152,7 +154,7 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
             spoilt[bad] = replace(clean[bad], result=chance.choice(early or [("0", 10**9)]))
         else:
             spoilt[bad] = replace(clean[bad], result=99)
-        decision = holds(*object_of(history_of(spoilt), specification), specification)
+        decision = decide_lock(*object_of(history_of(spoilt), specification), specification)
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -160,7 +162,7 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
 def test_two_processes_that_hold_a_lock_at_once_are_found() -> None:
     specification = model("lock")
     calls = [Call(i, "acquire", None, None, 10 * i, 10 * i + 5) for i in range(2)]
-    decision = holds(*object_of(history_of(calls), specification), specification)
+    decision = decide_lock(*object_of(history_of(calls), specification), specification)
     assert decision is not None
     assert decision.anomaly == [
         "process 0: acquire(0) -> True, 0s to 0.000000005s (events 0-1)",
@@ -178,7 +180,7 @@ def test_who_holds_it_twice_is_told_in_three_lines() -> None:
     ]
     again = [Call(0, "acquire", None, None, 5000 + i, 5000 + i) for i in range(2)]
     found = object_of(history_of([*turns, *again]), specification)
-    decision = holds(*found, specification)
+    decision = decide_lock(*found, specification)
     assert decision is not None
     assert len(decision.anomaly) == 3
     assert len(decision.core) == 202
@@ -190,7 +192,7 @@ def test_holder_is_no_look_alike(initial: Any, told: Any) -> None:
     for seen in (told, initial):
         calls = [Call(0, "holder", None, None, 0, 1, result=seen)]
         found = object_of(history_of(calls), specification)
-        decision = holds(*found, specification)
+        decision = decide_lock(*found, specification)
         assert search_says(found.operations, found.timeline, specification) is (seen is initial)
         assert decision is None or bool(decision.anomaly) is (seen is not initial)
 
@@ -198,4 +200,4 @@ def test_holder_is_no_look_alike(initial: Any, told: Any) -> None:
 def test_holds_decline_an_owner_that_does_two_things_at_once() -> None:
     specification = model("lock")
     calls = [Call(i, "acquire", None, 7, 0, 10, result=i == 0) for i in range(2)]
-    assert holds(*object_of(history_of(calls), specification), specification) is None
+    assert decide_lock(*object_of(history_of(calls), specification), specification) is None

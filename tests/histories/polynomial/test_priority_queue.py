@@ -2,7 +2,7 @@
 
 from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.polynomial import DECIDERS
-from concur.histories.polynomial.priority_queue import priority_queue
+from concur.histories.polynomial.priority_queue import decide_priority_queue
 from tests.histories.helpers import Call
 from tests.histories.polynomial.collections_helpers import PRIORITY_QUEUE, judge
 
@@ -20,7 +20,7 @@ def find_min(process: int, result: int | None, call: int, end: int) -> Call:
 
 
 def test_it_decides_priority_queues() -> None:
-    assert priority_queue in DECIDERS[PriorityQueueModel].values()
+    assert decide_priority_queue in DECIDERS[PriorityQueueModel].values()
 
 
 def test_nothing_is_taken_while_something_smaller_is_there() -> None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from concur._internal.rng import Stream
 from concur.histories.models.queue import QueueModel
 from concur.histories.polynomial import DECIDERS
-from concur.histories.polynomial.queue import queue
+from concur.histories.polynomial.queue import decide_queue
 from concur.machines.queue import Queue
 from tests.histories.helpers import Ask, Call, history_of, random_calls
 from tests.histories.polynomial.agreement import object_of, search_says
@@ -27,8 +27,8 @@ def peek(process: int, result: int | None, call: int, end: int) -> Call:
 
 
 def test_it_decides_queues() -> None:
-    assert queue in DECIDERS[QueueModel].values()
-    assert queue in DECIDERS[Queue].values()
+    assert decide_queue in DECIDERS[QueueModel].values()
+    assert decide_queue in DECIDERS[Queue].values()
 
 
 def test_value_that_overtook_another() -> None:
@@ -75,7 +75,7 @@ def test_lost_dequeues_take_what_is_in_the_way_of_what_came_out() -> None:
 
 def explained(calls: list[Call]) -> list[str]:
     machine = QueueModel()
-    decision = queue(*object_of(history_of(calls), machine), machine)
+    decision = decide_queue(*object_of(history_of(calls), machine), machine)
     assert decision is not None
     return list(decision.anomaly)
 
@@ -110,7 +110,7 @@ def test_lengths_agree_with_the_search() -> None:
         calls = random_calls(chance, machine, asks, 9, 3, chance.choice([2, 6]), pending, wrong=0.4)
         history = history_of(calls, chance=chance)
         one = object_of(history, machine)
-        found = queue(one.operations, one.positions, one.timeline, machine)
+        found = decide_queue(one.operations, one.positions, one.timeline, machine)
         answers[None if found is None else not found.anomaly] += 1
         if found is None:
             continue

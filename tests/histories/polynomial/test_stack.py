@@ -2,7 +2,7 @@
 
 from concur.histories.models.stack import StackModel
 from concur.histories.polynomial import DECIDERS
-from concur.histories.polynomial.stack import stack
+from concur.histories.polynomial.stack import decide_stack
 from tests.histories.helpers import Call
 from tests.histories.polynomial.collections_helpers import STACK, judge
 
@@ -20,7 +20,7 @@ def peek(process: int, result: int | None, call: int, end: int) -> Call:
 
 
 def test_it_decides_stacks() -> None:
-    assert stack in DECIDERS[StackModel].values()
+    assert decide_stack in DECIDERS[StackModel].values()
 
 
 def test_value_that_was_popped_from_under_another() -> None:

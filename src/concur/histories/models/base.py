@@ -132,7 +132,7 @@ class Model(Machine[Any, Any]):
 
 def any_value(model: Model, initial: Any) -> Any:
     """Validate and return a register's initial value: any value that a history can hold."""
-    if not fit(initial):
+    if not is_storable(initial):
         raise model.wrong_initial(initial, "null, a boolean, an integer, a string, bytes or a list")
     return frozen(initial)
 
@@ -142,15 +142,15 @@ def values_of(model: Model, initial: Any) -> tuple[Any, ...]:
     if not isinstance(initial, tuple | list) or len(initial) > LENGTH_MAX:
         raise model.wrong_initial(initial, "a list of values")
     for value in initial:
-        if value is None or not fit(value):
+        if value is None or not is_storable(value):
             raise model.wrong_initial(initial, "a list of values, none of them null")
     return tuple(map(frozen, initial))
 
 
-def fit(value: Any) -> bool:
+def is_storable(value: Any) -> bool:
     """Return whether a history can hold `value`."""
     if isinstance(value, tuple | list):
-        return all(map(fit, value))
+        return all(map(is_storable, value))
     return value is None or isinstance(value, bool | int | str | bytes | Opaque)
 
 

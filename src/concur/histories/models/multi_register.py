@@ -11,7 +11,7 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.history import Event
-from concur.histories.models.base import Model, fit, frozen, name_of
+from concur.histories.models.base import Model, frozen, is_storable, name_of
 from concur.machines.base import MachineCommand, same
 from concur.values import Map
 
@@ -84,7 +84,7 @@ class MultiRegisterModel(Model):
     def command(self, f: str, key: Any, value: Any) -> Any:
         if f == "txn":
             return Txn(_steps(value, True))
-        if key is None or not fit(value):
+        if key is None or not is_storable(value):
             raise self.unknown_event(f, key, value)
         if f == "read":
             return Read(key)

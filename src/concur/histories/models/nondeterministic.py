@@ -122,7 +122,7 @@ class Nondeterministic:
             raise StepFailed("starts: no states, expected one at least")
         return states
 
-    def apply(self, state: "States", command: "_Told") -> tuple["States", Any]:
+    def apply(self, state: "States", command: "_Completed") -> tuple["States", Any]:
         after: list[Hashable] = []
         try:
             for one in state.members:
@@ -136,23 +136,23 @@ class Nondeterministic:
             raise Refused("no state allows it")
         return states, command.result
 
-    def command(self, f: str, key: Any, value: Any) -> "_Told":
-        if isinstance(value, _Told):
+    def command(self, f: str, key: Any, value: Any) -> "_Completed":
+        if isinstance(value, _Completed):
             return value
-        return _Told(Asked(f, key, value), UNKNOWN)
+        return _Completed(Asked(f, key, value), UNKNOWN)
 
-    def event(self, command: "_Told") -> tuple[str, Any, Any]:
+    def event(self, command: "_Completed") -> tuple[str, Any, Any]:
         asked = command.asked
         return asked.f, (None if self.per_key else asked.key), asked.value
 
-    def completion(self, command: "_Told", result: Any) -> tuple[str, Any, str | None]:
+    def completion(self, command: "_Completed", result: Any) -> tuple[str, Any, str | None]:
         return "ok", result, None
 
-    def key(self, command: "_Told") -> Any:
+    def key(self, command: "_Completed") -> Any:
         """Return None: a state covers all keys. With `per_key`, each key gets its own machine."""
         return None
 
-    def read_only(self, command: "_Told") -> bool:
+    def read_only(self, command: "_Completed") -> bool:
         """Return False: even a read's result can narrow the set of possible states."""
         return False
 
@@ -172,8 +172,8 @@ class Nondeterministic:
                 continue
             found = results[event.index]
             result = found.result if found.type == "ok" else UNKNOWN
-            told = _Told(Asked(event.f, event.key, event.value), result)
-            yield msgspec.structs.replace(event, value=told)
+            completed = _Completed(Asked(event.f, event.key, event.value), result)
+            yield msgspec.structs.replace(event, value=completed)
 
 
 class States:
@@ -205,7 +205,7 @@ def _states(states: Iterable[Hashable]) -> States:
     return States(frozenset(found), tuple(found.values()))
 
 
-class _Told:
+class _Completed:
     """An invocation with its result: a command of the power-set machine."""
 
     __slots__ = ("asked", "name", "result")
@@ -216,7 +216,7 @@ class _Told:
         self.name = identity(tuple(asked)), identity(result)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Told) and self.name == other.name
+        return isinstance(other, _Completed) and self.name == other.name
 
     def __hash__(self) -> int:
         return hash(self.name)

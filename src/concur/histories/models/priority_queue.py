@@ -8,7 +8,7 @@ null if the queue is empty.
 from bisect import bisect_left
 from typing import Any
 
-from concur.histories.models.base import Model, fit, frozen, rank, values_of
+from concur.histories.models.base import Model, frozen, is_storable, rank, values_of
 from concur.histories.opaque import Opaque
 from concur.machines.base import MachineCommand
 
@@ -54,7 +54,7 @@ class PriorityQueueModel(Model):
         return type(command) is FindMin
 
     def command(self, f: str, key: Any, value: Any) -> Any:
-        if f in ("insert", "enqueue") and value is not None and fit(value):
+        if f in ("insert", "enqueue") and value is not None and is_storable(value):
             if not _ordered(value):
                 raise self.unknown_event(f, key, value, "floats and maps cannot be priorities")
             return Insert(frozen(value))

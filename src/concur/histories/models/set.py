@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from concur.histories.history import Event
-from concur.histories.models.base import Model, fit, frozen, rank, values_of
+from concur.histories.models.base import Model, frozen, is_storable, rank, values_of
 from concur.machines.base import MachineCommand
 
 
@@ -75,7 +75,7 @@ class SetModel(Model):
             return Read()
         if f not in KINDS:
             raise self.unknown_event(f, key, value)
-        if value is None or not fit(value):
+        if value is None or not is_storable(value):
             raise self.unknown_event(f, key, value, "no value")
         return KINDS[f](frozen(value))
 
@@ -90,9 +90,9 @@ class SetModel(Model):
             return state, state
         wanted = rank(command.value)
         at = bisect_left(state, wanted, key=rank)
-        there = at < len(state) and rank(state[at]) == wanted
-        if isinstance(command, Contains) or there is isinstance(command, Add):
-            return state, there and isinstance(command, Contains)
+        present = at < len(state) and rank(state[at]) == wanted
+        if isinstance(command, Contains) or present is isinstance(command, Add):
+            return state, present and isinstance(command, Contains)
         if isinstance(command, Add):
             return (*state[:at], command.value, *state[at:]), True
         return (*state[:at], *state[at + 1 :]), True

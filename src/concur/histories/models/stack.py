@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from concur.histories.models.base import Model, fit, frozen, values_of
+from concur.histories.models.base import Model, frozen, is_storable, values_of
 from concur.machines.base import MachineCommand
 
 
@@ -38,7 +38,7 @@ class StackModel(Model):
         return type(command) is Peek
 
     def command(self, f: str, key: Any, value: Any) -> Any:
-        if f == "push" and value is not None and fit(value):
+        if f == "push" and value is not None and is_storable(value):
             return Push(frozen(value))
         if f == "pop":
             return Pop()

@@ -20,15 +20,15 @@ from concur.histories.models.register import CasRegisterModel, RegisterModel
 from concur.histories.models.set import SetModel
 from concur.histories.models.stack import StackModel
 from concur.histories.polynomial.base import Decider, Decision
-from concur.histories.polynomial.cas_register import blocks
-from concur.histories.polynomial.fetch_add import totals
-from concur.histories.polynomial.lock import holds
+from concur.histories.polynomial.cas_register import decide_cas_register
+from concur.histories.polynomial.fetch_add import decide_counter
+from concur.histories.polynomial.lock import decide_lock
 from concur.histories.polynomial.overwritten import overwritten
-from concur.histories.polynomial.priority_queue import priority_queue
-from concur.histories.polynomial.queue import queue
+from concur.histories.polynomial.priority_queue import decide_priority_queue
+from concur.histories.polynomial.queue import decide_queue
 from concur.histories.polynomial.register import zones
-from concur.histories.polynomial.set import values
-from concur.histories.polynomial.stack import stack
+from concur.histories.polynomial.set import decide_set
+from concur.histories.polynomial.stack import decide_stack
 from concur.machines.counter import Counter
 from concur.machines.kv import KeyValue
 from concur.machines.lock import Lock
@@ -37,7 +37,11 @@ from concur.machines.register import Register
 
 __all__ = ["DECIDERS", "Decider", "Decision"]
 
-_REGISTER: dict[str, Decider] = {"zones": zones, "blocks": blocks, "overwritten": overwritten}
+_REGISTER: dict[str, Decider] = {
+    "zones": zones,
+    "blocks": decide_cas_register,
+    "overwritten": overwritten,
+}
 
 DECIDERS: dict[type, dict[str, Decider]] = {
     Register: _REGISTER,
@@ -45,16 +49,16 @@ DECIDERS: dict[type, dict[str, Decider]] = {
     CasRegisterModel: _REGISTER,
     KeyValue: _REGISTER,
     KvModel: _REGISTER,
-    SetModel: {"values": values},
-    Lock: {"holds": holds},
-    LockModel: {"holds": holds},
-    Counter: {"totals": totals},
-    CounterModel: {"totals": totals},
-    FetchAddModel: {"totals": totals},
-    Queue: {"front": queue},
-    QueueModel: {"front": queue},
-    StackModel: {"peeling": stack},
-    PriorityQueueModel: {"smallest": priority_queue},
+    SetModel: {"values": decide_set},
+    Lock: {"holds": decide_lock},
+    LockModel: {"holds": decide_lock},
+    Counter: {"totals": decide_counter},
+    CounterModel: {"totals": decide_counter},
+    FetchAddModel: {"totals": decide_counter},
+    Queue: {"front": decide_queue},
+    QueueModel: {"front": decide_queue},
+    StackModel: {"peeling": decide_stack},
+    PriorityQueueModel: {"smallest": decide_priority_queue},
 }
 """The deciders for each specification type, in the order in which they are tried.
 

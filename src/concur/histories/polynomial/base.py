@@ -59,7 +59,7 @@ A decider always tests its own precondition, and returns None if it does not hol
 T = TypeVar("T")
 
 
-def listed(items: Sequence[T], line: Callable[[T], str]) -> list[str]:
+def abridged(items: Sequence[T], line: Callable[[T], str]) -> list[str]:
     """Format one line per item. Beyond SHOWN_MAX items, show only the first few and the last."""
     left_out = len(items) - SHOWN_MAX
     if left_out <= 0:
@@ -68,7 +68,7 @@ def listed(items: Sequence[T], line: Callable[[T], str]) -> list[str]:
     return [*shown, f"and so on, {left_out} more, up to", line(items[-1])]
 
 
-def came_before(
+def explain_precedence(
     operations: Sequence[Operation], one: Any, ended: int, other: Any, started: int
 ) -> list[str]:
     """Explain that value `one` precedes value `other`.

@@ -63,15 +63,15 @@ from concur.histories.polynomial.base import (
     READS,
     WRITES,
     Decision,
-    came_before,
-    listed,
+    abridged,
+    explain_precedence,
 )
 from concur.histories.polynomial.clusters import Block, Cluster
-from concur.histories.polynomial.mismatch import Evidence, Spare
+from concur.histories.polynomial.mismatch import MismatchPlacer, UnseenWrite
 from concur.histories.polynomial.overlap import overlap
 
 
-def blocks(
+def decide_cas_register(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -83,19 +83,19 @@ def blocks(
     written twice, or if a mismatch may need an order of blocks that is not tried.
     """
     found = _Blocks(operations, timeline, getattr(specification, "start", None))
-    says_nothing = unrecorded(specification)
+    is_unrecorded = unrecorded(specification)
     for position in positions:
         op = operations[position]
         if op.f in READS:
             found.reads.append((identity(op.result), position))
         elif op.f in WRITES or op.f == "delete":
             written = identity(found.start if op.f == "delete" else op.value)
-            if op.type == "ok" and not says_nothing(op):
-                told = identity(op.result)
-                if told is not None and (op.f == "delete" or told != written):
+            if op.type == "ok" and not is_unrecorded(op):
+                result = identity(op.result)
+                if result is not None and (op.f == "delete" or result != written):
                     return None
-            found.wrote(written, position)
-        elif op.f != "cas" or not found.compared(position):
+            found.add_write(written, position)
+        elif op.f != "cas" or not found.add_cas(position):
             return None
     return found.decide()
 
@@ -109,24 +109,24 @@ class _Blocks:
         self.writers: dict[Any, int | None] = {identity(start): INITIAL}  # None: written twice
         self.written: dict[int, Any] = {INITIAL: identity(start)}
         self.olds: dict[int, Any] = {}  # successful or pending compare-and-set -> its `old`
-        self.refused: list[tuple[Any, int]] = []
+        self.mismatches: list[tuple[Any, int]] = []
         self.clusters: dict[int, Cluster] = {}
 
-    def wrote(self, value: Any, position: int) -> None:
+    def add_write(self, value: Any, position: int) -> None:
         self.writers[value] = None if value in self.writers else position
         self.written[position] = value
 
-    def compared(self, position: int) -> bool:
+    def add_cas(self, position: int) -> bool:
         """Record a compare-and-set. Return False if its result differs from its arguments."""
         op = self.operations[position]
         old, new = map(identity, op.value)
         if op.type == "fail":
-            self.refused.append((old, position))
+            self.mismatches.append((old, position))
         elif op.type == "ok" and identity(op.result) != (old, new):
             return False
         elif old != new:
             self.olds[position] = old
-            self.wrote(new, position)
+            self.add_write(new, position)
         elif op.type == "ok":
             self.reads.append((old, position))
         return True
@@ -149,29 +149,29 @@ class _Blocks:
                 text = "  but nothing ever wrote what it saw"
                 return Decision([describe(operations[position]), text], [position])
         if any(self.writers[value] is None for value in seen) or any(
-            self.writers.get(old, INITIAL) is None for old, _ in self.refused
+            self.writers.get(old, INITIAL) is None for old, _ in self.mismatches
         ):
             return None
-        wrong = self._chain()
-        if wrong:
-            return wrong
-        chained = self._follow()
+        violation = self._build_clusters()
+        if violation:
+            return violation
+        chained = self._build_chains()
         if isinstance(chained, Decision):
             return chained
         for block in chained:
-            wrong = self._inside(block)
-            if wrong:
-                return wrong
+            violation = self._check_block(block)
+            if violation:
+                return violation
         made = [Block(block) for block in chained]
         clash = overlap(made)
         if clash:
             return self._contradiction(*clash)
-        made.sort(key=lambda block: min(block.call, block.finish))
-        if not self.refused:
+        made.sort(key=lambda block: min(block.last_call, block.first_return))
+        if not self.mismatches:
             return Decision(order=lambda: self._order(made))
-        return self._evidence(made)
+        return self._place_mismatches(made)
 
-    def _chain(self) -> Decision | None:
+    def _build_clusters(self) -> Decision | None:
         """Build the clusters and link each one to its successor. Return a violation, or None."""
         operations, clusters = self.operations, self.clusters
         for position, value in self.written.items():
@@ -181,17 +181,20 @@ class _Blocks:
                 op = operations[position]
                 shown = self.start if op.f == "delete" else op.value
                 cluster = Cluster(position, shown[1] if op.f == "cas" else shown)
-                cluster.call, cluster.finish = self.calls[position], self.returns[position]
+                cluster.last_call, cluster.first_return = (
+                    self.calls[position],
+                    self.returns[position],
+                )
                 clusters[position] = cluster
         for value, position in self.reads:
             writer = self.writers[value]
             assert writer is not None
             cluster = clusters[writer]
             cluster.reads.append(position)
-            if self.calls[position] > cluster.call:
-                cluster.call, cluster.started = self.calls[position], position
-            if self.returns[position] < cluster.finish:
-                cluster.finish, cluster.ended = self.returns[position], position
+            if self.calls[position] > cluster.last_call:
+                cluster.last_call, cluster.called_last = self.calls[position], position
+            if self.returns[position] < cluster.first_return:
+                cluster.first_return, cluster.returned_first = self.returns[position], position
         for position, old in self.olds.items():
             if position not in clusters:
                 continue
@@ -204,10 +207,10 @@ class _Blocks:
             rivals = (cluster.following.write, position)
             lines = [describe(operations[p]) for p in rivals]
             lines.append(f"  but {phrase(cluster.value)} was there only once")
-            return Decision(lines, self._certainly(rivals))
+            return Decision(lines, self._with_witnesses(rivals))
         return None
 
-    def _follow(self) -> list[list[Cluster]] | Decision:
+    def _build_chains(self) -> list[list[Cluster]] | Decision:
         """Return the chains of clusters, or a violation if compare-and-sets form a cycle."""
         made = []
         left = dict(self.clusters)
@@ -223,29 +226,29 @@ class _Blocks:
             made.append(block)
         if not left:
             return made
-        lines = listed(list(left), lambda p: describe(self.operations[p]))
+        lines = abridged(list(left), lambda p: describe(self.operations[p]))
         text = "  but none of these can have been the first"
-        return Decision([*lines, text], self._certainly(left))
+        return Decision([*lines, text], self._with_witnesses(left))
 
-    def _certainly(self, positions: Iterable[int]) -> list[int]:
+    def _with_witnesses(self, positions: Iterable[int]) -> list[int]:
         """Return `positions`, plus the operations that prove that the pending ones took effect."""
         core = set(positions) - {INITIAL}
         core |= {self.seen[self.written[p]] for p in core if self.operations[p].type == "info"}
         return sorted(core)
 
-    def _inside(self, block: list[Cluster]) -> Decision | None:
+    def _check_block(self, block: list[Cluster]) -> Decision | None:
         """Return a violation if the order within a block contradicts real time, or None."""
         calls = self.calls
         latest = INITIAL
         for cluster in block:
             write = cluster.write
             if write != INITIAL:
-                if latest != INITIAL and cluster.finish < calls[latest]:
-                    return self._early(cluster.ended, latest)
-                if cluster.finish < calls[write]:
-                    return self._early(cluster.ended, write)
-            if latest == INITIAL or cluster.call > calls[latest]:
-                latest = cluster.started
+                if latest != INITIAL and cluster.first_return < calls[latest]:
+                    return self._early(cluster.returned_first, latest)
+                if cluster.first_return < calls[write]:
+                    return self._early(cluster.returned_first, write)
+            if latest == INITIAL or cluster.last_call > calls[latest]:
+                latest = cluster.called_last
         return None
 
     def _early(self, early: int, late: int) -> Decision:
@@ -262,14 +265,18 @@ class _Blocks:
         lines = []
         core = set()
         for first, second in ((one, other), (other, one)):
-            a, b = first.ended, second.started
-            lines += came_before(self.operations, a.value, a.ended, b.value, b.started)
-            core |= {a.ended, b.started, a.write, b.write}
+            a, b = first.returned_first, second.called_last
+            lines += explain_precedence(
+                self.operations, a.value, a.returned_first, b.value, b.called_last
+            )
+            core |= {a.returned_first, b.called_last, a.write, b.write}
         for block in (one, other):
-            if block.ended is not block.started:
-                chained = f"{phrase(block.ended.value)} and {phrase(block.started.value)}"
+            if block.returned_first is not block.called_last:
+                chained = (
+                    f"{phrase(block.returned_first.value)} and {phrase(block.called_last.value)}"
+                )
                 lines.append(f"compare-and-set leads from one of {chained} to the other")
-        return Decision(lines, self._certainly(core))
+        return Decision(lines, self._with_witnesses(core))
 
     def _order(self, made: list[Block]) -> list[int]:
         order = []
@@ -280,14 +287,14 @@ class _Blocks:
                 order += sorted(cluster.reads, key=self.calls.__getitem__)
         return order
 
-    def _evidence(self, made: list[Block]) -> Decision | None:
-        spare = [
-            Spare(self.calls[p], p, p not in self.olds, self.olds.get(p), value)
+    def _place_mismatches(self, made: list[Block]) -> Decision | None:
+        unseen = [
+            UnseenWrite(self.calls[p], p, p not in self.olds, self.olds.get(p), value)
             for p, value in self.written.items()
             if p not in self.clusters
         ]
-        evidence = Evidence(self.operations, self.calls, self.returns, made, spare)
-        for old, position in self.refused:
+        placer = MismatchPlacer(self.operations, self.calls, self.returns, made, unseen)
+        for old, position in self.mismatches:
             writer = self.writers.get(old)
-            evidence.add(position, old, None if writer is None else self.clusters.get(writer))
-        return evidence.decide()
+            placer.add(position, old, None if writer is None else self.clusters.get(writer))
+        return placer.decide()

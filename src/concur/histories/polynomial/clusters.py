@@ -11,12 +11,12 @@ class Cluster:
 
     __slots__ = (
         "block",
-        "call",
-        "ended",
-        "finish",
+        "called_last",
+        "first_return",
         "following",
+        "last_call",
         "reads",
-        "started",
+        "returned_first",
         "value",
         "write",
     )
@@ -27,21 +27,21 @@ class Cluster:
         self.reads: list[int] = []
         self.following: Cluster | None = None
         self.block: Block | None = None
-        self.call = self.finish = -1  # ranks
-        self.started = self.ended = write  # positions
+        self.last_call = self.first_return = -1  # ranks
+        self.called_last = self.returned_first = write  # positions
 
 
 class Block:
     """A chain of clusters linked by compare-and-sets, with its first return and last call."""
 
-    __slots__ = ("call", "clusters", "ended", "finish", "number", "started")
+    __slots__ = ("called_last", "clusters", "first_return", "last_call", "number", "returned_first")
 
     def __init__(self, clusters: list[Cluster]) -> None:
         self.clusters = clusters
         self.number = 0  # index among the blocks, sorted by zone
         for cluster in clusters:
             cluster.block = self
-        last = max(clusters, key=lambda cluster: cluster.call)
-        self.call, self.started = last.call, last
-        first = min(clusters, key=lambda cluster: cluster.finish)
-        self.finish, self.ended = first.finish, first
+        last = max(clusters, key=lambda cluster: cluster.last_call)
+        self.last_call, self.called_last = last.last_call, last
+        first = min(clusters, key=lambda cluster: cluster.first_return)
+        self.first_return, self.returned_first = first.first_return, first

@@ -31,7 +31,7 @@ ANONYMOUS = -1
 """The pool of the anonymous additions. Each completed fetch-and-add has a pool of its own."""
 
 
-def totals(
+def decide_counter(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -44,7 +44,7 @@ def totals(
     """
     start = getattr(specification, "start", 0)
     known: list[int] = []  # completed fetch-and-adds
-    watched: list[int] = []  # reads, and fetch-and-adds of 0
+    reads: list[int] = []  # reads, and fetch-and-adds of 0
     anonymous: list[int] = []
     idle: list[int] = []
     amounts = set()
@@ -53,11 +53,11 @@ def totals(
         op = operations[position]
         if op.f not in ("read", "add", "fetch-add"):
             return None
-        told = op.type == "ok" and op.f != "add"
-        if told and type(op.result) is not int:
+        has_result = op.type == "ok" and op.f != "add"
+        if has_result and type(op.result) is not int:
             return None
         if op.f == "read":
-            watched.append(position)
+            reads.append(position)
             continue
         amount = op.value
         if type(amount) is not int or amount < 0:
@@ -65,8 +65,8 @@ def totals(
         if op.f == "add" and identity(op.result) not in (None, amount) and op.type == "ok":
             return None
         most += amount
-        if told:
-            (known if amount else watched).append(position)
+        if has_result:
+            (known if amount else reads).append(position)
         elif amount:
             anonymous.append(position)
             amounts.add(amount)
@@ -75,14 +75,14 @@ def totals(
     if most > INT_MAX or start < INT_MIN:
         return None
     known.sort(key=lambda p: operations[p].result)
-    wrong = _contradiction(operations, known, start)
-    wrong = wrong or _out_of_time(operations, timeline, [*watched, *known])
-    if wrong:
-        return wrong
+    violation = _contradiction(operations, known, start)
+    violation = violation or _decreasing_totals(operations, timeline, [*reads, *known])
+    if violation:
+        return violation
     if len(amounts) > 1:
         return None
     return _Counter(operations, positions, timeline, start, known, anonymous, amounts).decide(
-        watched, idle
+        reads, idle
     )
 
 
@@ -106,8 +106,8 @@ def _contradiction(
     return None
 
 
-def _out_of_time(
-    operations: Sequence[Operation], timeline: Timeline, telling: list[int]
+def _decreasing_totals(
+    operations: Sequence[Operation], timeline: Timeline, observers: list[int]
 ) -> Decision | None:
     """Return a violation if two returned totals decrease in real time, or None."""
 
@@ -119,7 +119,7 @@ def _out_of_time(
     # far.
     latest = before = -1
     last = None
-    for position in sorted(telling, key=place):
+    for position in sorted(observers, key=place):
         if place(position) != last:
             last, latest = place(position), before
         if latest >= 0 and timeline.returns[position] < timeline.calls[latest]:
@@ -163,7 +163,7 @@ class _Counter:
         self.unreachable = -1
         self.phase, self.total = 0, start
         for position in known:
-            while self.total < operations[position].result and self._anonymously():
+            while self.total < operations[position].result and self._add_anonymous():
                 pass
             if self.total != operations[position].result:
                 self.unreachable = position
@@ -174,11 +174,11 @@ class _Counter:
             self.total += operations[position].value
             self.phase += 1
         else:
-            while self._anonymously():
+            while self._add_anonymous():
                 pass
             self.phases[self.total] = self.phase
 
-    def _anonymously(self) -> bool:
+    def _add_anonymous(self) -> bool:
         """Advance by one anonymous addition. Return False if none is left."""
         made = self.phase - len(self.owners)
         if made == len(self.anonymous):
@@ -188,14 +188,14 @@ class _Counter:
         self.phase += 1
         return True
 
-    def decide(self, watched: list[int], idle: list[int]) -> Decision:
+    def decide(self, reads: list[int], idle: list[int]) -> Decision:
         operations = self.operations
         if self.unreachable >= 0:
-            return self._nowhere(self.unreachable)
-        for position in watched:
+            return self._impossible_total(self.unreachable)
+        for position in reads:
             if operations[position].result not in self.phases:
-                return self._nowhere(position)
-        targets = {p: self.phases[operations[p].result] for p in watched}
+                return self._impossible_total(position)
+        targets = {p: self.phases[operations[p].result] for p in reads}
         targets.update((owner, phase) for phase, owner in self.owners.items())
         owners = self.owners
 
@@ -210,7 +210,7 @@ class _Counter:
                 phase += 1
             return phase
 
-        done = sweep([*self.pools, *watched], self.timeline, self.pools, pool_of, ahead)
+        done = sweep([*self.pools, *reads], self.timeline, self.pools, pool_of, ahead)
         if isinstance(done, Stuck):
             return self._stuck(done, targets)
         calls = self.timeline.calls
@@ -218,7 +218,7 @@ class _Counter:
         order = [*done.order, *idle]
         return Decision(order=lambda: [order[i] for i in _by(moments)])
 
-    def _nowhere(self, position: int) -> Decision:
+    def _impossible_total(self, position: int) -> Decision:
         op = self.operations[position]
         lines = [describe(op), "  but no additions give this total"]
         return Decision(lines, sorted(self.positions))

@@ -15,7 +15,7 @@ from concur.histories.linearizability.admission import unrecorded
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision
-from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
+from concur.histories.polynomial.lifetimes import NO_POSITION, Lifetime, Lifetimes
 
 
 def lifetimes(
@@ -41,10 +41,10 @@ def lifetimes(
     for moment, value in enumerate(start):
         name = identity(value)
         lifetime = Lifetime(0, value, INITIAL, moment, end)
-        lifetime.born = moment
+        lifetime.present_from = moment
         of[name] = None if name in of else lifetime
         every.append(lifetime)
-    says_nothing = unrecorded(specification)
+    is_unrecorded = unrecorded(specification)
     accesses = []
     for position in positions:
         op = operations[position]
@@ -52,11 +52,11 @@ def lifetimes(
             return None
         if op.f in inserts:
             name = identity(op.value)
-            told = op.type == "ok" and op.result is not None and not says_nothing(op)
-            if told and identity(op.result) != name:
+            has_result = op.type == "ok" and op.result is not None and not is_unrecorded(op)
+            if has_result and identity(op.result) != name:
                 return None
             lifetime = Lifetime(0, op.value, position, first[position], end)
-            lifetime.born = last[position]
+            lifetime.present_from = last[position]
             of[name] = None if name in of else lifetime
             every.append(lifetime)
         elif op.f not in removals and op.f not in peeks:
@@ -71,34 +71,34 @@ def lifetimes(
                 history.empty.append(position)
             else:
                 accesses.append(position)
-    wrong: Decision | None = None
+    violation: Decision | None = None
     for position in accesses:
         op = operations[position]
         name = identity(op.result)
         if name not in of:
             lines = [describe(op), f"  but nothing ever inserted {phrase(op.result)}"]
-            wrong = Decision(lines, [position])
+            violation = Decision(lines, [position])
             continue
         found = of[name]
         if found is None:
             return None
         if op.f in removals:
-            if found.removed_by != NOBODY:
-                wrong = _removed_twice(operations, found, position)
+            if found.removed_by != NO_POSITION:
+                violation = _removed_twice(operations, found, position)
                 continue
             found.removed_by = position
         found.accesses.append(position)
-    if wrong is not None:
-        return wrong
+    if violation is not None:
+        return violation
     history.pending.sort(key=first.__getitem__)
     for lifetime in every:
-        if not lifetime.accesses and lifetime.born == end:
+        if not lifetime.accesses and lifetime.present_from == end:
             continue  # a pending insertion that was never observed
         lifetime.number = len(history.all)
         history.all.append(lifetime)
-        wrong = _settle(history, lifetime)
-        if wrong is not None:
-            return wrong
+        violation = _set_interval(history, lifetime)
+        if violation is not None:
+            return violation
     return history
 
 
@@ -124,7 +124,7 @@ def _moments(history: Lifetimes, positions: Sequence[int], timeline: Timeline, m
             last[position] = history.end
 
 
-def _settle(history: Lifetimes, lifetime: Lifetime) -> Decision | None:
+def _set_interval(history: Lifetimes, lifetime: Lifetime) -> Decision | None:
     """Compute the critical interval. Return a violation if an access is too early or too late."""
     operations, first, last = history.operations, history.first, history.last
     for access in lifetime.accesses:
@@ -140,10 +140,10 @@ def _settle(history: Lifetimes, lifetime: Lifetime) -> Decision | None:
             describe(operations[lifetime.insert]),
         ]
         return Decision(lines, [lifetime.seen_by, lifetime.insert])
-    if lifetime.seen < lifetime.born:
-        lifetime.born, lifetime.born_by = lifetime.seen, lifetime.seen_by
+    if lifetime.seen < lifetime.present_from:
+        lifetime.present_from, lifetime.from_op = lifetime.seen, lifetime.seen_by
     removal = lifetime.removed_by
-    if removal != NOBODY:
+    if removal != NO_POSITION:
         if last[removal] < lifetime.used:
             lines = [
                 describe(operations[lifetime.used_by]),
@@ -152,7 +152,7 @@ def _settle(history: Lifetimes, lifetime: Lifetime) -> Decision | None:
             ]
             core = {lifetime.used_by, removal, lifetime.insert}
             return Decision(lines, sorted(p for p in core if p >= 0))
-        lifetime.dying, lifetime.dying_by = lifetime.used, lifetime.used_by
+        lifetime.present_until, lifetime.until_op = lifetime.used, lifetime.used_by
     return None
 
 

@@ -61,19 +61,19 @@ def with_lengths(
             earliest = max(earliest, heappop(placed)[1])
         later = bisect_left(called, returns[position])
         latest = least_after[later][1] if later < len(called) else len(order)
-        told = operations[position].result
-        able = places.get(told, []) if type(told) is int else []
-        first = bisect_left(able, earliest)
-        if first == len(able) or able[first] > latest:
+        result = operations[position].result
+        eligible = places.get(result, []) if type(result) is int else []
+        first = bisect_left(eligible, earliest)
+        if first == len(eligible) or eligible[first] > latest:
             return None
-        found.append((able[first], call, position))
-        heappush(placed, (returns[position], able[first]))
+        found.append((eligible[first], call, position))
+        heappush(placed, (returns[position], eligible[first]))
     found.sort()
 
     def whole() -> list[int]:
-        told = [(place, 0, call, position) for place, call, position in found]
+        fitted = [(place, 0, call, position) for place, call, position in found]
         rest = [(place, 1, 0, position) for place, position in enumerate(order)]
-        return [position for *_, position in sorted(told + rest)]
+        return [position for *_, position in sorted(fitted + rest)]
 
     return Decision(order=whole)
 

@@ -33,7 +33,7 @@ from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.polynomial.base import SHOWN_MAX, Decision
 
-NOBODY = -2
+NO_POSITION = -2
 """Used in place of a position where there is no such operation, such as a missing removal."""
 
 
@@ -42,16 +42,16 @@ class Lifetime:
 
     __slots__ = (
         "accesses",
-        "born",
-        "born_by",
         "called",
-        "dying",
-        "dying_by",
+        "from_op",
         "insert",
         "number",
+        "present_from",
+        "present_until",
         "removed_by",
         "seen",
         "seen_by",
+        "until_op",
         "used",
         "used_by",
         "value",
@@ -61,21 +61,21 @@ class Lifetime:
         self.number = number  # index in `Lifetimes.all`
         self.value = value
         self.insert = insert  # a position, as are the entries of the next two fields
-        self.removed_by = NOBODY
+        self.removed_by = NO_POSITION
         self.accesses: list[int] = []  # peeks and removal
         self.called = called  # first moment of the insertion
-        self.born = end  # the latest moment at which it can have been inserted
-        self.born_by = insert  # the operation whose return sets that bound
+        self.present_from = end  # the latest moment at which it can have been inserted
+        self.from_op = insert  # the operation whose return sets that bound
         self.seen = end  # the latest moment at which it can have been first accessed
-        self.seen_by = NOBODY
+        self.seen_by = NO_POSITION
         self.used = called  # the last call of an operation on it
         self.used_by = insert  # the operation with that call
-        self.dying = end  # the earliest moment at which it can have been removed
-        self.dying_by = NOBODY
+        self.present_until = end  # the earliest moment at which it can have been removed
+        self.until_op = NO_POSITION
 
     def covers(self, moment: int) -> bool:
         """Return whether the value is critical at `moment`."""
-        return self.born < moment < self.dying
+        return self.present_from < moment < self.present_until
 
     def positions(self) -> list[int]:
         return [p for p in (self.insert, *self.accesses) if p >= 0]
@@ -95,8 +95,8 @@ class Moments:
         return moment
 
     def cover(self, lifetime: Lifetime) -> None:
-        moment = self.free(lifetime.born + 1)
-        while moment < lifetime.dying:
+        moment = self.free(lifetime.present_from + 1)
+        while moment < lifetime.present_until:
             self._next[moment] = moment + 1
             moment = self.free(moment + 1)
 
@@ -157,8 +157,8 @@ class Lifetimes:
             around = [lifetime for lifetime in lifetimes if lifetime.covers(moment)]
             if not around:
                 return []
-            chain.append(max(around, key=lambda lifetime: lifetime.dying))
-            moment = chain[-1].dying
+            chain.append(max(around, key=lambda lifetime: lifetime.present_until))
+            moment = chain[-1].present_until
         return chain
 
     def interval(self, lifetime: Lifetime, access: int) -> tuple[int, int]:
@@ -166,7 +166,7 @@ class Lifetimes:
         removal.
         """
         last = self.last[access]
-        if lifetime.removed_by != NOBODY:
+        if lifetime.removed_by != NO_POSITION:
             last = min(last, self.last[lifetime.removed_by])
         return max(self.first[access], lifetime.called), last
 
@@ -174,22 +174,25 @@ class Lifetimes:
         """Explain why the value must have been present."""
         name, operations = phrase(lifetime.value), self.operations
         lines = [f"{name} was there from the beginning"]
-        if lifetime.born_by >= 0:
-            lines = [f"{name} was there after", "  " + describe(operations[lifetime.born_by])]
-        if lifetime.dying_by == NOBODY:
+        if lifetime.from_op >= 0:
+            lines = [f"{name} was there after", "  " + describe(operations[lifetime.from_op])]
+        if lifetime.until_op == NO_POSITION:
             return [*lines, "  and nothing that is known to have happened removed it"]
-        if operations[lifetime.dying_by].type == "info":
+        if operations[lifetime.until_op].type == "info":
             until = "until a removal that may have been its, whose outcome is unknown:"
-            return [*lines, "  " + until, "  " + describe(operations[lifetime.dying_by])]
-        return [*lines, "  before", "  " + describe(operations[lifetime.dying_by])]
+            return [*lines, "  " + until, "  " + describe(operations[lifetime.until_op])]
+        return [*lines, "  before", "  " + describe(operations[lifetime.until_op])]
 
     def evidence(self, lifetime: Lifetime, until: int) -> list[int]:
         """Return the positions that prove that the value was present.
 
         If no completed operation removed it, include every removal called by the moment `until`.
         """
-        found = [lifetime.insert, lifetime.born_by, lifetime.used_by, lifetime.dying_by]
-        if lifetime.removed_by == NOBODY or self.operations[lifetime.removed_by].type == "info":
+        found = [lifetime.insert, lifetime.from_op, lifetime.used_by, lifetime.until_op]
+        if (
+            lifetime.removed_by == NO_POSITION
+            or self.operations[lifetime.removed_by].type == "info"
+        ):
             found += [p for p in self.removals + self.pending if self.first[p] <= until]
         return [p for p in found if p >= 0]
 

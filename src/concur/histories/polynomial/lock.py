@@ -32,14 +32,14 @@ from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision
-from concur.histories.polynomial.lock_tokens import tokens
+from concur.histories.polynomial.lock_tokens import decide_token_lock
 from concur.histories.polynomial.sweep import Stuck, sweep
 
 LAST_MAX = 8
 """The most pending acquires that are tried as the last successful one."""
 
 
-def holds(
+def decide_lock(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -57,13 +57,13 @@ def holds(
         if op.f == "holder":
             holders.append(position)
         elif type(op.value) is not int:
-            return tokens(operations, positions, timeline, specification)
+            return decide_token_lock(operations, positions, timeline, specification)
         elif op.type == "ok" and type(op.result) is not bool:
             return None
         else:
             owners.setdefault(op.value, []).append(position)
     if not owners:
-        return tokens(operations, positions, timeline, specification)
+        return decide_token_lock(operations, positions, timeline, specification)
     calls, returns = timeline.calls, timeline.returns
     for own in owners.values():
         own.sort(key=calls.__getitem__)
@@ -85,19 +85,19 @@ class _Holds:
         self.timeline = timeline
         self.start = specification.initial().owner
         self.owners = owners
-        self.refused: list[int] = []
+        self.failed: list[int] = []
         self.holders = holders
         self.holds: list[tuple[Any, int, int | None]] = []  # owner, acquire, release
         self.pending: dict[int, int] = {}  # owner -> pending acquire
 
     def decide(self) -> Decision | None:
-        wrong = self._pair()
-        if wrong:
-            return wrong
+        violation = self._pair()
+        if violation:
+            return violation
         calls, returns = self.timeline.calls, self.timeline.returns
         self.holds.sort(key=lambda hold: -1 if hold[1] == INITIAL else returns[hold[1]])
-        for (_, first, give), (_, second, _) in pairwise(self.holds):
-            if give is None:
+        for (_, first, release), (_, second, _) in pairwise(self.holds):
+            if release is None:
                 return self._overlap(first, second)
         if self.holds and self.holds[-1][2] is None:
             self.pending.clear()
@@ -105,8 +105,8 @@ class _Holds:
         seen: dict[Any, None] = {}
         for position in self.holders:
             by = self.operations[position].result
-            take = self.pending.get(by, INITIAL) if type(by) is int else INITIAL
-            if take != INITIAL and returns[position] > calls[take]:
+            acquire = self.pending.get(by, INITIAL) if type(by) is int else INITIAL
+            if acquire != INITIAL and returns[position] > calls[acquire]:
                 seen[by] = None
         last = [*last[:1], *(owner for owner in seen if owner != last[0])]
         if len(last) > LAST_MAX:
@@ -128,38 +128,38 @@ class _Holds:
         if self.start is not None and free:
             self.holds.append((self.start, INITIAL, None))
         for owner, own in self.owners.items():
-            take = INITIAL if not free and self.start == owner else None
+            acquire = INITIAL if not free and self.start == owner else None
             for position in own:
                 op = operations[position]
-                taking = op.f == "acquire"
+                acquiring = op.f == "acquire"
                 if op.type == "info":  # necessarily this owner's last operation
-                    if taking and take is None:
+                    if acquiring and acquire is None:
                         self.pending[owner] = position
-                    elif not taking and take is not None:
-                        self.holds.append((owner, take, position))
-                        take = None
+                    elif not acquiring and acquire is not None:
+                        self.holds.append((owner, acquire, position))
+                        acquire = None
                 elif not op.result:
-                    self.refused.append(position)
-                elif taking is (take is not None):
+                    self.failed.append(position)
+                elif acquiring is (acquire is not None):
                     before = own[: own.index(position) + 1]
-                    text = "held it" if taking else "did not hold it"
+                    text = "held it" if acquiring else "did not hold it"
                     lines = [describe(operations[p]) for p in before if operations[p].result][-2:]
                     return Decision([*lines, f"  but {phrase(owner)} {text} then"], before)
-                elif taking:
-                    take = position
+                elif acquiring:
+                    acquire = position
                 else:
-                    assert take is not None
-                    self.holds.append((owner, take, position))
-                    take = None
-            if take is not None:
-                self.holds.append((owner, take, None))
+                    assert acquire is not None
+                    self.holds.append((owner, acquire, position))
+                    acquire = None
+            if acquire is not None:
+                self.holds.append((owner, acquire, None))
         return None
 
-    def _overlap(self, take: int, other: int) -> Decision:
+    def _overlap(self, acquire: int, other: int) -> Decision:
         operations = self.operations
         lines = []
         core: set[int] = set()
-        for position in (take, other):
+        for position in (acquire, other):
             if position == INITIAL:
                 lines.append(f"  {phrase(self.start)} held it from the beginning")
                 core.update(self.owners.get(self.start, ()))
@@ -174,7 +174,7 @@ class _Holds:
         Return the decision and the rank that the sweep reached.
         """
         operations = self.operations
-        changes = [change for _, take, give in self.holds for change in (take, give)]
+        changes = [change for _, acquire, release in self.holds for change in (acquire, release)]
         held_by = [owner for owner, _, _ in self.holds]
         if self.holds and self.holds[-1][2] is None:
             changes.pop()
@@ -209,16 +209,16 @@ class _Holds:
             at = bisect_left(phases, phase)
             return phases[at] if at < len(phases) else None
 
-        observers = self.refused + self.holders
+        observers = self.failed + self.holders
         done = sweep([*pools, *observers], self.timeline, pools, lambda phase: phase, ahead)
         if not isinstance(done, Stuck):
             return Decision(order=lambda: done.order), NEVER
         by = None
         if is_held(done.phase):
             by = held_by[(done.phase + first) // 2]
-        return Decision(self._words(done, by), self._core(done)), done.rank
+        return Decision(self._explain(done, by), self._core(done)), done.rank
 
-    def _words(self, stuck: Stuck, by: Any) -> list[str]:
+    def _explain(self, stuck: Stuck, by: Any) -> list[str]:
         state = "free" if by is None else f"held by {phrase(by)}"
         lines = [describe(self.operations[stuck.operation])]
         lines.append(f"  but the lock was {state}, and nothing that was called so far changes that")
@@ -231,10 +231,12 @@ class _Holds:
         calls, rank = self.timeline.calls, self.timeline.returns[stuck.operation]
         everything = [*(p for own in self.owners.values() for p in own), *self.holders]
         core = {p for p in everything if calls[p] <= rank}
-        known = max((i for i, (_, take, _) in enumerate(self.holds) if take in core), default=-1)
+        known = max(
+            (i for i, (_, acquire, _) in enumerate(self.holds) if acquire in core), default=-1
+        )
         if any(self.operations[p].type == "info" for p in core):
             # the later holds rule out that a pending acquire came in between
             known = len(self.holds)
-        for _, take, give in self.holds[: known + 1]:
-            core |= {take, give if give is not None else take}
+        for _, acquire, release in self.holds[: known + 1]:
+            core |= {acquire, release if release is not None else acquire}
         return sorted(core - {INITIAL})

@@ -28,7 +28,7 @@ from concur.histories.polynomial.base import Decision
 from concur.histories.polynomial.sweep import Stuck, sweep
 
 
-def tokens(
+def decide_token_lock(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -41,7 +41,7 @@ def tokens(
     """
     found = _Tokens(operations, positions, timeline, specification.initial().owner)
     for position in positions:
-        if not found.note(position):
+        if not found.record(position):
             return None
     return found.decide()
 
@@ -62,11 +62,11 @@ class _Tokens:
         self.releases: dict[int, int] = {}  # token -> the release that ended its hold
         self.owners: dict[int, Any] = {0: start}  # token -> owner
         self.pending: dict[str, list[int]] = {}  # owner -> pending acquires
-        self.maybe: dict[int, list[int]] = {}  # token -> pending releases
+        self.pending_releases: dict[int, list[int]] = {}  # token -> pending releases
         self.observers: list[int] = []
-        self.wrong: tuple[list[int], str] | None = None
+        self.violation: tuple[list[int], str] | None = None
 
-    def note(self, position: int) -> bool:
+    def record(self, position: int) -> bool:
         """Record one operation. Return False if this decider cannot handle it."""
         op = self.operations[position]
         if op.f == "holder":
@@ -93,7 +93,7 @@ class _Tokens:
             return False
         owner, token = op.value
         if op.type == "info":
-            self.maybe.setdefault(token, []).append(position)
+            self.pending_releases.setdefault(token, []).append(position)
         elif type(op.result) is not bool:
             return False
         elif op.result:
@@ -109,20 +109,20 @@ class _Tokens:
 
     def _once(self, known: dict[int, int], token: int, position: int, text: str) -> None:
         if token in known:
-            self.wrong = self.wrong or ([known[token], position], text)
+            self.violation = self.violation or ([known[token], position], text)
         known[token] = position
 
     def _owns(self, position: int, owner: Any, token: int) -> None:
         lowest = 0 if self.start is not None and self.operations[position].f == "release" else 1
         if token < lowest:
-            self.wrong = self.wrong or ([position], "but there was no such token")
+            self.violation = self.violation or ([position], "but there was no such token")
         elif self.owners.setdefault(token, owner) != owner:
             other = self.owners[token]
-            self.wrong = self.wrong or ([position], f"but that token was of {other!r}")
+            self.violation = self.violation or ([position], f"but that token was of {other!r}")
 
     def decide(self) -> Decision | None:
-        if self.wrong:
-            positions, text = self.wrong
+        if self.violation:
+            positions, text = self.violation
             lines = [describe(self.operations[p]) for p in positions]
             return self._decision([*lines, "  " + text])
         last = max(self.owners)
@@ -134,7 +134,9 @@ class _Tokens:
         lacking: dict[Any, int] = {}  # owner -> number of tokens that went to its pending acquires
         for token in range(1, last + 1):
             if token not in self.owners:
-                owners = {self.operations[p].value[0]: None for p in self.maybe.get(token, ())}
+                owners = {
+                    self.operations[p].value[0]: None for p in self.pending_releases.get(token, ())
+                }
                 if len(owners) > 1:
                     return None
                 if not owners:
@@ -146,16 +148,16 @@ class _Tokens:
             if token not in self.acquires:
                 owner = self.owners[token]
                 lacking[owner] = lacking.get(owner, 0) + 1
-        later = self._later(lacking)
+        later = self._next_owner(lacking)
         for position in self.observers:
             op = self.operations[position]
             if op.f == "release" and op.value[1] > last and later is not None:
                 return None
-        if later is not None and any(token > last for token in self.maybe):
+        if later is not None and any(token > last for token in self.pending_releases):
             return None
         return self._sweep(last, later)
 
-    def _later(self, lacking: dict[Any, int]) -> str | None:
+    def _next_owner(self, lacking: dict[Any, int]) -> str | None:
         """Return the owner of the earliest spare pending acquire, which may get one more token."""
         calls = self.timeline.calls
         left = []
@@ -172,9 +174,9 @@ class _Tokens:
         pools |= {p: ("release", t) for t, p in self.releases.items()}
         for owner, pending in self.pending.items():
             pools |= dict.fromkeys(pending, ("pending", owner))
-        for token, maybe in self.maybe.items():
+        for token, pending_releases in self.pending_releases.items():
             if token not in self.releases:
-                mine = [p for p in maybe if operations[p].value[0] == owners.get(token)]
+                mine = [p for p in pending_releases if operations[p].value[0] == owners.get(token)]
                 pools |= dict.fromkeys(mine, ("release", token))
 
         def token_in(phase: int) -> int | None:

@@ -22,7 +22,7 @@ Cost: O(n log n) for the deadlines, and O(n) for each of at most WORK_MAX / n ca
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
-from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
+from concur.histories.polynomial.lifetimes import NO_POSITION, Lifetime, Lifetimes
 
 WORK_MAX = 1_000_000
 """The most values that all calls of `unblock` for one history may examine in total."""
@@ -58,7 +58,7 @@ def take_in_time(history: Lifetimes, deadlines: Iterable[tuple[int, int]]) -> No
             take(history, history.all[number], removal)
 
 
-def cut(
+def unblock(
     history: Lifetimes, lifetimes: Sequence[Lifetime], blocked: Iterable[tuple[int, int]]
 ) -> bool:
     """Give one of the `blocked` intervals a moment at which none of `lifetimes` is critical.
@@ -75,11 +75,11 @@ def cut(
     earliest = first[left[0]]
     fixed, movable, wanted = ([0] * (end + 2) for _ in range(3))
     for lifetime in lifetimes:
-        begin, stop = lifetime.born + 1, lifetime.dying
+        begin, stop = lifetime.present_from + 1, lifetime.present_until
         if begin >= stop:
             continue
         middle = stop
-        if lifetime.removed_by == NOBODY:
+        if lifetime.removed_by == NO_POSITION:
             middle = min(stop, max(begin, lifetime.used, earliest))
         fixed[begin] += 1
         fixed[middle] -= 1
@@ -118,12 +118,12 @@ def suppose_all_taken(history: Lifetimes) -> None:
     for lifetime in history.all:
         if lifetime.removed_by in pending:
             lifetime.accesses.remove(lifetime.removed_by)
-            lifetime.removed_by = NOBODY
-        if lifetime.removed_by == NOBODY:
+            lifetime.removed_by = NO_POSITION
+        if lifetime.removed_by == NO_POSITION:
             suppose_taken(history, lifetime, history.pending[0])
 
 
 def suppose_taken(history: Lifetimes, lifetime: Lifetime, removal: int) -> None:
-    lifetime.dying, lifetime.dying_by = lifetime.used, lifetime.used_by
+    lifetime.present_until, lifetime.until_op = lifetime.used, lifetime.used_by
     if history.first[removal] > lifetime.used:
-        lifetime.dying, lifetime.dying_by = history.first[removal], removal
+        lifetime.present_until, lifetime.until_op = history.first[removal], removal

@@ -30,18 +30,18 @@ class Layer(NamedTuple):
     not separate, because other values may be critical at its moment.
     """
 
-    dying: int
+    present_until: int
     operations: Sequence[tuple[int, int]]
     insert: tuple[int, int] | None = None
 
 
-def woven(layers: Iterable[Layer], end: int) -> dict[int, deque[int]]:
+def merge_layers(layers: Iterable[Layer], end: int) -> dict[int, deque[int]]:
     """Return, for each moment before `end`, the positions placed at that moment, in order."""
     slots: dict[int, deque[int]] = {end: deque()}
     separating: set[int] = set()
     moments: list[int] = []  # `separating`, sorted
-    for dying, operations, insert in layers:
-        at = bisect_left(moments, dying)
+    for present_until, operations, insert in layers:
+        at = bisect_left(moments, present_until)
         after = moments[at - 1] if at else -1
         before = moments[at] if at < len(moments) else end
         last = []

@@ -26,7 +26,7 @@ from concur.histories.polynomial.base import INITIAL, Decision
 from concur.histories.polynomial.clusters import Block, Cluster
 
 
-class Spare(NamedTuple):
+class UnseenWrite(NamedTuple):
     """A pending write or compare-and-set whose value was never observed.
 
     A write (`blind`) can overwrite any value; a compare-and-set can overwrite only `old`.
@@ -39,7 +39,7 @@ class Spare(NamedTuple):
     value: Any
 
 
-class Refusal(NamedTuple):
+class Mismatch(NamedTuple):
     """A failed compare-and-set, open from `call` to `end`, that did not see `cluster`'s value."""
 
     call: int
@@ -60,7 +60,7 @@ class Step(NamedTuple):
     used: int
 
 
-class Evidence:
+class MismatchPlacer:
     """Orders the blocks so that each mismatch sees a value other than its `old`.
 
     `placed` collects (moment, turn, position); sorting it gives the linearization.
@@ -72,28 +72,28 @@ class Evidence:
         calls: Sequence[int],
         returns: Sequence[int],
         blocks: list[Block],
-        spare: list[Spare],
+        unseen: list[UnseenWrite],
     ) -> None:
         self.operations = operations
         self.calls, self.returns = calls, returns
         self.blocks = blocks
         for number, block in enumerate(blocks):
             block.number = number
-        self.spare = sorted(spare)
-        self.refusals: dict[int, list[Refusal]] = {}  # keyed by the cluster's write
+        self.unseen = sorted(unseen)
+        self.mismatches: dict[int, list[Mismatch]] = {}  # keyed by the cluster's write
         self.named: set[Any] = set()  # the `old` of every mismatch
         self.placed: list[tuple[int, int, int]] = []
         self.turn = 0
         self.late: list[int] = []  # mismatches that wait for the next value
-        self.left = [(block.finish, i) for i, block in enumerate(blocks)]
+        self.left = [(block.first_return, i) for i, block in enumerate(blocks)]
         heapify(self.left)
         self.done = [False] * len(blocks)
         self.popped = [False] * len(blocks)  # from `left`
         self.steps: list[Step] = []
-        self.used: list[Spare] = []
+        self.used: list[UnseenWrite] = []
         self.moved: set[int] = set()  # blocks that were swapped with their predecessor
         self.open: list[Block] = []  # candidates for the next block; may include placed ones
-        self.by_call = sorted(blocks, key=lambda block: -block.call)
+        self.by_call = sorted(blocks, key=lambda block: -block.last_call)
 
     def add(self, position: int, old: Any, cluster: Cluster | None) -> None:
         """Register a mismatch. `cluster` is that of `old`, or None if `old` was never written."""
@@ -102,11 +102,11 @@ class Evidence:
         if cluster is None:
             self.placed.append((call, -1, position))
         else:
-            refusal = Refusal(call, self.returns[position], position, old, cluster)
-            self.refusals.setdefault(cluster.write, []).append(refusal)
+            mismatch = Mismatch(call, self.returns[position], position, old, cluster)
+            self.mismatches.setdefault(cluster.write, []).append(mismatch)
 
     def decide(self) -> Decision | None:
-        self.unused = [spare for spare in self.spare if spare.value not in self.named]
+        self.unused = [unseen for unseen in self.unseen if unseen.value not in self.named]
         now, limit = -1, NEVER
         block = self._next()
         while block is not None:
@@ -115,11 +115,11 @@ class Evidence:
             self.done[block.number] = True
             for cluster in step.block.clusters:
                 placed = self._place(cluster, now, limit)
-                if isinstance(placed, Refusal):
-                    wrong = self._proof(placed)
-                    earlier = None if wrong else self._undo_two()
+                if isinstance(placed, Mismatch):
+                    violation = self._proof(placed)
+                    earlier = None if violation else self._undo_two()
                     if earlier is None:
-                        return wrong
+                        return violation
                     now, limit, block = earlier.now, earlier.limit, step.block
                     break
                 now, limit, block = placed
@@ -127,20 +127,20 @@ class Evidence:
 
     def _place(
         self, cluster: Cluster, now: int, limit: int
-    ) -> tuple[int, int, Block | None] | Refusal:
+    ) -> tuple[int, int, Block | None] | Mismatch:
         """Place the cluster's write at or after `now`, and before `limit`.
 
         Return the moment by which all its operations have taken effect, the deadline for the next
         write, and the next block (None within a block). On failure, return the mismatch that cannot
         be satisfied.
         """
-        some = self.refusals.get(cluster.write, [])
+        own = self.mismatches.get(cluster.write, [])
         following = cluster.following
         start = max(now, self._call(cluster))
         while True:
-            end = max(start, cluster.call)
-            first = min((r for r in some if r.call > start), key=_by_end, default=None)
-            block, spare = None, None
+            end = max(start, cluster.last_call)
+            first = min((r for r in own if r.call > start), key=_by_end, default=None)
+            block, unseen = None, None
             if following is not None:
                 time = max(end, self._call(following))
             else:
@@ -148,29 +148,29 @@ class Evidence:
                 time = NEVER if block is None else max(end, self._call(block.clusters[0]))
             if first is None or time < first.end:
                 break
-            if first.call < min(cluster.finish, limit, self._least()):
+            if first.call < min(cluster.first_return, limit, self._first_return()):
                 start = first.call  # the mismatch sees the previous value
                 continue
             if following is not None or end > first.end:
                 return first
             block = self._other(first.end)
             if block is None:
-                spare = self._pending(first)
-                if spare is None:
+                unseen = self._pending(first)
+                if unseen is None:
                     return first
                 block = self._next()
-                time = max(end, spare.call)
+                time = max(end, unseen.call)
             else:
                 time = max(end, self._call(block.clusters[0]))
             break
         self._put(cluster, start)
-        for refusal in some:
-            if refusal.call <= start:
-                self.placed.append((refusal.call, self.turn - 1, refusal.position))
+        for mismatch in own:
+            if mismatch.call <= start:
+                self.placed.append((mismatch.call, self.turn - 1, mismatch.position))
             else:
-                self.late.append(refusal.position)
-        if spare is not None:
-            self._put(Cluster(spare.position, None), time)
+                self.late.append(mismatch.position)
+        if unseen is not None:
+            self._put(Cluster(unseen.position, None), time)
             return time, NEVER, block
         return end, NEVER if first is None else first.end, block
 
@@ -182,7 +182,7 @@ class Evidence:
         start = max(before.now, self._call(last.block.clusters[0]))
         if (
             last.block.number in self.moved
-            or before.block.finish < last.block.call
+            or before.block.first_return < last.block.last_call
             or start >= before.limit
         ):
             return None
@@ -197,7 +197,7 @@ class Evidence:
             self.open.append(block)
             if self.popped[block.number]:
                 self.popped[block.number] = False
-                heappush(self.left, (block.finish, block.number))
+                heappush(self.left, (block.first_return, block.number))
         return before
 
     def _put(self, cluster: Cluster, start: int) -> None:
@@ -212,7 +212,7 @@ class Evidence:
     def _call(self, cluster: Cluster) -> int:
         return -1 if cluster.write == INITIAL else self.calls[cluster.write]
 
-    def _least(self) -> int:
+    def _first_return(self) -> int:
         """Return the first return of any remaining block. Placed operations must precede it."""
         while self.left and self.done[self.left[0][1]]:
             self.popped[heappop(self.left)[1]] = True
@@ -220,75 +220,75 @@ class Evidence:
 
     def _next(self) -> Block | None:
         """Return the block with the first return, or another block that must precede it."""
-        self._least()
+        self._first_return()
         if not self.left:
             return None
         top = heappop(self.left)
         block = self.blocks[top[1]]
-        if block.finish < block.call and self._least() < block.call:
+        if block.first_return < block.last_call and self._first_return() < block.last_call:
             block = self.blocks[self.left[0][1]]
         heappush(self.left, top)
         return block
 
     def _other(self, end: int) -> Block | None:
         """Return the earliest-returning block that can come next and start before `end`."""
-        able = [block for block in self._open() if self._call(block.clusters[0]) < end]
-        return min(able, key=lambda block: block.finish, default=None)
+        eligible = [block for block in self._open() if self._call(block.clusters[0]) < end]
+        return min(eligible, key=lambda block: block.first_return, default=None)
 
     def _open(self) -> list[Block]:
         """Return the blocks that no remaining block must precede."""
-        least = self._least()
-        while self.by_call and self.by_call[-1].call < least:
+        least = self._first_return()
+        while self.by_call and self.by_call[-1].last_call < least:
             self.open.append(self.by_call.pop())
         self.open = [block for block in self.open if not self.done[block.number]]
         return self.open
 
-    def _pending(self, refusal: Refusal) -> Spare | None:
+    def _pending(self, mismatch: Mismatch) -> UnseenWrite | None:
         """Take a pending operation that can overwrite `old` before the mismatch returns."""
-        before = min(refusal.end, self._least())
+        before = min(mismatch.end, self._first_return())
         for at in range(bisect_left(self.unused, (before,)) - 1, -1, -1):
-            if self.unused[at].blind or self.unused[at].old == refusal.old:
+            if self.unused[at].blind or self.unused[at].old == mismatch.old:
                 self.used.append(self.unused.pop(at))
                 return self.used[-1]
         return None
 
-    def _proof(self, refusal: Refusal) -> Decision | None:
+    def _proof(self, mismatch: Mismatch) -> Decision | None:
         """Return a violation if the mismatch sees `old` in every order of blocks, or None."""
-        cluster, end = refusal.cluster, refusal.end
+        cluster, end = mismatch.cluster, mismatch.end
         block, following = cluster.block, cluster.following
         assert block is not None
-        if cluster.finish > refusal.call:
+        if cluster.first_return > mismatch.call:
             return None
         lines = [
-            describe(self.operations[refusal.position]),
+            describe(self.operations[mismatch.position]),
             f"  but {phrase(cluster.value)} was there all the time",
         ]
-        core = {refusal.position, cluster.ended}
-        if cluster.call > end:
-            core.add(cluster.started)
+        core = {mismatch.position, cluster.returned_first}
+        if cluster.last_call > end:
+            core.add(cluster.called_last)
         elif following is not None:
             if self.calls[following.write] < end:
                 return None
-            core.add(self._sign(following))
+            core.add(self._witness(following))
         else:
             for other in self.blocks:
                 first = other.clusters[0].write
                 called = self.calls[first] if first != INITIAL else -1
-                if other is not block and called < end and other.finish > block.call:
+                if other is not block and called < end and other.first_return > block.last_call:
                     return None
             if any(
-                s.call < end and (s.blind or s.old == refusal.old) and s.value != refusal.old
-                for s in self.spare
+                s.call < end and (s.blind or s.old == mismatch.old) and s.value != mismatch.old
+                for s in self.unseen
             ):
                 return None
             everything = (p for b in self.blocks for c in b.clusters for p in (c.write, *c.reads))
             core.update(p for p in everything if p != INITIAL and self.calls[p] < end)
         core -= {INITIAL}
-        shown = dict.fromkeys(p for p in (cluster.ended, cluster.started) if p in core)
+        shown = dict.fromkeys(p for p in (cluster.returned_first, cluster.called_last) if p in core)
         lines += ["  " + describe(self.operations[p]) for p in shown]
         return Decision(lines, sorted(core))
 
-    def _sign(self, cluster: Cluster) -> int:
+    def _witness(self, cluster: Cluster) -> int:
         """Return an operation that proves the write: the write itself if it returned, or a
         reader.
         """
@@ -298,5 +298,5 @@ class Evidence:
         return cluster.write if self.returns[cluster.write] < NEVER else cluster.reads[0]
 
 
-def _by_end(refusal: Refusal) -> int:
-    return refusal.end
+def _by_end(mismatch: Mismatch) -> int:
+    return mismatch.end

@@ -21,8 +21,8 @@ from concur.histories.linearizability.timeline import NEVER
 class Zone(Protocol):
     """A group of operations, given by the ranks of its first return and its last call."""
 
-    finish: int
-    call: int
+    first_return: int
+    last_call: int
 
 
 Z = TypeVar("Z", bound=Zone)
@@ -30,18 +30,20 @@ Z = TypeVar("Z", bound=Zone)
 
 def overlap(zones: Sequence[Z]) -> tuple[Z, Z] | None:
     """Return two zones that must each precede the other, or None. The first one is forward."""
-    forward = sorted((zone for zone in zones if zone.finish < zone.call), key=_finish)
+    forward = sorted(
+        (zone for zone in zones if zone.first_return < zone.last_call), key=_first_return
+    )
     for first, second in pairwise(forward):
-        if second.finish < first.call:
+        if second.first_return < first.last_call:
             return first, second
-    starts = [zone.finish for zone in forward]
+    starts = [zone.first_return for zone in forward]
     for zone in zones:
-        if zone.call < zone.finish < NEVER:  # a backward zone
-            around = bisect_right(starts, zone.call) - 1
-            if around >= 0 and zone.finish < forward[around].call:
+        if zone.last_call < zone.first_return < NEVER:  # a backward zone
+            around = bisect_right(starts, zone.last_call) - 1
+            if around >= 0 and zone.first_return < forward[around].last_call:
                 return forward[around], zone
     return None
 
 
-def _finish(zone: Zone) -> int:
-    return zone.finish
+def _first_return(zone: Zone) -> int:
+    return zone.first_return

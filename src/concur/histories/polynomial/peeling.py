@@ -8,7 +8,7 @@ is left at a moment, the sums on the path to the root therefore identify it.
 
 from collections.abc import Iterator, Sequence
 
-from concur.histories.polynomial.lifetimes import NOBODY, Lifetime, Lifetimes
+from concur.histories.polynomial.lifetimes import NO_POSITION, Lifetime, Lifetimes
 from concur.histories.polynomial.merge_order import Layer
 
 DONE = 1 << 60
@@ -19,12 +19,12 @@ Waiting = tuple[int, int]  # index of the value, index of the operation within t
 
 def intervals(history: Lifetimes, lifetime: Lifetime) -> list[tuple[int, int, int]]:
     """Return (position, first moment, last moment) for the insertion, the peeks and the removal."""
-    found = [(lifetime.insert, lifetime.called, lifetime.born)]
+    found = [(lifetime.insert, lifetime.called, lifetime.present_from)]
     for access in lifetime.accesses:
         if access != lifetime.removed_by:
             found.append((access, *history.interval(lifetime, access)))
-    last = history.end if lifetime.removed_by == NOBODY else history.last[lifetime.removed_by]
-    found.append((lifetime.removed_by, lifetime.dying, last))
+    last = history.end if lifetime.removed_by == NO_POSITION else history.last[lifetime.removed_by]
+    found.append((lifetime.removed_by, lifetime.present_until, last))
     return found
 
 
@@ -42,7 +42,7 @@ class Peeling:
         self._here: list[list[Waiting]] = [[] for _ in range(2 * size)]
         self._own: dict[tuple[int, int], list[Waiting]] = {}  # peeks, by value and node
         self._ready: list[int] = []
-        self._plant(history.end)
+        self._build(history.end)
         self._run()
         self.remaining = [lifetimes[v] for v, waits in enumerate(self._waits) if waits]
 
@@ -53,7 +53,7 @@ class Peeling:
             # Move the insertion to the earliest of the value's moments, and the removal to the
             # latest.
             begin, stop = (min(moments), operations[0][0]), (max(moments), operations[-1][0])
-            yield Layer(self.lifetimes[value].dying, [begin, *middle, stop])
+            yield Layer(self.lifetimes[value].present_until, [begin, *middle, stop])
 
     def blocked(self) -> list[tuple[int, int]]:
         """Return the intervals of the operations that have no free moment."""
@@ -64,16 +64,16 @@ class Peeling:
             if moment < 0
         ]
 
-    def _plant(self, end: int) -> None:
+    def _build(self, end: int) -> None:
         """Build the tree, and free the operations that have a moment with no critical value."""
         size = self._size
         count, names = [0] * (end + 2), [0] * (end + 2)
         for value, lifetime in enumerate(self.lifetimes):
-            if lifetime.born + 1 < lifetime.dying:
-                count[lifetime.born + 1] += 1
-                count[lifetime.dying] -= 1
-                names[lifetime.born + 1] += value
-                names[lifetime.dying] -= value
+            if lifetime.present_from + 1 < lifetime.present_until:
+                count[lifetime.present_from + 1] += 1
+                count[lifetime.present_until] -= 1
+                names[lifetime.present_from + 1] += value
+                names[lifetime.present_until] -= value
         for moment in range(end + 1):
             count[moment + 1] += count[moment]
             names[moment + 1] += names[moment]
@@ -94,7 +94,7 @@ class Peeling:
         self._names = names
         for moment in range(end):
             if count[moment] == 1:
-                self._leave_alone(moment, names[moment])
+                self._free_peeks(moment, names[moment])
             elif count[moment] > 1:
                 least[size + moment] = count[moment]
         for node in range(size - 1, 0, -1):
@@ -144,11 +144,11 @@ class Peeling:
                 name -= self._gone[node]
                 least[node] = min(least[2 * node], least[2 * node + 1]) + self._more[node]
             if number == 1:
-                self._leave_alone(moment, name)
+                self._free_peeks(moment, name)
             else:
-                self._open(moment)
+                self._free_all(moment)
 
-    def _leave_alone(self, moment: int, value: int) -> None:
+    def _free_peeks(self, moment: int, value: int) -> None:
         """Handle a moment at which only `value` is critical: free that value's peeks."""
         self._alone.setdefault(value, []).append(moment)
         if len(self._intervals[value]) == 2:
@@ -159,7 +159,7 @@ class Peeling:
                 self._free(*peek, moment)
             node >>= 1
 
-    def _open(self, moment: int) -> None:
+    def _free_all(self, moment: int) -> None:
         """Handle a moment at which no value is critical: free all operations that wait for it."""
         node = moment + self._size
         while node:
@@ -172,7 +172,7 @@ class Peeling:
     def _take(self, value: int) -> None:
         self.taken.append(value)
         lifetime = self.lifetimes[value]
-        first, last = lifetime.born + 1, lifetime.dying - 1
+        first, last = lifetime.present_from + 1, lifetime.present_until - 1
         if first > last:
             return
         least, more, gone, size = self._least, self._more, self._gone, self._size
@@ -197,4 +197,4 @@ class Peeling:
                 node >>= 1
                 least[node] = min(least[2 * node], least[2 * node + 1]) + more[node]
         for moment in self._alone.pop(value, ()):
-            self._open(moment)
+            self._free_all(moment)

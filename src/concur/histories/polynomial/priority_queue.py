@@ -28,22 +28,22 @@ from concur.histories.models.base import frozen, rank
 from concur.histories.polynomial.base import Decision
 from concur.histories.polynomial.gather import lifetimes
 from concur.histories.polynomial.lifetimes import (
-    NOBODY,
+    NO_POSITION,
     Blocked,
     Lifetime,
     Lifetimes,
     Moments,
     explain_blocked,
 )
-from concur.histories.polynomial.lost import Earliest, cut, suppose_all_taken, take_in_time
-from concur.histories.polynomial.merge_order import Layer, woven
+from concur.histories.polynomial.lost import Earliest, suppose_all_taken, take_in_time, unblock
+from concur.histories.polynomial.merge_order import Layer, merge_layers
 
 INSERTS = ("insert", "enqueue")
 REMOVALS = ("delete-min", "dequeue")
 PEEKS = ("find-min", "peek")
 
 
-def priority_queue(
+def decide_priority_queue(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -64,7 +64,7 @@ def priority_queue(
         found = _moments(history, values)
         if not isinstance(found, Blocked):
             return Decision(order=partial(_order, history, values, found))
-        if not cut(history, found.others, [(found.first, found.last)]):
+        if not unblock(history, found.others, [(found.first, found.last)]):
             break
     if history.pending:
         suppose_all_taken(history)
@@ -85,8 +85,8 @@ def _deadlines(history: Lifetimes, values: Sequence[Lifetime]) -> Iterator[tuple
     for position in history.empty:
         gone.add(history.first[position], history.last[position])
     for lifetime in reversed(values):
-        if lifetime.removed_by == NOBODY:
-            yield gone.after(lifetime.born), lifetime.number
+        if lifetime.removed_by == NO_POSITION:
+            yield gone.after(lifetime.present_from), lifetime.number
         for access in lifetime.accesses:
             gone.add(*history.interval(lifetime, access))
 
@@ -115,10 +115,10 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], moments: dict[int, in
         yield Layer(0, [(moments[p], p) for p in history.empty])
         for lifetime in reversed(values):
             seen = sorted((moments[p], p) for p in lifetime.accesses if p != lifetime.removed_by)
-            if lifetime.removed_by != NOBODY:  # the removal follows all peeks
+            if lifetime.removed_by != NO_POSITION:  # the removal follows all peeks
                 latest = max(moments[p] for p in lifetime.accesses)
                 seen.append((latest, lifetime.removed_by))
-            yield Layer(lifetime.dying, seen, (lifetime.called, lifetime.insert))
+            yield Layer(lifetime.present_until, seen, (lifetime.called, lifetime.insert))
 
-    slots = woven(layers(), history.end)
+    slots = merge_layers(layers(), history.end)
     return [p for moment in sorted(slots) for p in slots[moment] if p >= 0]

@@ -44,17 +44,17 @@ from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import Decision, came_before, listed
+from concur.histories.polynomial.base import Decision, abridged, explain_precedence
 from concur.histories.polynomial.gather import lifetimes
 from concur.histories.polynomial.lengths import with_lengths
 from concur.histories.polynomial.lifetimes import (
-    NOBODY,
+    NO_POSITION,
     Blocked,
     Lifetime,
     Lifetimes,
     explain_blocked,
 )
-from concur.histories.polynomial.lost import cut, suppose_all_taken, take
+from concur.histories.polynomial.lost import suppose_all_taken, take, unblock
 from concur.machines.queue import LENGTH_MAX
 
 ENQUEUES = ("enqueue",)
@@ -62,7 +62,7 @@ DEQUEUES = ("dequeue",)
 PEEKS = ("peek",)
 
 
-def queue(
+def decide_queue(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -77,16 +77,16 @@ def queue(
     """
     lengths = [position for position in positions if operations[position].f == "length"]
     if not lengths:
-        return _judge(operations, positions, timeline, specification)
+        return _decide(operations, positions, timeline, specification)
     rest = [position for position in positions if operations[position].f != "length"]
-    decision = _judge(operations, rest, timeline, specification)
+    decision = _decide(operations, rest, timeline, specification)
     if decision is None:
         return None
     start = len(getattr(specification, "start", ()))
     return with_lengths(decision, operations, timeline, lengths, start, ENQUEUES, DEQUEUES)
 
 
-def _judge(
+def _decide(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -99,10 +99,10 @@ def _judge(
     if _length_max(history) > LENGTH_MAX:
         return None
     front = _Front(history)
-    if front.stuck and not any(v.accesses and v.removed_by == NOBODY for v in history.all):
+    if front.stuck and not any(v.accesses and v.removed_by == NO_POSITION for v in history.all):
         return front.explain()
     found = history.moments_of_empty()
-    while isinstance(found, Blocked) and cut(history, history.all, [(found.first, found.last)]):
+    while isinstance(found, Blocked) and unblock(history, history.all, [(found.first, found.last)]):
         found = history.moments_of_empty()
         front = _Front(history)
     if not front.stuck and not isinstance(found, Blocked):
@@ -123,7 +123,7 @@ def _length_max(history: Lifetimes) -> int:
     changes = [0] * (history.end + 2)
     for lifetime in history.all:
         changes[lifetime.called] += 1
-        if lifetime.removed_by != NOBODY:
+        if lifetime.removed_by != NO_POSITION:
             changes[history.last[lifetime.removed_by] + 1] -= 1
     length = most = 0
     for change in changes:
@@ -150,10 +150,10 @@ class _Front:
         self._placed = [False] * len(history.all)
         self._calls = sorted(history.all, key=lambda v: v.called)
         self._called = 0
-        self._births = sorted(history.all, key=lambda v: v.born)
-        self._first_births = 0
-        self._sights = sorted(history.all, key=lambda v: v.seen)
-        self._first_sights = self._second_sights = 0
+        self._by_enqueue = sorted(history.all, key=lambda v: v.present_from)
+        self._enqueue_at = 0
+        self._by_front = sorted(history.all, key=lambda v: v.seen)
+        self._front_at = self._second_at = 0
         self._ready: list[tuple[int, int]] = []  # values that no remaining enqueue must precede
         while len(self.order) < len(history.all) and not self.stuck:
             self._next()
@@ -162,18 +162,18 @@ class _Front:
         oldest = self._oldest()
         while self._called < len(self._calls):
             value = self._calls[self._called]
-            if value.called > oldest.born:
+            if value.called > oldest.present_from:
                 break
-            heappush(self._ready, (value.dying, value.number))
+            heappush(self._ready, (value.present_until, value.number))
             self._called += 1
         while self._ready and self._placed[self._ready[0][1]]:
             heappop(self._ready)
         first, limit, second = self._nearest()
         if self._ready and self._ready[0][0] <= limit:
             self._place(self.history.all[heappop(self._ready)[1]])
-        elif first.called <= oldest.born and first.dying <= second:
+        elif first.called <= oldest.present_from and first.present_until <= second:
             self._place(first)
-        elif not self._lose(oldest, first, second if oldest is first else limit):
+        elif not self._assign_pending(oldest, first, second if oldest is first else limit):
             self.stuck = True
 
     def _place(self, value: Lifetime) -> None:
@@ -182,33 +182,33 @@ class _Front:
 
     def _oldest(self) -> Lifetime:
         """Return the remaining value with the earliest enqueue deadline."""
-        while self._placed[self._births[self._first_births].number]:
-            self._first_births += 1
-        return self._births[self._first_births]
+        while self._placed[self._by_enqueue[self._enqueue_at].number]:
+            self._enqueue_at += 1
+        return self._by_enqueue[self._enqueue_at]
 
     def _nearest(self) -> tuple[Lifetime, int, int]:
         """Return the value that must reach the front first, its deadline, and the next deadline."""
-        while self._placed[self._sights[self._first_sights].number]:
-            self._first_sights += 1
+        while self._placed[self._by_front[self._front_at].number]:
+            self._front_at += 1
         second = self._after_first()
-        first = self._sights[self._first_sights]
+        first = self._by_front[self._front_at]
         return first, first.seen, self.history.end if second is None else second.seen
 
     def _after_first(self) -> Lifetime | None:
-        self._second_sights = max(self._second_sights, self._first_sights + 1)
-        while self._second_sights < len(self._sights):
-            second = self._sights[self._second_sights]
+        self._second_at = max(self._second_at, self._front_at + 1)
+        while self._second_at < len(self._by_front):
+            second = self._by_front[self._second_at]
             if not self._placed[second.number]:
                 return second
-            self._second_sights += 1
+            self._second_at += 1
         return None
 
-    def _lose(self, oldest: Lifetime, first: Lifetime, limit: int) -> bool:
+    def _assign_pending(self, oldest: Lifetime, first: Lifetime, limit: int) -> bool:
         """Assign the blocking value `oldest` to a pending dequeue. Return False if none can be."""
         history = self.history
         while self._pending and history.first[self._pending[-1]] <= limit:
             self._usable.append(self._pending.pop())
-        if not self._usable or oldest.removed_by != NOBODY or oldest.used > limit:
+        if not self._usable or oldest.removed_by != NO_POSITION or oldest.used > limit:
             return False
         self.lost.append((oldest, [v for v in (first, self._after_first()) if v is not None]))
         take(history, oldest, self._usable.pop())
@@ -223,48 +223,48 @@ class _Front:
         second = self._after_first()
 
         def before(value: Lifetime) -> Lifetime:
-            if value.called > oldest.born:
+            if value.called > oldest.present_from:
                 return oldest
             return second if value is first and second is not None else first
 
-        circle = [first]
-        while before(circle[-1]) not in circle:
-            circle.append(before(circle[-1]))
-        circle = circle[circle.index(before(circle[-1])) :]
+        cycle = [first]
+        while before(cycle[-1]) not in cycle:
+            cycle.append(before(cycle[-1]))
+        cycle = cycle[cycle.index(before(cycle[-1])) :]
         lines: list[str] = []
         core: list[int] = []
-        for later in circle:
+        for later in cycle:
             earlier = before(later)
             lines += self._because(earlier, later)
             core += [p for v in (earlier, later) for p in (v.insert, v.removed_by)]
-            if earlier is oldest and later.called > oldest.born:
-                core += [earlier.born_by, later.insert]
+            if earlier is oldest and later.called > oldest.present_from:
+                core += [earlier.from_op, later.insert]
             else:
-                core += [earlier.seen_by, later.dying_by]
-                if later.removed_by == NOBODY:
+                core += [earlier.seen_by, later.until_op]
+                if later.removed_by == NO_POSITION:
                     core += history.evidence(later, earlier.seen)
-        if self.lost and any(value.removed_by == NOBODY for value in circle):
+        if self.lost and any(value.removed_by == NO_POSITION for value in cycle):
             lines.append(
                 "and each dequeue that may have taken a value and left no trace was needed"
             )
-            lines += listed(self.lost, lambda lost: f"  for {phrase(lost[0].value)}")
+            lines += abridged(self.lost, lambda lost: f"  for {phrase(lost[0].value)}")
             for value, others in self.lost:
                 for other in (value, *others):
-                    core += [other.born_by, other.seen_by, other.dying_by, other.used_by]
+                    core += [other.from_op, other.seen_by, other.until_op, other.used_by]
                     core += other.positions()
         return Decision(lines, sorted({p for p in core if p >= 0}))
 
     def _because(self, earlier: Lifetime, later: Lifetime) -> list[str]:
         operations = self.history.operations
-        if later.called > earlier.born:
-            first, second = earlier.born_by, later.insert
-            return came_before(operations, earlier.value, first, later.value, second)
+        if later.called > earlier.present_from:
+            first, second = earlier.from_op, later.insert
+            return explain_precedence(operations, earlier.value, first, later.value, second)
         names = f"{phrase(earlier.value)} came before {phrase(later.value)}"
         lines = [f"{names}, which was at the front after"]
         lines.append("  " + describe(operations[earlier.seen_by]))
-        if later.dying_by == NOBODY:
+        if later.until_op == NO_POSITION:
             return [*lines, "  since nothing that is known to have happened took it"]
-        return [*lines, "  as is seen by", "  " + describe(operations[later.dying_by])]
+        return [*lines, "  as is seen by", "  " + describe(operations[later.until_op])]
 
 
 def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]) -> list[int]:
@@ -276,7 +276,7 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]
     pauses = sorted({*empty.values(), history.end})
     groups: list[list[Lifetime]] = [[] for _ in pauses]
     for value in values:
-        groups[bisect_left(pauses, value.dying)].append(value)
+        groups[bisect_left(pauses, value.present_until)].append(value)
     found_empty: dict[int, list[int]] = {pause: [] for pause in pauses}
     for position, moment in empty.items():
         found_empty[moment].append(position)
@@ -292,12 +292,12 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]
         for number, value in enumerate(group):
             peeks = [p for p in value.accesses if p != value.removed_by]
             accesses = sorted((history.interval(value, p)[0], p) for p in peeks)
-            if value.removed_by != NOBODY:
-                accesses.append((value.dying, value.removed_by))
+            if value.removed_by != NO_POSITION:
+                accesses.append((value.present_until, value.removed_by))
             for called, position in accesses:
                 moment = max(moment, called)
                 front.append((moment, 1, number, position))
-            if value.removed_by == NOBODY:
+            if value.removed_by == NO_POSITION:
                 break  # this value stays, so no later value reaches the front
         order += [p for moment, _, _, p in merge(back, front) if p >= 0 and moment < history.end]
         order += found_empty[pause]

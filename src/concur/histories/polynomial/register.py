@@ -28,21 +28,21 @@ from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
-from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision, came_before
+from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision, explain_precedence
 from concur.histories.polynomial.overlap import overlap
 
 
 class Cluster:
     """The write and the reads of one value, summarised by their first return and last call."""
 
-    __slots__ = ("call", "ended", "finish", "started", "write")
+    __slots__ = ("called_last", "first_return", "last_call", "returned_first", "write")
 
-    def __init__(self, write: int, call: int, finish: int) -> None:
+    def __init__(self, write: int, call: int, first_return: int) -> None:
         self.write = write  # position of the write
-        self.call = call  # rank of the last call
-        self.started = write  # position of the operation that was called last
-        self.finish = finish  # rank of the first return
-        self.ended = write  # position of the operation that returned first
+        self.last_call = call  # rank of the last call
+        self.called_last = write  # position of the operation that was called last
+        self.first_return = first_return  # rank of the first return
+        self.returned_first = write  # position of the operation that returned first
 
 
 def zones(
@@ -83,10 +83,10 @@ def zones(
         seen = of[value]
         if seen is None:
             return None
-        if calls[position] > seen.call:
-            seen.call, seen.started = calls[position], position
-        if returns[position] < seen.finish:
-            seen.finish, seen.ended = returns[position], position
+        if calls[position] > seen.last_call:
+            seen.last_call, seen.called_last = calls[position], position
+        if returns[position] < seen.first_return:
+            seen.first_return, seen.returned_first = returns[position], position
             if seen.write != INITIAL and returns[position] < calls[seen.write]:
                 early = position
     if orphan != INITIAL:
@@ -114,14 +114,14 @@ def zones(
         for position in sorted(reads, key=calls.__getitem__):
             saw.setdefault(of[identity(operations[position].result)], []).append(position)
         order = []
-        for cluster in sorted(clusters, key=lambda c: min(c.call, c.finish)):
-            if cluster.write != INITIAL and cluster.finish < NEVER:
+        for cluster in sorted(clusters, key=lambda c: min(c.last_call, c.first_return)):
+            if cluster.write != INITIAL and cluster.first_return < NEVER:
                 order.append(cluster.write)
             order += saw.get(cluster, ())
         return order
 
-    wrong = overlap(clusters)
-    return _contradiction(operations, *wrong, initial) if wrong else Decision(order=order)
+    violation = overlap(clusters)
+    return _contradiction(operations, *violation, initial) if violation else Decision(order=order)
 
 
 def _contradiction(
@@ -133,7 +133,7 @@ def _contradiction(
         return initial if cluster.write == INITIAL else operations[cluster.write].value
 
     def before(a: Cluster, b: Cluster) -> list[str]:
-        return came_before(operations, value(a), a.ended, value(b), b.started)
+        return explain_precedence(operations, value(a), a.returned_first, value(b), b.called_last)
 
     once = [
         f"{phrase(value(c))} was there only once, "
@@ -144,5 +144,10 @@ def _contradiction(
         )
         for c in (first, second)
     ]
-    core = {p for c in (first, second) for p in (c.write, c.ended, c.started) if p != INITIAL}
+    core = {
+        p
+        for c in (first, second)
+        for p in (c.write, c.returned_first, c.called_last)
+        if p != INITIAL
+    }
     return Decision([*before(first, second), *before(second, first), *once], sorted(core))

@@ -31,7 +31,7 @@ from concur.histories.linearizability.admission import unrecorded
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision
-from concur.histories.polynomial.set_reads import growing
+from concur.histories.polynomial.set_reads import decide_growing_set
 from concur.histories.polynomial.sweep import Stuck, Swept, sweep
 
 UNRECORDED_MAX = 4
@@ -40,7 +40,7 @@ UNRECORDED_MAX = 4
 CHANGES = {"add": True, "remove": False}
 
 
-def values(
+def decide_set(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -52,20 +52,20 @@ def values(
     or if the whole set is read and does not only grow.
     """
     start = {identity(value): True for value in getattr(specification, "start", ())}
-    says_nothing = unrecorded(specification)
-    of: dict[object, _Value] = {}
+    is_unrecorded = unrecorded(specification)
+    of: dict[object, _Element] = {}
     for position in positions:
         op = operations[position]
         if op.f == "read":
-            return growing(operations, positions, timeline, specification)
+            return decide_growing_set(operations, positions, timeline, specification)
         if op.f not in ("add", "remove", "contains"):
             return None
         name = identity(op.value)
         value = of.get(name)
         if value is None:
-            value = of[name] = _Value(operations, timeline, name in start)
+            value = of[name] = _Element(operations, timeline, name in start)
         value.positions.append(position)
-        if op.f in CHANGES and (op.type == "info" or says_nothing(op)):
+        if op.f in CHANGES and (op.type == "info" or is_unrecorded(op)):
             (value.pending if op.type == "info" else value.unrecorded).append(position)
         elif type(op.result) is not bool:
             return None
@@ -84,13 +84,13 @@ def values(
     )
 
 
-class _Value:
+class _Element:
     """The operations on one element, which is present in every second phase."""
 
-    def __init__(self, operations: Sequence[Operation], timeline: Timeline, there: bool) -> None:
+    def __init__(self, operations: Sequence[Operation], timeline: Timeline, present: bool) -> None:
         self.operations = operations
         self.timeline = timeline
-        self.there = there  # initially
+        self.present = present  # initially
         self.positions: list[int] = []
         self.pending: list[int] = []
         self.unrecorded: list[int] = []
@@ -98,8 +98,8 @@ class _Value:
     def explain(self) -> Swept | Stuck:
         """Return a linearization, or the failure of the attempt that got farthest."""
         farthest = None
-        for told in product((True, False), repeat=len(self.unrecorded)):
-            done = self._explain(dict(zip(self.unrecorded, told, strict=True)))
+        for results in product((True, False), repeat=len(self.unrecorded)):
+            done = self._explain(dict(zip(self.unrecorded, results, strict=True)))
             if isinstance(done, Swept):
                 return done
             if farthest is None or done.rank > farthest.rank:
@@ -107,14 +107,14 @@ class _Value:
         assert farthest is not None
         return farthest
 
-    def _explain(self, told: dict[int, bool]) -> Swept | Stuck:
+    def _explain(self, results: dict[int, bool]) -> Swept | Stuck:
         """Sweep, assuming the given results for the operations whose results are unrecorded."""
-        told.update(dict.fromkeys(self.pending, True))
+        results.update(dict.fromkeys(self.pending, True))
         pools: dict[int, bool] = {}  # update -> whether it adds
         wanted: dict[int, bool] = {}  # position -> whether it needs the element to be present
         for position in self.positions:
             op = self.operations[position]
-            done = told.get(position, op.result)
+            done = results.get(position, op.result)
             adds = CHANGES.get(op.f)
             if adds is None:
                 wanted[position] = done
@@ -122,13 +122,13 @@ class _Value:
                 wanted[position] = adds is not done
                 if done:
                     pools[position] = adds
-        there = self.there
+        present = self.present
 
         def pool_of(phase: int) -> bool:
-            return there is (phase % 2 == 1)
+            return present is (phase % 2 == 1)
 
         def ahead(position: int, phase: int) -> int:
-            now = there is (phase % 2 == 0)
+            now = present is (phase % 2 == 0)
             return phase if now is wanted[position] else phase + 1
 
         return sweep(self.positions, self.timeline, pools, pool_of, ahead)
@@ -136,13 +136,13 @@ class _Value:
     def stuck(self, stuck: Stuck) -> Decision:
         operations, calls = self.operations, self.timeline.calls
         op = operations[stuck.operation]
-        there = self.there is (stuck.phase % 2 == 0)
+        present = self.present is (stuck.phase % 2 == 0)
         lines = [describe(op)]
         if self.unrecorded:
             lines.append("  does not fit, whatever these have done:")
             lines += ["  " + describe(operations[p]) for p in self.unrecorded]
         value = phrase(op.value)
-        if there:
+        if present:
             lines.append(f"  but {value} was there until it returned: nothing can have removed it")
         else:
             lines.append(

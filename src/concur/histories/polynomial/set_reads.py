@@ -29,13 +29,13 @@ from concur.histories.identity import identity
 from concur.histories.linearizability.admission import unrecorded
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
-from concur.histories.polynomial.base import INITIAL, Decision, listed
+from concur.histories.polynomial.base import INITIAL, Decision, abridged
 
 PLAIN = frozenset({int, str, bytes})
 """Types that `identity` leaves unchanged. Checking the types is faster than mapping each value."""
 
 
-def growing(
+def decide_growing_set(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -46,7 +46,7 @@ def growing(
     Return None if an element may have been removed or was added twice, or if a result has the wrong
     type.
     """
-    says_nothing = unrecorded(specification)
+    is_unrecorded = unrecorded(specification)
     start = getattr(specification, "start", ())
     adds: dict[Any, int] = {identity(value): INITIAL for value in start}
     reads: list[int] = []
@@ -60,14 +60,14 @@ def growing(
             reads.append(position)
             continue
         value = identity(op.value)
-        silent = op.type == "info" or says_nothing(op)
-        if not silent and type(op.result) is not bool:
+        no_result = op.type == "info" or is_unrecorded(op)
+        if not no_result and type(op.result) is not bool:
             return None
         if op.f == "contains":
             (found if op.result else missed).append((value, position))
-        elif op.f == "add" and not silent and not op.result:
+        elif op.f == "add" and not no_result and not op.result:
             found.append((value, position))
-        elif op.f == "remove" and not silent and not op.result:
+        elif op.f == "remove" and not no_result and not op.result:
             missed.append((value, position))
         elif op.f == "add" and value not in adds:
             adds[value] = position
@@ -112,7 +112,7 @@ class _Growing:
             self.finders.setdefault(value, []).append(position)
         for value, position in missed:
             if adds.get(value) == INITIAL:
-                return self._wrong([position], "but it was there from the beginning")
+                return self._violation([position], "but it was there from the beginning")
             self._put(position)
             if calls[position] > calls[self.missers.setdefault(value, position)]:
                 self.missers[value] = position
@@ -131,9 +131,9 @@ class _Growing:
             simple = PLAIN.issuperset(map(type, result))
             if result != before or not simple:
                 now = set(result) if simple else set(map(identity, result))
-                wrong = self._compare(position, holder, now, held)
-                if wrong:
-                    return wrong
+                violation = self._compare(position, holder, now, held)
+                if violation:
+                    return violation
                 if len(now) > len(held):
                     barrier, added = latest, INITIAL
                     for value in sorted(now - held, key=adds.__getitem__):
@@ -147,7 +147,7 @@ class _Growing:
 
         for position in self.order:
             if self.returns[position] < calls[self.due[position]]:
-                return self._circle(position)
+                return self._cycle(position)
         due = self.due
         return Decision(order=lambda: sorted(self.order, key=lambda p: calls[due[p]]))
 
@@ -178,31 +178,31 @@ class _Growing:
         """Compare a read with `before`, which is no larger. Return a violation, or None."""
         result = self.operations[position].result
         if len(now) < len(result):
-            return self._wrong([position], "but a set holds nothing twice")
+            return self._violation([position], "but a set holds nothing twice")
         if not now.issuperset(held):
             values = self.start if before == INITIAL else self.operations[before].result
             lost = next(value for value in values if identity(value) not in now)
             if before == INITIAL:
                 text = f"but {phrase(lost)} was there from the beginning"
-                return self._wrong([position], text)
+                return self._violation([position], text)
             more = next(value for value in result if identity(value) not in held)
             text = f"but the first is without {phrase(more)}, the second without {phrase(lost)}"
-            return self._wrong([before, position], text)
+            return self._violation([before, position], text)
         if not self.adds.keys() >= now:
             return self._orphan(position, next(v for v in result if identity(v) not in self.adds))
         return None
 
     def _orphan(self, position: int, value: Any) -> Decision:
-        return self._wrong([position], f"but nothing ever added {phrase(value)}")
+        return self._violation([position], f"but nothing ever added {phrase(value)}")
 
-    def _circle(self, position: int) -> Decision:
+    def _cycle(self, position: int) -> Decision:
         chain = [position]
         while chain[-1] in self.after and chain[-1] != self.due[position]:
             chain.append(self.after[chain[-1]])
         chain.reverse()
         text = "by what they saw, each of these came before the next; but the last ended first"
-        return self._wrong(chain, text)
+        return self._violation(chain, text)
 
-    def _wrong(self, positions: list[int], text: str) -> Decision:
-        lines = listed(positions, lambda p: describe(self.operations[p]))
+    def _violation(self, positions: list[int], text: str) -> Decision:
+        lines = abridged(positions, lambda p: describe(self.operations[p]))
         return Decision([*lines, "  " + text], sorted({*positions, *self.others}))

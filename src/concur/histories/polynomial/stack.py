@@ -40,14 +40,14 @@ from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import SHOWN_MAX, Decision
 from concur.histories.polynomial.gather import lifetimes
 from concur.histories.polynomial.lifetimes import (
-    NOBODY,
+    NO_POSITION,
     Blocked,
     Lifetime,
     Lifetimes,
     explain_blocked,
 )
-from concur.histories.polynomial.lost import Earliest, cut, suppose_all_taken, take_in_time
-from concur.histories.polynomial.merge_order import Layer, woven
+from concur.histories.polynomial.lost import Earliest, suppose_all_taken, take_in_time, unblock
+from concur.histories.polynomial.merge_order import Layer, merge_layers
 from concur.histories.polynomial.peeling import Peeling, intervals
 
 PUSHES = ("push",)
@@ -58,7 +58,7 @@ MINIMISED_MAX = 64
 """The largest set of conflicting values that is minimised for an explanation."""
 
 
-def stack(
+def decide_stack(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,
@@ -80,10 +80,10 @@ def stack(
         peeling = Peeling(history, remaining)
         remaining = peeling.remaining
         layers += peeling.layers()
-        if not remaining or not cut(history, remaining, peeling.blocked()):
+        if not remaining or not unblock(history, remaining, peeling.blocked()):
             break
     empty = history.moments_of_empty()
-    while isinstance(empty, Blocked) and cut(history, history.all, [(empty.first, empty.last)]):
+    while isinstance(empty, Blocked) and unblock(history, history.all, [(empty.first, empty.last)]):
         empty = history.moments_of_empty()
         if not isinstance(empty, Blocked):  # peel again: some values are now removed earlier
             peeling = Peeling(history, history.all)
@@ -111,26 +111,28 @@ def _deadlines(history: Lifetimes) -> Iterator[tuple[int, int]]:
     gone = Earliest(history.end)
     for position in history.empty:
         gone.add(history.first[position], history.last[position])
-    below = sorted((v for v in history.all if v.removed_by != NOBODY), key=lambda v: v.born)
-    stayed = sorted((v for v in history.all if v.removed_by == NOBODY), key=lambda v: v.called)
+    below = sorted(
+        (v for v in history.all if v.removed_by != NO_POSITION), key=lambda v: v.present_from
+    )
+    stayed = sorted((v for v in history.all if v.removed_by == NO_POSITION), key=lambda v: v.called)
     pushed = 0
     for upper in stayed:
-        while pushed < len(below) and below[pushed].born < upper.called:
-            gone.add(below[pushed].dying, history.last[below[pushed].removed_by])
+        while pushed < len(below) and below[pushed].present_from < upper.called:
+            gone.add(below[pushed].present_until, history.last[below[pushed].removed_by])
             pushed += 1
-        yield gone.after(upper.born), upper.number
+        yield gone.after(upper.present_from), upper.number
 
 
 def _order(history: Lifetimes, layers: Sequence[Layer]) -> list[int]:
-    slots = woven(layers, history.end)
+    slots = merge_layers(layers, history.end)
     return [p for moment in sorted(slots) for p in slots[moment] if p >= 0]
 
 
 def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:
     """Explain the violation: start from one value, and add the values that each must lie above."""
-    together = [min(remaining, key=lambda lifetime: lifetime.dying - lifetime.born)]
+    together = [min(remaining, key=lambda lifetime: lifetime.present_until - lifetime.present_from)]
     for lifetime in together:
-        _, chain = _lies_upon(history, lifetime, remaining, together)
+        _, chain = _blockers(history, lifetime, remaining, together)
         together += [other for other in chain if other not in together]
     if len(together) <= MINIMISED_MAX:
         for lifetime in list(together):
@@ -140,7 +142,7 @@ def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:
                 together = left
     lines, core = [], []
     for number, lifetime in enumerate(together):
-        access, chain = _lies_upon(history, lifetime, together, together)
+        access, chain = _blockers(history, lifetime, together, together)
         names = [phrase(other.value) for other in chain]
         some = names[0] if len(names) == 1 else f"one of {', '.join(names[:SHOWN_MAX])}"
         name = phrase(lifetime.value)
@@ -161,7 +163,7 @@ def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:
     return Decision(lines, sorted({p for p in core if p >= 0}))
 
 
-def _lies_upon(
+def _blockers(
     history: Lifetimes,
     lifetime: Lifetime,
     lifetimes: Sequence[Lifetime],

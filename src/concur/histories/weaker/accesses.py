@@ -51,8 +51,8 @@ class Accesses:
 
     def __init__(self, history: History, machine: Specification) -> None:
         happened = [op for op in history.operations() if op.type != "fail"]
-        self._refused = [op for op in history.operations() if op.type == "fail"]
-        self.evidence = any(not dropped(op) for op in self._refused)
+        self._failed = [op for op in history.operations() if op.type == "fail"]
+        self.evidence = any(not dropped(op) for op in self._failed)
         initial = _initial_values(happened, machine)
         written: dict[tuple[Any, Any], list[int]] = {}
         wanted = {
@@ -117,14 +117,14 @@ class Accesses:
             if not self.candidates[i]:
                 op = self.operations[i]
                 lines = [self.describe(i), f"  but nothing ever wrote {phrase(op.result)}"]
-                for refused in self._refused:
+                for failed in self._failed:
                     if (
-                        refused.f in WRITES
-                        and identity(refused.key) == identity(op.key)
-                        and identity(refused.value) == identity(op.result)
+                        failed.f in WRITES
+                        and identity(failed.key) == identity(op.key)
+                        and identity(failed.value) == identity(op.result)
                     ):
                         lines[-1] += ", except for a write that was refused:"
-                        return [*lines, describe(refused)]
+                        return [*lines, describe(failed)]
                 return lines
         return []
 

@@ -63,7 +63,7 @@ class Task:
         if self._sequential is None:
             share = budget.share(3)
             try:
-                self._sequential = not _sequential(self, 0, share).wrong
+                self._sequential = not _sequential(self, 0, share).anomaly
             except (OutOfBudget, Undecided):
                 self._sequential = False
             budget.steps += share.steps
@@ -73,7 +73,7 @@ class Task:
 class Answer(NamedTuple):
     """A checker's result. `anomaly` is empty if the model holds; `note` extends the reason."""
 
-    wrong: list[str]
+    anomaly: list[str]
     algorithm: str
     note: str = ""
 
@@ -129,9 +129,9 @@ def _sequential(task: Task, _: int, budget: Budget) -> Answer:
         accesses = task.accesses
     except NotApplicable:
         return Answer(sequential(task.history, task.machine, budget), "frontier")
-    wrong = accesses.thin_air()
-    if wrong:
-        return Answer(wrong, "values")
+    anomaly = accesses.thin_air()
+    if anomaly:
+        return Answer(anomaly, "values")
     if accesses.ambiguous or accesses.evidence:
         return Answer(sequential(task.history, task.machine, budget), "frontier")
     return Answer(sequential_registers(accesses, budget), "saturation+frontier")
@@ -149,9 +149,9 @@ def _searched(
 
     def decided(task: Task, _: int, budget: Budget) -> Answer:
         accesses = task.accesses
-        wrong = accesses.thin_air()
-        if wrong:
-            return Answer(wrong, "values")
+        anomaly = accesses.thin_air()
+        if anomaly:
+            return Answer(anomaly, "values")
         if not accesses.ambiguous:
             return Answer(decide(accesses, budget), algorithm)
         quick = budget.share(QUICK_SHARE)
@@ -184,22 +184,22 @@ def _each_choice(
 
 
 def _memory(accesses: Accesses, budget: Budget) -> list[str]:
-    wrong = _each_choice(memory)(accesses, budget)
-    if wrong and accesses.ambiguous:
-        wrong = _each_choice(causal)(accesses, budget)
-        if not wrong:
+    anomaly = _each_choice(memory)(accesses, budget)
+    if anomaly and accesses.ambiguous:
+        anomaly = _each_choice(causal)(accesses, budget)
+        if not anomaly:
             raise Undecided(
                 "values were written more than once, and a read may be explained by one write in "
                 "one order and by another write in another"
             )
-    return wrong
+    return anomaly
 
 
 def _k_atomic(task: Task, k: int, budget: Budget) -> Answer:
     accesses = task.accesses
-    wrong = accesses.thin_air()
-    if wrong:
-        return Answer(wrong, "values")
+    anomaly = accesses.thin_air()
+    if anomaly:
+        return Answer(anomaly, "values")
     return Answer(
         k_atomic(task.history, task.machine, accesses, k, budget),
         "two-atomic" if k == 2 and not accesses.ambiguous else "search",
@@ -207,18 +207,18 @@ def _k_atomic(task: Task, k: int, budget: Budget) -> Answer:
 
 
 def _bounded_staleness(task: Task, delta_ns: int, budget: Budget) -> Answer:
-    wrong = bounded_staleness(task.history, task.machine, delta_ns, budget)
-    return Answer(wrong, "moved reads")
+    anomaly = bounded_staleness(task.history, task.machine, delta_ns, budget)
+    return Answer(anomaly, "moved reads")
 
 
 def _eventual(task: Task, settling_ns: int, budget: Budget) -> Answer:
     accesses = task.accesses
-    wrong = accesses.thin_air()
-    if wrong:
-        return Answer(wrong, "values")
-    wrong, settled = eventual(accesses, settling_ns)
+    anomaly = accesses.thin_air()
+    if anomaly:
+        return Answer(anomaly, "values")
+    anomaly, settled = eventual(accesses, settling_ns)
     note = "" if settled else " (no read began after the last write had settled)"
-    return Answer(wrong, "convergence", note)
+    return Answer(anomaly, "convergence", note)
 
 
 def _monotonic_writes(task: Task, _: int, budget: Budget) -> Answer:

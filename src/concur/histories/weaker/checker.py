@@ -61,13 +61,13 @@ def check_consistency(
     >>> check_consistency(history, model("kv"), "linearizable").valid
     False
     """
-    return judge(Task(history, machine), parse(consistency), Budget(budget_s, steps_max))
+    return check_model(Task(history, machine), parse(consistency), Budget(budget_s, steps_max))
 
 
-def judge(task: Task, model: Model, budget: Budget) -> Verdict:
+def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
     """Check one model. `task` may be shared with the checks of other models."""
     valid: Valid = "unknown"
-    algorithm, wrong = "none", list[str]()
+    algorithm, anomaly = "none", list[str]()
     try:
         answer = model.consistency.decide(task, model.parameter, budget)
     except (OutOfBudget, TooManyStates) as out:
@@ -79,9 +79,9 @@ def judge(task: Task, model: Model, budget: Budget) -> Verdict:
     except NotApplicable as why:
         reason = NOT_APPLICABLE + str(why)
     else:
-        algorithm, wrong = answer.algorithm, answer.wrong
-        valid = not wrong
-        reason = model.consistency.broken if wrong else model.consistency.holds + answer.note
+        algorithm, anomaly = answer.algorithm, answer.anomaly
+        valid = not anomaly
+        reason = model.consistency.broken if anomaly else model.consistency.holds + answer.note
     return Verdict(
         valid=valid,
         reason=reason,
@@ -89,6 +89,6 @@ def judge(task: Task, model: Model, budget: Budget) -> Verdict:
         operations=len(task.history),
         steps=budget.steps,
         seconds=budget.seconds_spent,
-        anomaly=tuple(wrong),
+        anomaly=tuple(anomaly),
         consistency=model.name,
     )

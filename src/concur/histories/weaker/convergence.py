@@ -32,9 +32,9 @@ def convergent_order(
     accesses: Accesses, sources: Sequence[int], budget: Budget
 ) -> tuple[Order, list[str]]:
     """Return the causal order with all conflict edges, and the anomaly, if any."""
-    order, wrong = causal_order(accesses, sources, budget)
-    if wrong:
-        return order, wrong
+    order, anomaly = causal_order(accesses, sources, budget)
+    if anomaly:
+        return order, anomaly
     conflicts = [
         (write, sources[read], read)
         for read in accesses.reads

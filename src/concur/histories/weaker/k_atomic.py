@@ -43,17 +43,17 @@ def k_atomic(
         return list(verdict.anomaly)
     if k == 1:
         raise Undecided(verdict.reason)
-    wrong = _certainly_too_old(accesses, k)
-    if wrong:
-        return wrong
+    anomaly = _certainly_too_old(accesses, k)
+    if anomaly:
+        return anomaly
     if k == 2 and not accesses.ambiguous:
         timeline = strict(accesses.operations)
-        wrong = two_atomic(accesses, timeline, budget)
-        if not wrong or not timeline.entangled:
-            return wrong
-        wrong = two_atomic(accesses, loose(accesses.operations), budget)
-        if wrong:
-            return wrong
+        anomaly = two_atomic(accesses, timeline, budget)
+        if not anomaly or not timeline.entangled:
+            return anomaly
+        anomaly = two_atomic(accesses, loose(accesses.operations), budget)
+        if anomaly:
+            return anomaly
     return _search(history, accesses, k, budget)
 
 
@@ -91,34 +91,34 @@ def _search(history: History, accesses: Accesses, k: int, budget: Budget) -> lis
     for read in accesses.reads:
         if INITIAL in accesses.candidates[read]:
             initial = accesses.operations[read].result
-    machine = Remembering(k, initial)
-    verdict = check(_asking(history), machine, budget.seconds_left, max(1, budget.steps_left))
+    machine = LastValues(k, initial)
+    verdict = check(_as_queries(history), machine, budget.seconds_left, max(1, budget.steps_left))
     budget.steps += verdict.steps
     if verdict.valid == "unknown":
         raise Undecided(verdict.reason.removeprefix("undecided: "))
     return list(verdict.anomaly)
 
 
-def _asking(history: History) -> History:
+def _as_queries(history: History) -> History:
     """Rewrite each read as a query "is this value among the latest?" that returns True."""
     results = {op.index: op.result for op in history.operations() if op.type == "ok"}
-    asking = FileHistory("remembering register")
+    queries = FileHistory("remembering register")
     handles: dict[int, int] = {}
     for event in history.events():
         reads = event.f in READS
         if event.type == "invoke":
             value = results.get(event.index) if reads else event.value
             f = "read" if reads else "write"
-            handles[event.process] = asking.invoke(event.process, f, event.key, value, event.time)
+            handles[event.process] = queries.invoke(event.process, f, event.key, value, event.time)
         else:
             result = True if reads else None
-            asking.complete(
+            queries.complete(
                 handles[event.process], event.type, result, event.time, event.error and "refused"
             )
-    return asking
+    return queries
 
 
-class Ask(NamedTuple):
+class Query(NamedTuple):
     """Query whether `value` is among the register's latest values."""
 
     register: Any
@@ -136,7 +136,7 @@ Latest = tuple[tuple[Any, tuple[Any, ...]], ...]
 """The latest values of each written register, sorted so that equal states compare equal."""
 
 
-class Remembering:
+class LastValues:
     """A specification of registers that keep their last k values and answer membership queries."""
 
     def __init__(self, k: int, initial: Any) -> None:
@@ -147,29 +147,29 @@ class Remembering:
     def initial(self) -> Latest:
         return ()
 
-    def apply(self, state: Latest, command: Ask | Put, /) -> tuple[Latest, bool | None]:
+    def apply(self, state: Latest, command: Query | Put, /) -> tuple[Latest, bool | None]:
         registers = dict(state)
         values = registers.get(command.register, (self.first,))
-        if isinstance(command, Ask):
+        if isinstance(command, Query):
             return state, command.value in values
         registers[command.register] = (*values, command.value)[-self.k :]
         return tuple(sorted(registers.items(), key=repr)), None
 
-    def read_only(self, command: Ask | Put, /) -> bool:
-        return isinstance(command, Ask)
+    def read_only(self, command: Query | Put, /) -> bool:
+        return isinstance(command, Query)
 
-    def key(self, command: Ask | Put, /) -> Any:
+    def key(self, command: Query | Put, /) -> Any:
         return (command.register,)
 
-    def command(self, f: str, key: Any, value: Any, /) -> Ask | Put:
-        made = Ask if f == "read" else Put
+    def command(self, f: str, key: Any, value: Any, /) -> Query | Put:
+        made = Query if f == "read" else Put
         return made(identity(key), identity(value))
 
-    def event(self, command: Ask | Put, /) -> tuple[str, Any, Any]:
-        return "read" if isinstance(command, Ask) else "write", command.register, command.value
+    def event(self, command: Query | Put, /) -> tuple[str, Any, Any]:
+        return "read" if isinstance(command, Query) else "write", command.register, command.value
 
     def completion(
-        self, command: Ask | Put, result: bool | None, /
+        self, command: Query | Put, result: bool | None, /
     ) -> tuple[str, bool | None, str | None]:
         return "ok", result, None
 

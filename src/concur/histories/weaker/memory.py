@@ -26,13 +26,13 @@ from concur.histories.weaker.views import view
 
 def memory(accesses: Accesses, sources: Sequence[int], budget: Budget) -> list[str]:
     """Return the lines that explain a violation of causal memory, or []."""
-    order, wrong = causal_order(accesses, sources, budget)
-    if wrong:
-        return wrong
+    order, anomaly = causal_order(accesses, sources, budget)
+    if anomaly:
+        return anomaly
     for chain in accesses.processes:
         reads = [i for i in chain if not accesses.is_write[i]]
         if len(reads) > 1:  # CC already explains any single read
-            wrong = view(order.fork(), reads, budget)
-            if wrong:
-                return wrong
+            anomaly = view(order.fork(), reads, budget)
+            if anomaly:
+                return anomaly
     return []

@@ -91,9 +91,9 @@ class Order:
             before, source = self.previous[i], self._source(i)
             clock = clocks[before] if before >= 0 else {}
             if source >= 0:
-                news = self._news(i, clock, self._known(source))
-                if news:
-                    clock = {**clock, **news}
+                gained = self._gained(i, clock, self._known(source))
+                if gained:
+                    clock = {**clock, **gained}
                     self.budget.spend(ENTRY_STEPS * len(clock))
             clocks[i] = clock
             for after in self.after(i):
@@ -108,10 +108,10 @@ class Order:
         """Return the clock that any successor of `i` inherits."""
         return {**self.clocks[i], self.accesses.process[i]: self.accesses.rank[i]}
 
-    def _news(self, i: int, clock: Clock, told: Clock) -> Clock:
+    def _gained(self, i: int, clock: Clock, incoming: Clock) -> Clock:
         """Return the entries of `incoming` that advance `clock`, the clock of `i`."""
         own = self.accesses.process[i]
-        return {q: rank for q, rank in told.items() if rank > clock.get(q, 0) and q != own}
+        return {q: rank for q, rank in incoming.items() if rank > clock.get(q, 0) and q != own}
 
     def _source(self, i: int) -> int:
         return -1 if self.accesses.is_write[i] else self.sources[i]
@@ -172,22 +172,22 @@ class Order:
         stack = [(b, self._known(a))]
         clocks = self.clocks
         while stack:
-            i, told = stack.pop()
+            i, incoming = stack.pop()
             old = clocks[i]
-            news = self._news(i, old, told)
-            if not news:
+            gained = self._gained(i, old, incoming)
+            if not gained:
                 continue
-            new = {**old, **news}
+            new = {**old, **gained}
             self.budget.spend(1 + len(new) // COPIED_IN_A_STEP)
             # accesses that shared the old clock share the new one
             while i >= 0 and clocks[i] is old:
                 clocks[i] = new
                 changed.append(i)
                 if i in self.readers or i in self._inferred_after:
-                    stack += [(after, news) for after in self.after(i)]
+                    stack += [(after, gained) for after in self.after(i)]
                 i = self.following[i]
             if i >= 0:
-                stack.append((i, news))
+                stack.append((i, gained))
         self.budget.spend(len(changed))
         return changed
 
@@ -195,20 +195,20 @@ class Order:
         """Return a copy to which edges can be added. This order must have no inferred edges."""
         assert not self.inferred
         self.budget.spend(1 + len(self.accesses) // COPIED_IN_A_STEP)
-        twin = copy(self)
-        twin.clocks = self.clocks.copy()
-        twin.inferred, twin._inferred_after = {}, {}
-        return twin
+        other = copy(self)
+        other.clocks = self.clocks.copy()
+        other.inferred, other._inferred_after = {}, {}
+        return other
 
     def seen_by(self, chain: Sequence[int], sources: Sequence[int]) -> "Order":
         """Return a copy of this writes-only order, with the reads of the process `chain` added."""
-        twin = self.fork()
-        twin.sources = sources
-        twin.previous, twin.following = self.previous.copy(), self.following.copy()
-        twin.readers = {}
-        twin._link(chain)
-        twin.cycle = twin._build(chain)
-        return twin
+        other = self.fork()
+        other.sources = sources
+        other.previous, other.following = self.previous.copy(), self.following.copy()
+        other.readers = {}
+        other._link(chain)
+        other.cycle = other._build(chain)
+        return other
 
     # --- explanations -----------------------------------------------------------------------------
 

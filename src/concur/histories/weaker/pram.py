@@ -44,8 +44,8 @@ def pram(accesses: Accesses, budget: Budget) -> list[str]:
                 return ["Each of these had to come before the next:", *order.cycle]
             return view(order, reads, budget)
 
-        wrong = find_sources(accesses, sources, reads, check, budget) if reads else []
-        if wrong:
+        anomaly = find_sources(accesses, sources, reads, check, budget) if reads else []
+        if anomaly:
             process = accesses.operations[chain[0]].process
-            return [f"Process {process} has no view of all writes:", *wrong]
+            return [f"Process {process} has no view of all writes:", *anomaly]
     return []

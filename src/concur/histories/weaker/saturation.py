@@ -25,9 +25,9 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
     if order.cycle:
         return order, ["Each of these had to come before the next:", *order.cycle]
     reads = [read for read in accesses.reads if sources[read] != UNKNOWN]
-    news = True
-    while news:
-        news = False
+    changed = True
+    while changed:
+        changed = False
         for read in reads:
             for a, b, why in _rules(order, read, budget):
                 if order.before(a, b):
@@ -41,7 +41,7 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
                         *(order.path([a]) + order.path([b])),
                     ]
                 order.infer(a, b, why)
-                news = True
+                changed = True
     return order, []
 
 

@@ -30,9 +30,9 @@ from concur.histories.weaker.saturation import saturate
 def sequential_registers(accesses: Accesses, budget: Budget) -> list[str]:
     """Check registers with unique values. Return the anomaly, or [] if the model holds."""
     sources = accesses.fixed_sources()
-    order, wrong = saturate(accesses, sources, budget)
-    if wrong:
-        return wrong
+    order, anomaly = saturate(accesses, sources, budget)
+    if anomaly:
+        return anomaly
     rules = Registers(order)
     stuck = advance(accesses.processes, [False] * len(accesses), rules, budget)
     if stuck is None:

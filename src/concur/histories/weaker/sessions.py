@@ -53,11 +53,11 @@ Check = Callable[[Accesses, list[int], Sequence[int]], list[str]]
 
 
 def monotonic_reads(accesses: Accesses, budget: Budget) -> list[str]:
-    return _each_session(accesses, _came_back, budget)
+    return _each_session(accesses, _reappearance, budget)
 
 
 def read_your_writes(accesses: Accesses, budget: Budget) -> list[str]:
-    return _each_session(accesses, _own_write_lost, budget)
+    return _each_session(accesses, _missed_own_write, budget)
 
 
 def writes_follow_reads(accesses: Accesses, budget: Budget) -> list[str]:
@@ -65,7 +65,7 @@ def writes_follow_reads(accesses: Accesses, budget: Budget) -> list[str]:
 
     def check(accesses: Accesses, sources: list[int]) -> list[str]:
         budget.spend(len(accesses))
-        return _circle(accesses, sources)
+        return _write_cycle(accesses, sources)
 
     return find_sources(accesses, sources, accesses.reads, check, budget)
 
@@ -83,13 +83,13 @@ def _each_session(accesses: Accesses, check: Check, budget: Budget) -> list[str]
             ) -> list[str]:
                 return check(accesses, sources, positions)
 
-            wrong = find_sources(accesses, sources, reads, of_these, budget)
-            if wrong:
-                return wrong
+            anomaly = find_sources(accesses, sources, reads, of_these, budget)
+            if anomaly:
+                return anomaly
     return []
 
 
-def _came_back(accesses: Accesses, sources: list[int], positions: Sequence[int]) -> list[str]:
+def _reappearance(accesses: Accesses, sources: list[int], positions: Sequence[int]) -> list[str]:
     first: dict[int, int] = {}  # source -> the first read of it
     last = -1  # the last read with a known source
     for read in positions:
@@ -110,7 +110,9 @@ def _came_back(accesses: Accesses, sources: list[int], positions: Sequence[int])
     return []
 
 
-def _own_write_lost(accesses: Accesses, sources: list[int], positions: Sequence[int]) -> list[str]:
+def _missed_own_write(
+    accesses: Accesses, sources: list[int], positions: Sequence[int]
+) -> list[str]:
     own = -1  # the process's last write
     last = -1  # its last read of one of its own writes
     for i in positions:
@@ -145,7 +147,7 @@ def _own_write_lost(accesses: Accesses, sources: list[int], positions: Sequence[
     return []
 
 
-def _circle(accesses: Accesses, sources: list[int]) -> list[str]:
+def _write_cycle(accesses: Accesses, sources: list[int]) -> list[str]:
     """Find a cycle of writes, each made after its process had read the previous one."""
     before: dict[int, list[int]] = {}
     for chain in accesses.processes:
@@ -160,11 +162,11 @@ def _circle(accesses: Accesses, sources: list[int]) -> list[str]:
     try:
         TopologicalSorter(before).prepare()
     except CycleError as error:
-        circle = error.args[1][1:]
+        cycle = error.args[1][1:]
         return [
             "Each of these writes was made after somebody saw the one before, in a circle:",
-            *("  " + accesses.describe(i) for i in circle if accesses.is_write[i]),
+            *("  " + accesses.describe(i) for i in cycle if accesses.is_write[i]),
             "as these reads show:",
-            *("  " + accesses.describe(i) for i in circle if not accesses.is_write[i]),
+            *("  " + accesses.describe(i) for i in cycle if not accesses.is_write[i]),
         ]
     return []

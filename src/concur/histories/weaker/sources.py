@@ -30,9 +30,9 @@ def find_sources(
     reads of its own part. Raises OutOfBudget.
     """
     open_ = [i for i in reads if len(accesses.candidates[i]) > 1]
-    wrong = check(accesses, sources)
-    if wrong or not open_:
-        return wrong
+    anomaly = check(accesses, sources)
+    if anomaly or not open_:
+        return anomaly
     choices = [_likeliest_first(accesses, i) for i in open_]
     for i, choice in zip(open_, choices, strict=True):
         sources[i] = choice[0]

@@ -15,7 +15,7 @@ from concur.histories.linearizability.specification import Specification
 from concur.histories.verdict import Verdict
 from concur.histories.weaker.budget import Budget, NotApplicable
 from concur.histories.weaker.catalogue import CONSISTENCIES, Model, Task, implies, parse
-from concur.histories.weaker.checker import NOT_APPLICABLE, STEPS_MAX, judge
+from concur.histories.weaker.checker import NOT_APPLICABLE, STEPS_MAX, check_model
 
 Status = Literal["holds", "broken", "unknown", "not applicable"]
 
@@ -169,7 +169,7 @@ def spectrum(
             continue
         share = 3 if len(order) - number > 2 else 1
         budget = Budget(whole.seconds_left / share, max(1, whole.steps_left // share))
-        verdict = judge(task, model, budget)
+        verdict = check_model(task, model, budget)
         whole.steps += budget.steps
         found[model.name] = _place(model, verdict)
         if verdict.valid != "unknown":

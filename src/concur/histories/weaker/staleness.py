@@ -116,11 +116,11 @@ def _check(
     budget.steps += verdict.steps
     if not verdict.anomaly:
         return verdict, []
-    told = {describe(op): describe(operations[i]) for i, op in moved.items()}
+    original = {describe(op): describe(operations[i]) for i, op in moved.items()}
     lines = []
     for line in verdict.anomaly:
         text = line.lstrip()
-        lines.append(line.removesuffix(text) + told.get(text, text))
+        lines.append(line.removesuffix(text) + original.get(text, text))
     return verdict, lines
 
 

@@ -29,9 +29,9 @@ from concur.histories.weaker.budget import Budget
 def two_atomic(accesses: Accesses, timeline: Timeline, budget: Budget) -> list[str]:
     """Return the anomaly, or [] if every key is 2-atomic. Each read must have one candidate."""
     for positions in accesses.by_key(range(len(accesses))):
-        wrong = _Register(accesses, timeline, positions, budget).decide()
-        if wrong:
-            return wrong
+        anomaly = _Register(accesses, timeline, positions, budget).decide()
+        if anomaly:
+            return anomaly
     return []
 
 
