@@ -176,11 +176,13 @@ class _Blocks:
         operations, clusters = self.operations, self.clusters
         for position, value in self.written.items():
             if position == INITIAL:
-                clusters[position] = Cluster(position, self.start)
+                clusters[position] = Cluster(position, self.start, position, position)
             elif operations[position].type == "ok" or value in self.seen:
                 op = operations[position]
                 shown = self.start if op.f == "delete" else op.value
-                cluster = Cluster(position, shown[1] if op.f == "cas" else shown)
+                cluster = Cluster(
+                    position, shown[1] if op.f == "cas" else shown, position, position
+                )
                 cluster.last_call, cluster.first_return = (
                     self.calls[position],
                     self.returns[position],

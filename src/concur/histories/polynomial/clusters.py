@@ -1,34 +1,25 @@
 """Clusters and blocks: the units in which `cas_register` orders a register's operations."""
 
+from dataclasses import dataclass, field
 from typing import Any
 
 
+@dataclass(slots=True, eq=False)
 class Cluster:
     """The write and the reads of one value, with their first return and last call.
 
     `following` is the cluster of the compare-and-set that replaced this value, if there is one.
     """
 
-    __slots__ = (
-        "block",
-        "called_last",
-        "first_return",
-        "following",
-        "last_call",
-        "reads",
-        "returned_first",
-        "value",
-        "write",
-    )
-
-    def __init__(self, write: int, value: Any) -> None:
-        self.write = write
-        self.value = value  # for explanations
-        self.reads: list[int] = []
-        self.following: Cluster | None = None
-        self.block: Block | None = None
-        self.last_call = self.first_return = -1  # ranks
-        self.called_last = self.returned_first = write  # positions
+    write: int
+    value: Any  # for explanations
+    called_last: int  # positions
+    returned_first: int
+    last_call: int = -1  # their ranks
+    first_return: int = -1
+    reads: list[int] = field(default_factory=list)
+    following: "Cluster | None" = None
+    block: "Block | None" = None
 
 
 class Block:

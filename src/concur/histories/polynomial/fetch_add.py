@@ -24,7 +24,7 @@ from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision
-from concur.histories.polynomial.sweep import Stuck, sweep
+from concur.histories.polynomial.sweep import Stuck, Swept, sweep
 from concur.machines.base import INT_MAX, INT_MIN
 
 ANONYMOUS = -1
@@ -81,9 +81,8 @@ def decide_counter(
         return violation
     if len(amounts) > 1:
         return None
-    return _Counter(operations, positions, timeline, start, known, anonymous, amounts).decide(
-        reads, idle
-    )
+    counter = _Counter(operations, positions, timeline, start, known, anonymous, amounts)
+    return counter.decide(reads, idle)
 
 
 def _contradiction(
@@ -215,8 +214,7 @@ class _Counter:
             return self._stuck(done, targets)
         calls = self.timeline.calls
         moments = [*done.moments, *(calls[p] for p in idle)]
-        order = [*done.order, *idle]
-        return Decision(order=lambda: [order[i] for i in _by(moments)])
+        return Decision(order=Swept([*done.order, *idle], moments).by_moment)
 
     def _impossible_total(self, position: int) -> Decision:
         op = self.operations[position]
@@ -245,7 +243,3 @@ class _Counter:
         involved.update(owner for phase, owner in self.owners.items() if phase <= last)
         involved.add(stuck.operation)
         return Decision(lines, sorted(involved))
-
-
-def _by(moments: list[int]) -> list[int]:
-    return sorted(range(len(moments)), key=moments.__getitem__)

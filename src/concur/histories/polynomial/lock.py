@@ -32,7 +32,7 @@ from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.polynomial.base import INITIAL, Decision
-from concur.histories.polynomial.lock_tokens import decide_token_lock
+from concur.histories.polynomial.lock_tokens import decide_token_lock, explain_stuck
 from concur.histories.polynomial.sweep import Stuck, sweep
 
 LAST_MAX = 8
@@ -181,9 +181,7 @@ class _Holds:
         if last is not None:
             changes.append(self.pending[last])
             held_by.append(last)
-        first = 0
-        if changes and changes[0] == INITIAL:
-            first = 1
+        first = int(changes[:1] == [INITIAL])
         order = changes[first:]
         pools = {position: phase for phase, position in enumerate(order) if position is not None}
         held: dict[Any, list[int]] = {}  # owner -> phases
@@ -198,33 +196,24 @@ class _Holds:
                 return pools[position] if pools[position] >= phase else None
             op = operations[position]
             if op.f == "acquire":  # it failed
-                free = not is_held(phase)
-                return phase if not free else phase + 1 if phase < len(order) else None
-            if op.f == "release":
-                own = is_held(phase) and identity(held_by[(phase + first) // 2]) == op.value
-                return phase if not own else phase + 1 if phase < len(order) else None
-            if op.result is None:
-                return phase if not is_held(phase) else phase + 1 if phase < len(order) else None
-            phases = held.get(identity(op.result), [])
-            at = bisect_left(phases, phase)
-            return phases[at] if at < len(phases) else None
+                legal = is_held(phase)
+            elif op.f == "release":
+                legal = not is_held(phase) or identity(held_by[(phase + first) // 2]) != op.value
+            elif op.result is None:
+                legal = not is_held(phase)
+            else:
+                phases = held.get(identity(op.result), [])
+                at = bisect_left(phases, phase)
+                return phases[at] if at < len(phases) else None
+            return phase if legal else phase + 1 if phase < len(order) else None
 
         observers = self.failed + self.holders
         done = sweep([*pools, *observers], self.timeline, pools, lambda phase: phase, ahead)
         if not isinstance(done, Stuck):
             return Decision(order=lambda: done.order), NEVER
-        by = None
-        if is_held(done.phase):
-            by = held_by[(done.phase + first) // 2]
-        return Decision(self._explain(done, by), self._core(done)), done.rank
-
-    def _explain(self, stuck: Stuck, by: Any) -> list[str]:
+        by = held_by[(done.phase + first) // 2] if is_held(done.phase) else None
         state = "free" if by is None else f"held by {phrase(by)}"
-        lines = [describe(self.operations[stuck.operation])]
-        lines.append(f"  but the lock was {state}, and nothing that was called so far changes that")
-        if stuck.cause != stuck.operation:
-            lines += ["  after", "  " + describe(self.operations[stuck.cause])]
-        return lines
+        return Decision(explain_stuck(operations, done, state), self._core(done)), done.rank
 
     def _core(self, stuck: Stuck) -> list[int]:
         """Return the operations called before the stuck one returned, and those that order them."""

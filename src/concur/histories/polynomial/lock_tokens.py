@@ -168,8 +168,7 @@ class _Tokens:
 
     def _sweep(self, last: int, later: str | None) -> Decision:
         operations, owners = self.operations, self.owners
-        first = 0 if self.start is not None else 1  # the token that is held in phase `held`
-        held = 0 if self.start is not None else 1
+        first = 0 if self.start is not None else 1  # the first token, and the phase of its hold
         pools: dict[int, Hashable] = {p: ("acquire", t) for t, p in self.acquires.items()}
         pools |= {p: ("release", t) for t, p in self.releases.items()}
         for owner, pending in self.pending.items():
@@ -180,13 +179,13 @@ class _Tokens:
                 pools |= dict.fromkeys(mine, ("release", token))
 
         def token_in(phase: int) -> int | None:
-            return None if (phase - held) % 2 else (phase - held) // 2 + first
+            return None if (phase - first) % 2 else (phase + first) // 2
 
         def pool_of(phase: int) -> Hashable:
             token = token_in(phase)
             if token is not None:
                 return "release", token
-            token = (phase + 1 - held) // 2 + first
+            token = (phase + 1 + first) // 2
             if token in self.acquires:
                 return "acquire", token
             return "pending", owners[token] if token <= last else later
@@ -195,10 +194,10 @@ class _Tokens:
             op = operations[position]
             if position in pools:
                 token = op.result if op.f == "acquire" else op.value[1]
-                wanted = 2 * (token - first) + held - (op.f == "acquire")
+                wanted = 2 * token - first - (op.f == "acquire")
             elif op.f == "holder" and op.result is not None:
                 token = 0 if self._names_start(op.result) else op.result[1]
-                wanted = 2 * (token - first) + held
+                wanted = 2 * token - first
             else:
                 now = token_in(phase)
                 suits = (now is None) is (op.f == "holder")
@@ -212,10 +211,7 @@ class _Tokens:
             return Decision(order=lambda: done.order)
         held_by = token_in(done.phase)
         state = "free" if held_by is None else f"held with token {held_by}"
-        lines = [describe(operations[done.operation])]
-        lines.append(f"  but the lock was {state}, and nothing that was called so far changes that")
-        if done.cause != done.operation:
-            lines += ["  after", "  " + describe(operations[done.cause])]
+        lines = explain_stuck(operations, done, state)
         return Decision(lines, self._core(self.timeline.returns[done.operation]))
 
     def _core(self, rank: int) -> list[int]:
@@ -239,6 +235,15 @@ class _Tokens:
         Any operation that is left out could, if it were pending, account for another hold.
         """
         return Decision(lines, sorted(self.positions))
+
+
+def explain_stuck(operations: Sequence[Operation], stuck: Stuck, state: str) -> list[str]:
+    """Explain a failed sweep of a lock that was in `state`."""
+    lines = [describe(operations[stuck.operation])]
+    lines.append(f"  but the lock was {state}, and nothing that was called so far changes that")
+    if stuck.cause != stuck.operation:
+        lines += ["  after", "  " + describe(operations[stuck.cause])]
+    return lines
 
 
 def _names_token(pair: Any) -> bool:

@@ -35,8 +35,8 @@ class Layer(NamedTuple):
     insert: tuple[int, int] | None = None
 
 
-def merge_layers(layers: Iterable[Layer], end: int) -> dict[int, deque[int]]:
-    """Return, for each moment before `end`, the positions placed at that moment, in order."""
+def merge_layers(layers: Iterable[Layer], end: int) -> list[int]:
+    """Return the linearization: the positions of all operations placed before `end`."""
     slots: dict[int, deque[int]] = {end: deque()}
     separating: set[int] = set()
     moments: list[int] = []  # `separating`, sorted
@@ -60,4 +60,4 @@ def merge_layers(layers: Iterable[Layer], end: int) -> dict[int, deque[int]]:
             slots[moment].append(operation[1])
         slots[before].extendleft(reversed(last))
     del slots[end]
-    return slots
+    return [p for moment in sorted(slots) for p in slots[moment] if p >= 0]

@@ -106,7 +106,7 @@ class MismatchPlacer:
             self.mismatches.setdefault(cluster.write, []).append(mismatch)
 
     def decide(self) -> Decision | None:
-        self.unused = [unseen for unseen in self.unseen if unseen.value not in self.named]
+        self.unused = [write for write in self.unseen if write.value not in self.named]
         now, limit = -1, NEVER
         block = self._next()
         while block is not None:
@@ -139,7 +139,7 @@ class MismatchPlacer:
         start = max(now, self._call(cluster))
         while True:
             end = max(start, cluster.last_call)
-            first = min((r for r in own if r.call > start), key=_by_end, default=None)
+            first = min((r for r in own if r.call > start), key=lambda r: r.end, default=None)
             block, unseen = None, None
             if following is not None:
                 time = max(end, self._call(following))
@@ -170,7 +170,7 @@ class MismatchPlacer:
             else:
                 self.late.append(mismatch.position)
         if unseen is not None:
-            self._put(Cluster(unseen.position, None), time)
+            self._put(Cluster(unseen.position, None, unseen.position, unseen.position), time)
             return time, NEVER, block
         return end, NEVER if first is None else first.end, block
 
@@ -296,7 +296,3 @@ class MismatchPlacer:
             assert cluster.following is not None
             cluster = cluster.following
         return cluster.write if self.returns[cluster.write] < NEVER else cluster.reads[0]
-
-
-def _by_end(mismatch: Mismatch) -> int:
-    return mismatch.end

@@ -30,9 +30,8 @@ Z = TypeVar("Z", bound=Zone)
 
 def overlap(zones: Sequence[Z]) -> tuple[Z, Z] | None:
     """Return two zones that must each precede the other, or None. The first one is forward."""
-    forward = sorted(
-        (zone for zone in zones if zone.first_return < zone.last_call), key=_first_return
-    )
+    forward = [zone for zone in zones if zone.first_return < zone.last_call]
+    forward.sort(key=lambda zone: zone.first_return)
     for first, second in pairwise(forward):
         if second.first_return < first.last_call:
             return first, second
@@ -43,7 +42,3 @@ def overlap(zones: Sequence[Z]) -> tuple[Z, Z] | None:
             if around >= 0 and zone.first_return < forward[around].last_call:
                 return forward[around], zone
     return None
-
-
-def _first_return(zone: Zone) -> int:
-    return zone.first_return

@@ -120,5 +120,4 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], moments: dict[int, in
                 seen.append((latest, lifetime.removed_by))
             yield Layer(lifetime.present_until, seen, (lifetime.called, lifetime.insert))
 
-    slots = merge_layers(layers(), history.end)
-    return [p for moment in sorted(slots) for p in slots[moment] if p >= 0]
+    return merge_layers(layers(), history.end)

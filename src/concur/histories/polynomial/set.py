@@ -79,9 +79,7 @@ def decide_set(
             return value.stuck(done)
         order += done.order
         moments += done.moments
-    return Decision(
-        order=lambda: [order[i] for i in sorted(range(len(order)), key=moments.__getitem__)]
-    )
+    return Decision(order=Swept(order, moments).by_moment)
 
 
 class _Element:

@@ -90,7 +90,7 @@ def decide_stack(
             remaining, layers = peeling.remaining, list(peeling.layers())
     if not remaining and not isinstance(empty, Blocked):
         found_empty = Layer(0, [(moment, p) for p, moment in empty.items()])
-        return Decision(order=partial(_order, history, [found_empty, *layers]))
+        return Decision(order=partial(merge_layers, [found_empty, *layers], history.end))
     if history.pending:
         suppose_all_taken(history)
         empty = history.moments_of_empty()
@@ -121,11 +121,6 @@ def _deadlines(history: Lifetimes) -> Iterator[tuple[int, int]]:
             gone.add(below[pushed].present_until, history.last[below[pushed].removed_by])
             pushed += 1
         yield gone.after(upper.present_from), upper.number
-
-
-def _order(history: Lifetimes, layers: Sequence[Layer]) -> list[int]:
-    slots = merge_layers(layers, history.end)
-    return [p for moment in sorted(slots) for p in slots[moment] if p >= 0]
 
 
 def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:

@@ -61,6 +61,10 @@ class Swept(NamedTuple):
     order: list[int]
     moments: list[int]
 
+    def by_moment(self) -> list[int]:
+        """Return `order` sorted by moment, which merges sweeps that were concatenated."""
+        return [self.order[i] for i in sorted(range(len(self.order)), key=self.moments.__getitem__)]
+
 
 def sweep(
     positions: Sequence[int],

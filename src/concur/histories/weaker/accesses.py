@@ -131,6 +131,10 @@ class Accesses:
     def describe(self, i: int) -> str:
         return describe(self.operations[i])
 
+    def listing(self, *positions: int) -> list[str]:
+        """Format one indented line for each access."""
+        return ["  " + self.describe(i) for i in positions]
+
     def value(self, source: int) -> str:
         """Format the value that `source` wrote."""
         return "the initial value" if source == INITIAL else phrase(self.operations[source].value)
@@ -141,6 +145,14 @@ class Accesses:
         for i in positions:
             parts.setdefault(self.key[i], []).append(i)
         return list(parts.values())
+
+
+def command_of(machine: Specification, op: Operation) -> Any:
+    """Return the machine's command for `op`. Raises BadInput with the event's number."""
+    try:
+        return machine.command(op.f, op.key, op.value)
+    except BadInput as error:
+        raise BadInput(f"history, event {op.index}: {error}") from None
 
 
 def _initial_values(operations: Sequence[Operation], machine: Specification) -> dict[Any, Any]:

@@ -137,9 +137,7 @@ def _sequential(task: Task, _: int, budget: Budget) -> Answer:
     return Answer(sequential_registers(accesses, budget), "saturation+frontier")
 
 
-def _searched(
-    decide: Callable[[Accesses, Budget], list[str]], algorithm: str
-) -> Callable[[Task, int, Budget], Answer]:
+def _searched(decide: Callable[[Accesses, Budget], list[str]], algorithm: str) -> Decide:
     """Wrap `decide`, a checker that depends on which write each read saw.
 
     If values repeat, finding the reads-from relation takes a search. Sequential consistency implies
@@ -200,10 +198,8 @@ def _k_atomic(task: Task, k: int, budget: Budget) -> Answer:
     anomaly = accesses.thin_air()
     if anomaly:
         return Answer(anomaly, "values")
-    return Answer(
-        k_atomic(task.history, task.machine, accesses, k, budget),
-        "two-atomic" if k == 2 and not accesses.ambiguous else "search",
-    )
+    algorithm = "two-atomic" if k == 2 and not accesses.ambiguous else "search"
+    return Answer(k_atomic(task.history, task.machine, accesses, k, budget), algorithm)
 
 
 def _bounded_staleness(task: Task, delta_ns: int, budget: Budget) -> Answer:

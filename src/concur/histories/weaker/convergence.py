@@ -20,21 +20,13 @@ from collections.abc import Sequence
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.causal import causal_order
-from concur.histories.weaker.order import Order
 
 
 def convergence(accesses: Accesses, sources: Sequence[int], budget: Budget) -> list[str]:
     """Return the lines that explain a violation of causal convergence, or []."""
-    return convergent_order(accesses, sources, budget)[1]
-
-
-def convergent_order(
-    accesses: Accesses, sources: Sequence[int], budget: Budget
-) -> tuple[Order, list[str]]:
-    """Return the causal order with all conflict edges, and the anomaly, if any."""
     order, anomaly = causal_order(accesses, sources, budget)
     if anomaly:
-        return order, anomaly
+        return anomaly
     conflicts = [
         (write, sources[read], read)
         for read in accesses.reads
@@ -48,7 +40,7 @@ def convergent_order(
         if order.before(write, source):
             continue
         if order.before(source, write):
-            return order, [
+            return [
                 "Reads disagree on the order of writes (CyclicCF).",
                 f"{accesses.value(source)} came before {accesses.value(write)}:",
                 *order.chain(source, write),
@@ -59,4 +51,4 @@ def convergent_order(
         event = accesses.operations[read].index
         why = f"event {event} knew of both and saw {accesses.value(source)}"
         order.infer(write, source, why)
-    return order, []
+    return []

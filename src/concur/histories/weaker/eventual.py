@@ -50,7 +50,7 @@ def eventual(accesses: Accesses, settling_ns: int) -> tuple[list[str], int]:
                 return [
                     "A write was acknowledged and never arrived: after the last write had settled, "
                     "the initial value was read:",
-                    *("  " + accesses.describe(j) for j in (last, i)),
+                    *accesses.listing(last, i),
                 ], settled
             if first < 0:
                 first = i
@@ -59,6 +59,6 @@ def eventual(accesses: Accesses, settling_ns: int) -> tuple[list[str], int]:
                 texts = [phrase(operations[j].result) for j in (first, i)]
                 return [
                     f"After the last write had settled, reads disagree: {texts[0]} and {texts[1]}:",
-                    *("  " + accesses.describe(j) for j in shown),
+                    *accesses.listing(*shown),
                 ], settled
     return [], settled

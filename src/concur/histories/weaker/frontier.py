@@ -66,7 +66,6 @@ def advance(
         for chain, length in zip(chains, lengths, strict=True)
     ]
     tried: set[tuple[Position, Any]] = set()
-    best: list[int] = [0] * len(chains)
 
     def settle(position: list[int], state: Any) -> Any:
         moved = True

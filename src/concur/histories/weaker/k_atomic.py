@@ -75,12 +75,10 @@ def _certainly_too_old(accesses: Accesses, k: int) -> list[str]:
             end = -1 if source == INITIAL else returns[source]
             later = [w for w in writes[max(0, at - 4 * k) : at] if calls[w] > end]
             if len(later) >= k:
-                shown = [] if source == INITIAL else ["  " + accesses.describe(source)]
+                shown = [] if source == INITIAL else [source]
                 return [
                     f"{accesses.value(source)} was read when at least {k} later writes had ended:",
-                    *shown,
-                    *("  " + accesses.describe(w) for w in later[-k:]),
-                    "  " + accesses.describe(read),
+                    *accesses.listing(*shown, *later[-k:], read),
                 ]
     return []
 

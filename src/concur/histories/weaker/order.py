@@ -14,7 +14,7 @@ PRAM considers one process at a time and ignores the reads of all others. It for
 writes alone, and adds the reads of one process (`seen_by`).
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Sequence
 from copy import copy
@@ -152,14 +152,9 @@ class Order:
     def first_write_after(self, key: int, process: int, i: int) -> int:
         """Return the first write of `process` to `key` that follows `i`, or -1."""
         writes = self.writes[key][process]
-        low, high = 0, len(writes)
-        while low < high:  # if a write follows `i`, so do the process's later writes
-            middle = (low + high) // 2
-            if writes[middle] != i and self.before(i, writes[middle]):
-                high = middle
-            else:
-                low = middle + 1
-        return writes[low] if low < len(writes) else -1
+        # If a write follows `i`, so do the process's later writes.
+        at = bisect_left(writes, True, key=lambda write: self.before(i, write))
+        return writes[at] if at < len(writes) else -1
 
     def infer(self, a: int, b: int, why: str) -> list[int]:
         """Add an edge from `a` to `b`, and return the accesses whose clocks advanced.

@@ -15,7 +15,7 @@ survey ("Consistency in non-transactional distributed storage systems", 2016), P
 one arbitration order for all processes, which is stronger.
 """
 
-from collections.abc import Sequence
+from functools import partial
 
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget
@@ -28,23 +28,18 @@ def pram(accesses: Accesses, budget: Budget) -> list[str]:
     """Return the lines that explain a violation of PRAM, or [] if every process has a view."""
     sources = accesses.fixed_sources()
     written = Order(accesses, sources, budget, writes_only=True)
+
+    def check(chain: list[int], reads: list[int], _: Accesses, sources: list[int]) -> list[str]:
+        order = written.seen_by(chain, sources)
+        if order.cycle:
+            return ["Each of these had to come before the next:", *order.cycle]
+        return view(order, reads, budget)
+
     for chain in accesses.processes:
-        if len(chain) == 1:
-            continue  # a single access always has a view
         reads = [i for i in chain if not accesses.is_write[i]]
-
-        def check(
-            accesses: Accesses,
-            sources: Sequence[int],
-            chain: Sequence[int] = chain,
-            reads: Sequence[int] = reads,
-        ) -> list[str]:
-            order = written.seen_by(chain, sources)
-            if order.cycle:
-                return ["Each of these had to come before the next:", *order.cycle]
-            return view(order, reads, budget)
-
-        anomaly = find_sources(accesses, sources, reads, check, budget) if reads else []
+        if not reads or len(chain) == 1:
+            continue  # a single access always has a view
+        anomaly = find_sources(accesses, sources, reads, partial(check, chain, reads), budget)
         if anomaly:
             process = accesses.operations[chain[0]].process
             return [f"Process {process} has no view of all writes:", *anomaly]

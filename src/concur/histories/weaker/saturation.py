@@ -33,9 +33,10 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
                 if order.before(a, b):
                     continue
                 if order.before(b, a):
+                    first, second = accesses.operations[b].index, accesses.operations[a].index
                     return order, [
                         "No one order of all operations explains the reads.",
-                        *_one_after_the_other(accesses, b, a),
+                        f"Event {first} had to come before event {second}:",
                         *order.chain(b, a),
                         "and the other way round, since " + why + ":",
                         *(order.path([a]) + order.path([b])),
@@ -43,11 +44,6 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
                 order.infer(a, b, why)
                 changed = True
     return order, []
-
-
-def _one_after_the_other(accesses: Accesses, first: int, second: int) -> list[str]:
-    events = accesses.operations[first].index, accesses.operations[second].index
-    return [f"Event {events[0]} had to come before event {events[1]}:"]
 
 
 def _rules(order: Order, read: int, budget: Budget) -> list[tuple[int, int, str]]:

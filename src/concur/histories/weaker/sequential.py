@@ -16,12 +16,11 @@ may lag arbitrarily far behind.
 
 from collections.abc import Sequence
 
-from concur.errors import BadInput
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
 from concur.histories.linearizability.admission import dropped
 from concur.histories.linearizability.specification import Specification
-from concur.histories.weaker.accesses import Accesses
+from concur.histories.weaker.accesses import Accesses, command_of
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.frontier import Machines, Registers, advance
 from concur.histories.weaker.saturation import saturate
@@ -35,9 +34,7 @@ def sequential_registers(accesses: Accesses, budget: Budget) -> list[str]:
         return anomaly
     rules = Registers(order)
     stuck = advance(accesses.processes, [False] * len(accesses), rules, budget)
-    if stuck is None:
-        return []
-    return _explain(accesses.operations, accesses.processes, stuck)
+    return [] if stuck is None else _explain(accesses.operations, accesses.processes, stuck)
 
 
 def sequential(history: History, machine: Specification, budget: Budget) -> list[str]:
@@ -46,22 +43,16 @@ def sequential(history: History, machine: Specification, budget: Budget) -> list
     for op in history.operations():
         if dropped(op):
             continue
-        try:
-            command = machine.command(op.f, op.key, op.value)
-        except BadInput as error:
-            raise BadInput(f"history, event {op.index}: {error}") from None
-        if op.type == "info" and machine.read_only(command):
-            continue
-        operations.append(op)
+        command = command_of(machine, op)
+        if op.type != "info" or not machine.read_only(command):
+            operations.append(op)
     chains: dict[int, list[int]] = {}
     for i, op in enumerate(operations):
         chains.setdefault(op.process, []).append(i)
     optional = [op.type == "info" for op in operations]
     processes = list(chains.values())
     stuck = advance(processes, optional, Machines(operations, machine), budget)
-    if stuck is None:
-        return []
-    return _explain(operations, processes, stuck)
+    return [] if stuck is None else _explain(operations, processes, stuck)
 
 
 def _explain(

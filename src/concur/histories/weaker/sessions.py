@@ -41,14 +41,15 @@ The first two are local: they hold for a history iff they hold for each key. If 
 reads-from assignment must satisfy the guarantee. Each check of an assignment is one O(n) pass.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import partial
 from graphlib import CycleError, TopologicalSorter
 
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.sources import find_sources
 
-Check = Callable[[Accesses, list[int], Sequence[int]], list[str]]
+Check = Callable[[list[int], Accesses, list[int]], list[str]]
 """Checks one process's accesses to one key under one assignment, and returns the anomaly."""
 
 
@@ -77,19 +78,13 @@ def _each_session(accesses: Accesses, check: Check, budget: Budget) -> list[str]
         for positions in accesses.by_key(chain):
             budget.spend(len(positions))
             reads = [i for i in positions if not accesses.is_write[i]]
-
-            def of_these(
-                accesses: Accesses, sources: list[int], positions: Sequence[int] = positions
-            ) -> list[str]:
-                return check(accesses, sources, positions)
-
-            anomaly = find_sources(accesses, sources, reads, of_these, budget)
+            anomaly = find_sources(accesses, sources, reads, partial(check, positions), budget)
             if anomaly:
                 return anomaly
     return []
 
 
-def _reappearance(accesses: Accesses, sources: list[int], positions: Sequence[int]) -> list[str]:
+def _reappearance(positions: list[int], accesses: Accesses, sources: list[int]) -> list[str]:
     first: dict[int, int] = {}  # source -> the first read of it
     last = -1  # the last read with a known source
     for read in positions:
@@ -103,16 +98,14 @@ def _reappearance(accesses: Accesses, sources: list[int], positions: Sequence[in
             return [
                 f"Process {accesses.operations[read].process} saw {accesses.value(source)} come "
                 "back after something else:",
-                *("  " + accesses.describe(i) for i in shown),
+                *accesses.listing(*shown),
             ]
         first.setdefault(source, read)
         last = read
     return []
 
 
-def _missed_own_write(
-    accesses: Accesses, sources: list[int], positions: Sequence[int]
-) -> list[str]:
+def _missed_own_write(positions: list[int], accesses: Accesses, sources: list[int]) -> list[str]:
     own = -1  # the process's last write
     last = -1  # its last read of one of its own writes
     for i in positions:
@@ -125,13 +118,13 @@ def _missed_own_write(
         if source > i:
             return [
                 f"Process {process} read its own write before it made it:",
-                *("  " + accesses.describe(j) for j in (i, source)),
+                *accesses.listing(i, source),
             ]
         if source == INITIAL:
             if own >= 0:
                 return [
                     f"Process {process} read the initial value after a write of its own:",
-                    *("  " + accesses.describe(j) for j in (own, i)),
+                    *accesses.listing(own, i),
                 ]
             continue
         # Comparing with `last` suffices. If an earlier read conflicts with this one, then either
@@ -141,7 +134,7 @@ def _missed_own_write(
             return [
                 f"Process {process} read each of two writes of its own when it had made both, so "
                 "neither can have been the later one:",
-                *("  " + accesses.describe(j) for j in shown),
+                *accesses.listing(*shown),
             ]
         last = i
     return []

@@ -19,7 +19,6 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from concur.errors import BadInput
 from concur.histories.check import check
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
@@ -30,6 +29,7 @@ from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose, strict
 from concur.histories.verdict import Verdict
+from concur.histories.weaker.accesses import command_of
 from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 
@@ -54,12 +54,7 @@ def bounded_staleness(
 ) -> list[str]:
     """Return the lines that explain a violation, or [] if no read is staler than `delta_ns`."""
     operations = [op for op in history.operations() if not dropped(op)]
-    reads = []
-    for op in operations:
-        try:
-            reads.append(machine.read_only(machine.command(op.f, op.key, op.value)))
-        except BadInput as error:
-            raise BadInput(f"history, event {op.index}: {error}") from None
+    reads = [machine.read_only(command_of(machine, op)) for op in operations]
     timeline = strict(operations)
     verdict, lines = _check(operations, reads, timeline, delta_ns, machine, budget)
     if verdict.valid is False and timeline.entangled:
@@ -107,12 +102,8 @@ def _check(
         i: replace(operations[i], process=i, call_ns=call, return_ns=returns.get(i))
         for i, call in calls.items()
     }
-    verdict = check(
-        Moved(machine.name, list(moved.values())),
-        machine,
-        budget.seconds_left,
-        max(1, budget.steps_left),
-    )
+    history = Moved(machine.name, list(moved.values()))
+    verdict = check(history, machine, budget.seconds_left, max(1, budget.steps_left))
     budget.steps += verdict.steps
     if not verdict.anomaly:
         return verdict, []
@@ -144,14 +135,9 @@ def _whole(
     if any(a in timeline.before and a not in before for a in before.values()):
         # Within one instant, a moved read has both a predecessor and a successor in its process.
         raise Undecided("several processes go on at equal times")
-    search = Search(
-        machine,
-        operations,
-        kept,
-        commands,
-        Timeline(calls, returns, before, True),
-        any(holds_bool(op.value) or holds_bool(op.result) for op in operations),
-    )
+    has_bools = any(holds_bool(op.value) or holds_bool(op.result) for op in operations)
+    exact = Timeline(calls, returns, before, True)
+    search = Search(machine, operations, kept, commands, exact, has_bools)
     try:
         return list(search.run(max(1, budget.steps_left), budget.deadline).anomaly)
     except SearchOutOfBudget as out:

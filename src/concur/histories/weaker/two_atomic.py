@@ -25,6 +25,12 @@ from concur.histories.linearizability.timeline import Timeline
 from concur.histories.weaker.accesses import INITIAL, Accesses
 from concur.histories.weaker.budget import Budget
 
+INVERTED = "the reads force the first of these writes after the second, against real time"
+TWO_PREDECESSORS = "two writes are read after a third ended, so both must directly precede it"
+
+Failure = tuple[str, list[int]]
+"""Why an epoch failed, and the accesses that show it."""
+
 
 def two_atomic(accesses: Accesses, timeline: Timeline, budget: Budget) -> list[str]:
     """Return the anomaly, or [] if every key is 2-atomic. Each read must have one candidate."""
@@ -79,8 +85,7 @@ class _Register:
                 taken, why = self._epoch(write)
                 if not why:
                     break
-                for i in taken:
-                    self.gone.discard(i)
+                self.gone.difference_update(taken)
                 failures.append((len(taken), why))
             else:
                 return self._explain(failures)
@@ -102,7 +107,7 @@ class _Register:
         # The scan covers all earlier calls too: a long-running write is rare, but may come last.
         return sorted(found, key=lambda write: -self.ends[write])
 
-    def _epoch(self, write: int) -> tuple[list[int], list[str]]:
+    def _epoch(self, write: int) -> tuple[list[int], Failure | None]:
         """Remove `write` as the last write, and then every write that this forces.
 
         Return the removed accesses, and the reason for failure if there is one.
@@ -112,7 +117,7 @@ class _Register:
         while True:
             latest = self._latest(top_write, write)
             if latest >= 0 and self.ends[write] < self.calls[self.by_call[latest]]:
-                return taken, self._words("ended before", write, self.by_call[latest])
+                return taken, (INVERTED, [write, self.by_call[latest]])
             while top_write >= 0 and self.by_call[top_write] in self.gone:
                 top_write -= 1
             self._take(write, taken)
@@ -129,13 +134,13 @@ class _Register:
                 elif forced is None:
                     forced = source
                 elif source != forced:
-                    return taken, self._words("was followed by reads of both", forced, source, read)
+                    return taken, (TWO_PREDECESSORS, [forced, source, read])
                 self._take(read, taken)
             for read in self.reads_of.get(write, ()):
                 if read not in self.gone:
                     self._take(read, taken)
             if forced is None:
-                return taken, []
+                return taken, None
             write = forced
 
     def _latest(self, top: int, write: int) -> int:
@@ -149,26 +154,13 @@ class _Register:
         self.gone.add(i)
         taken.append(i)
 
-    def _words(self, how: str, *shown: int) -> list[str]:
-        return [how, *(f"{i}" for i in shown)]
-
-    def _explain(self, failures: list[tuple[int, list[str]]]) -> list[str]:
+    def _explain(self, failures: list[tuple[int, Failure]]) -> list[str]:
         accesses = self.accesses
-        _, (how, *shown) = max(failures, key=lambda failure: failure[0])
-        lines = []
-        for text in shown:
-            i = int(text)
-            lines.append("  the initial value" if i == INITIAL else "  " + accesses.describe(i))
+        _, (reason, shown) = max(failures, key=lambda failure: failure[0])
         key = accesses.operations[next(iter(self.source))].key
         where = "" if key is None else f" of {key!r}"
-        if how == "ended before":
-            reason = "reads force the first of these writes to come after the second, which began "
-            reason += "after the first had ended"
-        else:
-            reason = "reads of two different writes began after a third one had ended, so both "
-            reason += "would have to be the one just before it"
         return [
             f"No order of the writes{where} lets every read return one of the latest two; "
             f"whichever comes last, {reason}:",
-            *lines,
+            *("  " + ("the initial value" if i < 0 else accesses.describe(i)) for i in shown),
         ]
