@@ -1,4 +1,4 @@
-"""Sets, queues, counters, unique ids: what is planted is found, and plain definitions agree."""
+"""Jepsen's checkers find planted anomalies and agree with their plain definitions."""
 
 from collections import Counter
 from typing import Any
@@ -11,6 +11,7 @@ from concur.histories import History
 from concur.histories.jepsen import counter, queue_, set_, set_full, total_queue, unique_ids
 from concur.histories.linearizability.timeline import strict
 from tests.histories.helpers import Call, history_of, precedes
+from tests.scale import scaled
 
 
 def add(process: int, value: Any, call: int, end: int, type: str = "ok") -> Call:
@@ -45,9 +46,9 @@ def test_set_counts_lost_recovered_and_unexpected_elements() -> None:
         "attempts": 5, "acknowledged": 3, "ok": 2, "lost": 1, "unexpected": 2, "recovered": 1,
     }  # fmt: skip
     assert tally.anomaly == (
-        "elements that were added are not in the last read (1):",
+        "added elements are missing from the last read (1):",
         "  process 1: add(2) -> ok, 0s to 0.00000001s (events 1-5)",
-        "nobody added 4, 9, which the last read has (1):",
+        "the last read has 4, 9, never added (1):",
         "  process 5: read() -> (1, 3, 4, 9), 0.0000001s to 0.00000011s (events 9-10)",
     )
     assert str(tally).endswith(
@@ -143,13 +144,13 @@ def test_ids_are_unique_by_type_too() -> None:
     assert unique_ids(generated(1, True, "1")).valid is True
     tally = unique_ids(generated(1, 2, 1))
     assert (tally.valid, tally.figures["duplicated"]) == (False, 1)
-    assert tally.reason == "id 1 was given more than once (2)"
+    assert tally.reason == "id 1 was generated more than once (2)"
 
 
 # --- where Jepsen says something else -----------------------------------------------------------
 
 
-def test_what_failed_is_no_attempt() -> None:
+def test_a_failed_operation_is_not_an_attempt() -> None:
     failed = [add(0, 1, 0, 10, "fail"), read(1, (1,), 20, 30)]
     assert set_(history_of(failed)).figures["unexpected"] == 1
     assert set_full(history_of(failed)).figures["unexpected"] == 1
@@ -181,7 +182,7 @@ def test_an_element_is_not_lost_while_a_read_that_has_it_goes_on(known: int, sta
     assert (tally.valid, tally.figures["stable"], tally.figures["stale"]) == (True, 1, stale)
 
 
-def test_elements_that_nobody_added_are_wrong_at_any_time() -> None:
+def test_an_element_that_was_never_added_is_invalid_in_any_read() -> None:
     calls = [add(0, 1, 0, 10), read(1, (1, 9), 20, 30), read(1, (1,), 40, 50)]
     tally = set_full(history_of(calls))
     assert (tally.valid, tally.figures["unexpected"]) == (False, 1)
@@ -200,7 +201,7 @@ def test_an_open_dequeue_takes_one_at_most_and_the_complaint_says_so() -> None:
     tally = total_queue(history_of(calls))
     assert (tally.valid, tally.figures["lost"], tally.figures["left"]) == (False, 2, 1)
     assert tally.reason == (
-        "values were enqueued and never came out (3, of which open dequeues may have taken 1)"
+        "enqueued values were never dequeued (3, of which pending dequeues may have taken 1)"
     )
 
 
@@ -240,7 +241,7 @@ def test_within_one_process_and_instant_the_order_of_the_file_decides() -> None:
 
 
 @pytest.mark.parametrize("checker", [set_, set_full, queue_, total_queue, counter, unique_ids])
-def test_other_operations_are_refused_with_their_place(checker: Any) -> None:
+def test_other_operations_are_rejected_with_their_event_number(checker: Any) -> None:
     with pytest.raises(BadInput, match="event 0: cas, expected"):
         checker(history_of([Call(0, "cas", None, (1, 2), 0, 10)]))
 
@@ -275,7 +276,7 @@ def random_calls(seed: int, updates: str, reads: str) -> list[Call]:
 
 def test_counter_agrees_with_its_definition() -> None:
     answers = set()
-    for seed in range(2000):
+    for seed in range(scaled(600, 2000)):
         history = history_of(random_calls(seed, "add", "read"), chance=Stream(seed, "order"))
         operations = [op for op in history.operations() if op.type != "fail"]
         adds = [op for op in operations if op.f == "add"]
@@ -306,7 +307,7 @@ def test_counter_agrees_with_its_definition() -> None:
 def test_queue_agrees_with_its_definition() -> None:
     """Every dequeue can be given an enqueue of its own that does not come after it."""
     answers = set()
-    for seed in range(2000):
+    for seed in range(scaled(600, 2000)):
         history = history_of(random_calls(seed, "enqueue", "dequeue"), chance=Stream(seed, "order"))
         operations = history.operations()
         puts = [op for op in operations if op.f == "enqueue" and op.type != "fail"]
@@ -350,7 +351,7 @@ def random_set(seed: int) -> History:
 
 def test_set_full_agrees_with_its_definition() -> None:
     answers = set()
-    for seed in range(2000):
+    for seed in range(scaled(600, 2000)):
         history = random_set(seed)
         operations = history.operations()
         if strict(operations).entangled:
@@ -379,7 +380,7 @@ SET_FULL = ("lost", "stable", "never_read", "stale")
 
 
 def test_total_queue_and_set_agree_with_counting() -> None:
-    for seed in range(1000):
+    for seed in range(scaled(300, 1000)):
         chance = Stream(seed, "counting")
         added = [i for i in range(8) if chance.chance(0.7)]
         kept = [i for i in added if chance.chance(0.9)] + [50] * chance.below(2)

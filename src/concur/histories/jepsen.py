@@ -121,8 +121,8 @@ class _Report:
 def _elements(read: Operation) -> tuple[Any, ...]:
     if not isinstance(read.result, tuple | list):
         raise BadInput(
-            f"history, event {read.return_index}: {read.f} gave {phrase(read.result)}, expected "
-            "the list of its elements"
+            f"history, event {read.return_index}: {read.f} returned {phrase(read.result)}, "
+            "expected a list of elements"
         )
     return tuple(read.result)
 
@@ -170,13 +170,13 @@ def set_(history: History) -> Tally:
             if op.type == "ok" and _ended_before(op, last) and identity(op.value) not in found
         )
         figures["lost"] += len(lost)
-        report.add("elements that were added are not in the last read", lost)
+        report.add("added elements are missing from the last read", lost)
         unexpected = [v for v in _distinct(_elements(last)) if identity(v) not in possible]
         figures["unexpected"] += len(unexpected)
         if unexpected:
-            report.add(f"nobody added {_some(unexpected)}, which the last read has", [last])
+            report.add(f"the last read has {_some(unexpected)}, never added", [last])
     return report.tally(
-        "the last read holds all that was added before it, and nothing else",
+        "the last read contains every element added before it, and no others",
         "the set was never read" if never_read else "",
         _complete(figures, "attempts acknowledged ok lost unexpected recovered"),
     )
@@ -228,19 +228,19 @@ def set_full(history: History, linearizable: bool = False) -> Tally:
                     stale.append(add)
         figures["attempts"] += len(elements.added)
         figures["stale"] += len(stale)
-        report.add("elements were there or acknowledged, and are lost", lost)
+        report.add("elements that were acknowledged or read are lost", lost)
         if linearizable:
             report.add("elements were missed by a read after they were known", stale)
         figures["unexpected"] += len(elements.unexpected)
-        report.add("elements were read that nobody added, here", elements.unexpected)
+        report.add("reads contain elements that were never added", elements.unexpected)
         figures["duplicated"] += len(elements.duplicated)
-        report.add("a read has an element twice", elements.duplicated)
+        report.add("a read contains an element twice", elements.duplicated)
     counts = _complete(figures, "attempts stable lost never_read stale unexpected duplicated")
     delays.sort()
     counts["stale_ns_p50"] = delays[len(delays) // 2] if delays else 0
     counts["stale_ns_max"] = delays[-1] if delays else 0
     return report.tally(
-        "every element that was known stayed",
+        "no known element was lost",
         "" if figures["stable"] else "no element was ever read",
         counts,
     )
@@ -334,9 +334,9 @@ def queue_(history: History) -> Tally:
                 wrong.append(op)
         figures["left"] += inside.total()
     figures["unexpected"] = len(wrong)
-    report.add("values came out that were not there", wrong)
+    report.add("dequeued values were not in the queue", wrong)
     counts = _complete(figures, "enqueues dequeues unexpected left")
-    return report.tally("every value that came out had been put in before", "", counts)
+    return report.tally("every dequeued value had been enqueued", "", counts)
 
 
 def total_queue(history: History, exactly_once: bool = False) -> Tally:
@@ -399,13 +399,15 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
         ]
         # A pending dequeue takes at most one value, so any further values are certainly lost.
         lost = gone if len(gone) > pending_takes else []
-        note = f", of which open dequeues may have taken {pending_takes}" if pending_takes else ""
-        report.add("values were enqueued and never came out", lost, note)
+        note = (
+            f", of which pending dequeues may have taken {pending_takes}" if pending_takes else ""
+        )
+        report.add("enqueued values were never dequeued", lost, note)
         unexpected = [name for name in dequeued if name not in tried]
-        report.add("values came out that nobody put in", [where[n] for n in unexpected])
+        report.add("dequeued values were never enqueued", [where[n] for n in unexpected])
         duplicated = {n: count for n, count in (dequeued - tried).items() if n in tried}
         if exactly_once:
-            report.add("values came out too often", [where[n] for n in duplicated])
+            report.add("values were dequeued too often", [where[n] for n in duplicated])
         figures["attempts"] += tried.total()
         figures["acknowledged"] += acknowledged.total()
         figures["ok"] += (dequeued & tried).total()
@@ -416,8 +418,8 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
         figures["recovered"] += ((dequeued & tried) - acknowledged).total()
     left = figures["left"]
     return report.tally(
-        "every value that was put in came out",
-        f"of {left} values nobody can tell whether they are still inside" if left else "",
+        "every enqueued value was dequeued",
+        f"{left} values were not dequeued, but may still be in the queue" if left else "",
         _complete(figures, "attempts acknowledged ok lost left unexpected duplicated recovered"),
     )
 
@@ -523,13 +525,13 @@ def unique_ids(history: History) -> Tally:
             given.setdefault((identity(op.key), identity(op.result)), []).append(op)
     twice = [ops for ops in given.values() if len(ops) > 1]
     for ops in twice[:SHOWN_MAX]:
-        report.add(f"id {phrase(ops[0].result)} was given more than once", ops)
+        report.add(f"id {phrase(ops[0].result)} was generated more than once", ops)
     figures = {
         "attempts": len(report.operations),
         "acknowledged": sum(map(len, given.values())),
         "duplicated": len(twice),
     }
-    return report.tally("all ids are different", "", figures)
+    return report.tally("all ids are distinct", "", figures)
 
 
 CHECKERS: dict[str, Callable[[History], Tally]] = {

@@ -1,4 +1,4 @@
-"""Small random histories of a plain object: right ones, and ones in which somebody was lied to."""
+"""Generate small random histories of a reference object, some with corrupted results."""
 
 from dataclasses import replace
 from typing import Any
@@ -30,24 +30,24 @@ def small_history(name: str, plain: Plain, seed: int) -> History:
             call = replace(call, type="fail", error="refused")
         made.append(((chance.between(start, end), chance.below(1 << 20)), call))
     state = plain.initial
-    told = []
+    calls = []
     for _, call in sorted(made, key=lambda pair: pair[0]):
         if call.type == "fail" or (call.type != "ok" and chance.chance(0.5)):
-            told.append(call)
+            calls.append(call)
             continue
         try:
             state, result = plain.perform(state, call.process, call.f, call.key, call.value)
         except Impossible:
-            told.append(replace(call, type="fail", error="refused"))
+            calls.append(replace(call, type="fail", error="refused"))
             continue
-        told.append(_tell(chance, plain, call, result) if call.type == "ok" else call)
+        calls.append(_record_result(chance, plain, call, result) if call.type == "ok" else call)
     while chance.chance(0.5):
-        _lie(chance, told)
-    told.sort(key=lambda c: (c.process, c.type in ("info", "open"), c.call, c.end))
-    return history_of(told, name, chance)
+        _corrupt(chance, calls)
+    calls.sort(key=lambda c: (c.process, c.type in ("info", "open"), c.call, c.end))
+    return history_of(calls, name, chance)
 
 
-def _tell(chance: Stream, plain: Plain, call: Call, result: Any) -> Call:
+def _record_result(chance: Stream, plain: Plain, call: Call, result: Any) -> Call:
     if call.f == "cas" and result is False:
         error = chance.choice(["mismatch", "mismatch", None, "no"])
         refused = replace(call, type="fail", result=call.value, error=error)
@@ -65,19 +65,19 @@ def _tell(chance: Stream, plain: Plain, call: Call, result: Any) -> Call:
     return replace(call, result=result)
 
 
-def _lie(chance: Stream, told: list[Call]) -> None:
-    at, other = chance.below(len(told)), told[chance.below(len(told))]
-    call = told[at]
+def _corrupt(chance: Stream, calls: list[Call]) -> None:
+    at, other = chance.below(len(calls)), calls[chance.below(len(calls))]
+    call = calls[at]
     if call.type == "ok" and call.f in ("acquire", "release"):
-        told[at] = replace(call, result=call.result is False)
+        calls[at] = replace(call, result=call.result is False)
     elif call.f == "cas" and call.type == "ok":
-        told[at] = replace(call, type="fail", error=chance.choice(["mismatch", None]))
+        calls[at] = replace(call, type="fail", error=chance.choice(["mismatch", None]))
     elif call.f == "cas" and call.type == "fail":
-        told[at] = replace(call, type="ok", result=None, error=None)
+        calls[at] = replace(call, type="ok", result=None, error=None)
     elif call.type == "ok" and isinstance(call.result, bool):
-        told[at] = replace(call, result=not call.result)
+        calls[at] = replace(call, result=not call.result)
     elif call.type == "ok" and other.type == "ok" and call.f == other.f and call.f != "txn":
-        told[at] = replace(call, result=other.result)
+        calls[at] = replace(call, result=other.result)
     elif call.type == "ok" and call.f == "txn" and call.result:
-        lied = tuple((k, of, chance.below(3) if k == "r" else v) for k, of, v in call.result)
-        told[at] = replace(call, result=lied)
+        corrupted = tuple((k, of, chance.below(3) if k == "r" else v) for k, of, v in call.result)
+        calls[at] = replace(call, result=corrupted)

@@ -1,7 +1,7 @@
-"""What each model means, said a second time and as plainly as can be, to try all orders with.
+"""Independent reference implementations of the models, for checking by brute force.
 
-`perform` takes a state, the process, f, key and value, and gives the state after and the result.
-Nothing here is taken from the package but the histories.
+`perform` takes the state, process, f, key and value, and returns the next state and the result.
+Only the history types come from the package.
 """
 
 from collections.abc import Callable, Sequence

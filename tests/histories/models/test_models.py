@@ -1,4 +1,4 @@
-"""Every model agrees with trying all orders of an object that was written down a second time."""
+"""Every model agrees with a brute-force check against an independent implementation."""
 
 import importlib
 from typing import Any
@@ -14,8 +14,9 @@ from concur.histories.weaker import check_consistency
 from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
 from tests.histories.models.plain import PLAIN, valid
+from tests.scale import scaled
 
-SEEDS = 500
+SEEDS = scaled(120, 500)
 CAMPAIGN_SEEDS = 6000
 
 
@@ -74,7 +75,7 @@ def test_every_model_is_tried() -> None:
 def test_sequential_consistency_knows_the_models_too(name: str) -> None:
     kind, plain = PLAIN[name]
     found = model(kind, **dict(plain.arguments))
-    for seed in range(60):
+    for seed in range(scaled(20, 60)):
         history = small_history(name, plain, seed)
         if valid(history, plain):  # it implies sequential
             assert check_consistency(history, found, "sequential", 1e9).valid is True, seed
@@ -92,7 +93,7 @@ def test_sequential_consistency_knows_the_models_too(name: str) -> None:
         ("mutex", {"initial": 1}, "model mutex: initial 1, expected true (locked) or false"),
         ("kv", {"initial": {}}, "model kv: initial {}, expected null"),
         ("set", {"initial": 1}, "model set: initial 1, expected a list of values"),
-        ("set", {"initial": [1, 1]}, "expected a list of different values"),
+        ("set", {"initial": [1, 1]}, "expected a list of distinct values"),
         ("queue", {"initial": [None]}, "none of them null"),
         ("stack", {"initial": "abc"}, "expected a list of values"),
         ("priority-queue", {"initial": 0}, "expected a list of values"),
@@ -104,7 +105,7 @@ def test_sequential_consistency_knows_the_models_too(name: str) -> None:
         ("no.such:Thing", {"initial": 1}, "initial, expected none"),
     ],
 )
-def test_wrong_arguments_are_refused(name: str, arguments: Any, complaint: str) -> None:
+def test_wrong_arguments_are_rejected(name: str, arguments: Any, complaint: str) -> None:
     with pytest.raises(BadInput) as refused:
         model(name, **arguments)
     assert complaint in str(refused.value)
@@ -156,7 +157,7 @@ def test_a_lock_of_owners_and_tokens_is_our_machine() -> None:
         check(one_after_the_other((0, "acquire", "ann", "ok", "ann")), model("lock"))
 
 
-def test_a_set_read_twice_the_same_is_no_set() -> None:
+def test_a_read_with_a_duplicate_element_is_invalid() -> None:
     history = one_after_the_other((0, "add", 1, "ok", 1), (0, "read", None, "ok", (1, 1)))
     assert check(history, model("set")).valid is False
 
@@ -164,12 +165,12 @@ def test_a_set_read_twice_the_same_is_no_set() -> None:
 @pytest.mark.parametrize(
     "steps", [None, (), (("x", "k", None),), (("r", "k"),), ("r", "k", None), (("r", None, None),)]
 )
-def test_what_is_no_transaction_is_refused(steps: Any) -> None:
+def test_a_malformed_transaction_is_rejected(steps: Any) -> None:
     with pytest.raises(BadInput, match=r"history, event 0: txn"):
         check(one_after_the_other((0, "txn", steps, "ok", None)), model("multi-register"))
 
 
-def test_a_transaction_is_one_instant() -> None:
+def test_a_transaction_is_atomic() -> None:
     both = (("w", "x", 1), ("w", "y", 1))
     calls = [
         Call(0, "txn", None, both, 0, 9, result=both),

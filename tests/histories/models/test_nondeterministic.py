@@ -167,12 +167,12 @@ def test_true_and_one_are_different_states() -> None:
     assert check(made, Stale()).valid is True
 
 
-def test_a_step_that_raises_is_no_verdict() -> None:
+def test_a_step_that_raises_is_bad_input() -> None:
     with pytest.raises(BadInput, match="model stale: its step failed: ZeroDivisionError: what a"):
         check(stale_read(1), Broken())
 
 
-def test_what_earlier_checks_met_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_state_limit_is_not_shared_between_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nondeterministic, "STATES_MAX", 10)
     found = Stale()
     for start in range(0, 100, 4):
@@ -204,7 +204,7 @@ class EmptyStarts(Stale):
 
 @pytest.mark.parametrize("consistency", ["linearizable", "sequential"])
 @pytest.mark.parametrize("broken", [NoStarts(), EmptyStarts(), Broken()])
-def test_a_model_that_fails_is_no_verdict_of_any_consistency(
+def test_a_failing_model_is_bad_input_for_every_consistency(
     broken: Nondeterministic, consistency: str
 ) -> None:
     history = history_of(

@@ -1,4 +1,4 @@
-"""A decider against the search, and against trying all orders, on small random histories."""
+"""Compare a decider with the search, and with brute force, on small random histories."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -36,7 +36,7 @@ def object_of(history: History, specification: Any) -> Object:
     return Object(kept, list(range(len(kept))), strict(kept))
 
 
-def search_says(operations: list[Operation], timeline: Timeline, specification: Any) -> bool:
+def search_verdict(operations: list[Operation], timeline: Timeline, specification: Any) -> bool:
     commands = [specification.command(op.f, op.key, op.value) for op in operations]
     everything = list(range(len(operations)))
     search = Search(specification, operations, everything, commands, timeline, True)
@@ -63,7 +63,7 @@ def agree(
             continue
         valid = not decision.anomaly
         answers["valid" if valid else "invalid"] += 1
-        assert valid is search_says(operations, timeline, specification), (number, operations)
+        assert valid is search_verdict(operations, timeline, specification), (number, operations)
         if brute is not None and number % 10 == 0 and not timeline.entangled:
             assert valid is brute(history), (number, operations)
         if valid:
@@ -73,7 +73,12 @@ def agree(
             for fates in (["forgotten"], ["gone"], ["forgotten", "gone", "kept"]):
                 chance = Stream(number, "fates")
                 left = without(operations, decision.core, specification, fates, chance)
-                assert not search_says(*left, specification), (number, fates, operations, decision)
+                assert not search_verdict(*left, specification), (
+                    number,
+                    fates,
+                    operations,
+                    decision,
+                )
     return answers
 
 
@@ -94,14 +99,14 @@ def disguised(history: History, chance: Stream) -> History:
 
     operations = [
         msgspec.structs.replace(op, result=look_alike(op.result))
-        if op.type == "ok" and op.f in TELLING and chance.chance(0.3)
+        if op.type == "ok" and op.f in OBSERVERS and chance.chance(0.3)
         else op
         for op in history.operations()
     ]
     return History.of(operations, history.model)
 
 
-TELLING = ("read", "get", "holder", "contains", "fetch-add")
+OBSERVERS = ("read", "get", "holder", "contains", "fetch-add")
 
 
 def without(

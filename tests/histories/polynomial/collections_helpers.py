@@ -1,5 +1,4 @@
-"""Random histories of queues, stacks and priority queues, right ones and ones with lies in them,
-and what their deciders have to stand up to."""
+"""Generate valid and corrupted histories of collections, and check their deciders on them."""
 
 from collections import Counter
 from contextlib import suppress
@@ -28,9 +27,9 @@ from tests.histories.polynomial.agreement import object_of
 from tests.histories.polynomial.order_helpers import check_order
 
 FORGOTTEN_MAX = 6
-"""So many operations a history may have for what it says without the rest to be searched."""
+"""The longest history whose core is also tested with all other operations made pending."""
 SEARCH_S = 2.0
-"""Past so many seconds of search (for many operations without an outcome) nothing is compared."""
+"""The search's time limit. A history that exceeds it is not compared."""
 
 
 @dataclass(frozen=True)
@@ -83,9 +82,9 @@ def small_history(kind: Kind, machine: Specification, seed: int, unique: bool = 
             if call.type == "ok":
                 call = replace(call, result=machine.completion(command, result)[1])
         told.append(call)
-    heard = [i for i, call in enumerate(told) if call.f != kind.insert and call.type == "ok"]
-    while heard and chance.chance(0.45):
-        one, other = chance.choice(heard), chance.choice(heard)
+    completed = [i for i, call in enumerate(told) if call.f != kind.insert and call.type == "ok"]
+    while completed and chance.chance(0.45):
+        one, other = chance.choice(completed), chance.choice(completed)
         first, second = told[one].result, told[other].result
         if chance.chance(0.5):
             lie = chance.choice(told)
@@ -213,10 +212,10 @@ def plant(kind: Kind, calls: list[Call], seed: int) -> list[Call]:
         insert_a, insert_b = inserted[a.result], inserted[b.result]
         if insert_b.type != "ok" or insert_b.end >= a.call:
             continue
-        spoilt = calls.copy()
+        corrupted = calls.copy()
         if chance.chance(0.3):
-            spoilt[one] = replace(a, result=None)
-            return spoilt
+            corrupted[one] = replace(a, result=None)
+            return corrupted
         wrong = kind.name == "priority-queue"
         wrong |= kind.name == "queue" and insert_a.end < insert_b.call and insert_a.type == "ok"
         wrong |= (
@@ -225,11 +224,14 @@ def plant(kind: Kind, calls: list[Call], seed: int) -> list[Call]:
             and (insert_a.type == "ok" and insert_a.end < a.call)
         )
         if wrong:
-            spoilt[one], spoilt[other] = replace(a, result=b.result), replace(b, result=a.result)
-            return spoilt
+            corrupted[one], corrupted[other] = (
+                replace(a, result=b.result),
+                replace(b, result=a.result),
+            )
+            return corrupted
 
 
-def judge(kind: Kind, calls: list[Call]) -> bool | None:
+def decide(kind: Kind, calls: list[Call]) -> bool | None:
     """What the decider says; an order is replayed."""
     ordered = sorted(calls, key=lambda c: (c.process, c.type != "ok", c.call, c.end))
     machine = kind.model()

@@ -1,4 +1,4 @@
-"""Whether an order that somebody claims is one: replayed on the machine, held against real time."""
+"""Verify a claimed linearization: replay it on the machine and compare it with real time."""
 
 from collections.abc import Sequence
 

@@ -18,6 +18,7 @@ from concur.machines.register import Register
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
 from tests.histories.polynomial.agreement import agree, object_of
 from tests.histories.polynomial.order_helpers import check_order
+from tests.scale import scaled
 
 READS = [("read", None, None)] * 4
 CHAIN = [("cas", None, (i, i + 1)) for i in range(1, 6)]
@@ -103,15 +104,15 @@ def compared(name: str, seeds: range) -> Counter[str]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_blocks_agree_with_the_search(name: str) -> None:
-    answers = compared(name, range(400))
-    assert min(answers["valid"], answers["invalid"]) > 20, answers
-    assert answers["declined"] < 120, answers
+def test_cas_decider_agrees_with_the_search(name: str) -> None:
+    answers = compared(name, range(scaled(120, 400)))
+    assert min(answers["valid"], answers["invalid"]) > scaled(5, 20), answers
+    assert answers["declined"] < scaled(36, 120), answers
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", CASES)
-def test_blocks_agree_with_the_search_on_many(name: str) -> None:
+def test_cas_decider_agrees_with_the_search_on_many(name: str) -> None:
     print(name, dict(compared(name, range(400, 20_400))))
 
 
@@ -151,7 +152,7 @@ def long_history(
 
 def test_bad_result_in_a_long_valid_history_is_found() -> None:
     specification = Register()
-    for seed in range(20):
+    for seed in range(scaled(2, 20)):
         chance = Stream(seed, "planted")
         clean = long_history(chance, evidence=seed % 2 == 0)
         found = object_of(history_of(clean), specification)
@@ -159,23 +160,25 @@ def test_bad_result_in_a_long_valid_history_is_found() -> None:
         assert decision is not None
         assert not decision.anomaly
         check_order(*found, specification, decision.order())
-        spoilt = clean.copy()
+        corrupted = clean.copy()
         at = chance.choice([i for i, c in enumerate(clean) if c.f != "write" and c.call > 400])
         call = clean[at]
         early = chance.choice(
             [c.result for c in clean if c.f == "read" and c.end < call.call - 300]
         )
         if call.f == "read":
-            spoilt[at] = replace(call, result=early)
+            corrupted[at] = replace(call, result=early)
         else:
             told = (early, call.value[1])
-            spoilt[at] = replace(call, type="ok", error=None, value=told, result=told)
-        decision = decide_cas_register(*object_of(history_of(spoilt), specification), specification)
+            corrupted[at] = replace(call, type="ok", error=None, value=told, result=told)
+        decision = decide_cas_register(
+            *object_of(history_of(corrupted), specification), specification
+        )
         assert decision is not None
         assert decision.anomaly, seed
 
 
-def test_blocks_decline_a_value_that_was_seen_and_written_twice() -> None:
+def test_cas_decider_declines_a_value_that_was_seen_and_written_twice() -> None:
     specification = Register()
     writes = [Call(i, "write", None, 1, 0, 10, result=1) for i in range(2)]
     compare = Call(3, "cas", None, (1, 2), 5, 15, "ok", (1, 2))
@@ -193,7 +196,7 @@ def test_blocks_decline_a_value_that_was_seen_and_written_twice() -> None:
 
 
 @pytest.mark.campaign
-def test_order_is_found_for_long_histories_with_refusals() -> None:
+def test_order_is_found_for_long_histories_with_mismatches() -> None:
     specification = Register()
     for seed in range(100):
         clean = long_history(Stream(seed, "long"), 5000, 3 + seed % 20)
@@ -203,7 +206,7 @@ def test_order_is_found_for_long_histories_with_refusals() -> None:
         check_order(*found, specification, decision.order())
 
 
-def test_circle_of_many_compare_and_sets_is_told_in_few_lines() -> None:
+def test_long_cycle_of_compare_and_sets_is_explained_in_few_lines() -> None:
     calls = [
         Call(i, "cas", None, (i, (i + 1) % 100), 0, 10 + i, "ok", (i, (i + 1) % 100))
         for i in range(100)
@@ -227,16 +230,16 @@ def test_two_compare_and_sets_that_saw_the_same_are_both_named() -> None:
     assert explained(*compare) == [
         "process 1: cas((None, 1)) -> (None, 1), 0s to 0.00000001s (events 0-2)",
         "process 2: cas((None, 2)) -> (None, 2), 0s to 0.00000001s (events 1-3)",
-        "  but None was there only once",
+        "  but None was written only once, so only one can succeed",
     ]
 
 
-def test_value_that_was_there_all_the_time_cannot_have_differed() -> None:
+def test_cas_cannot_mismatch_a_value_that_was_present_throughout() -> None:
     write = Call(0, "write", None, 1, 0, 10, result=1)
     refused = Call(1, "cas", None, (1, 2), 20, 30, "fail", (1, 2), "mismatch")
     assert explained(write, refused) == [
         "process 1: cas((1, 2)) -> refused (mismatch), 0.00000002s to 0.00000003s (events 2-3)",
-        "  but 1 was there all the time",
+        "  but the value was 1 throughout",
         "  process 0: write(1) -> 1, 0s to 0.00000001s (events 0-1)",
     ]
     later = Call(2, "write", None, 3, 25, 60, "info")

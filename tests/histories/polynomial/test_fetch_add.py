@@ -15,6 +15,7 @@ from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
 from tests.histories.models.plain import Plain, counter, valid
 from tests.histories.polynomial.agreement import agree, object_of
+from tests.scale import scaled
 
 READS = [("read", None, None)] * 3
 CASES: dict[str, tuple[str, Plain]] = {
@@ -49,15 +50,15 @@ def compared(name: str, seeds: range) -> Counter[str]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_totals_agree_with_the_search(name: str) -> None:
-    answers = compared(name, range(500))
-    assert min(answers["valid"], answers["invalid"]) > 20, answers
+def test_counter_decider_agrees_with_the_search(name: str) -> None:
+    answers = compared(name, range(scaled(150, 500)))
+    assert min(answers["valid"], answers["invalid"]) > scaled(5, 20), answers
     assert (answers["declined"] > 0) is (name in ("fetch-adds of any amount", "anything")), answers
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", CASES)
-def test_totals_agree_with_the_search_on_many(name: str) -> None:
+def test_counter_decider_agrees_with_the_search_on_many(name: str) -> None:
     print(name, dict(compared(name, range(500, 25_500))))
 
 
@@ -81,7 +82,7 @@ def long_history(chance: Stream, operations: int = 3000, processes: int = 10) ->
 
 def test_bad_total_in_a_long_valid_history_is_found() -> None:
     machine = CounterMachine()
-    for seed in range(20):
+    for seed in range(scaled(2, 20)):
         chance = Stream(seed, "planted")
         clean = long_history(chance)
         decision = decide_counter(*object_of(history_of(clean), machine), machine)
@@ -90,14 +91,14 @@ def test_bad_total_in_a_long_valid_history_is_found() -> None:
         told = [i for i, call in enumerate(clean) if call.f != "add" and call.call > 200]
         bad = told[chance.below(len(told))]
         before = sum(call.f != "read" and call.end < clean[bad].call for call in clean)
-        spoilt = clean.copy()
-        spoilt[bad] = replace(clean[bad], result=before - 1)
-        decision = decide_counter(*object_of(history_of(spoilt), machine), machine)
+        corrupted = clean.copy()
+        corrupted[bad] = replace(clean[bad], result=before - 1)
+        decision = decide_counter(*object_of(history_of(corrupted), machine), machine)
         assert decision is not None
         assert decision.anomaly, seed
 
 
-def test_totals_decline_what_they_cannot_tell_apart() -> None:
+def test_counter_decider_declines_ambiguous_histories() -> None:
     machine = CounterMachine()
 
     def declined(*calls: Call) -> bool:
@@ -119,6 +120,6 @@ def test_two_fetch_adds_with_the_same_total_contradict_each_other() -> None:
     assert decision.anomaly == [
         "process 0: fetch-add(1) -> 0, 0s to 0.000000005s (events 0-1)",
         "process 1: fetch-add(1) -> 0, 0.00000001s to 0.000000015s (events 2-3)",
-        "  but the total went from 0 to 1 at once, and never down",
+        "  but the total went from 0 to 1 in one step and never decreases",
     ]
     assert decision.core == [0, 1]

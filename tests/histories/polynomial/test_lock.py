@@ -15,7 +15,8 @@ from concur.machines.lock import Lock
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
 from tests.histories.models.generate import small_history
 from tests.histories.models.plain import Plain, lock, valid
-from tests.histories.polynomial.agreement import agree, object_of, search_says
+from tests.histories.polynomial.agreement import agree, object_of, search_verdict
+from tests.scale import scaled
 
 TURNS = [("acquire", None, None)] * 7 + [("release", None, None)] * 7
 HOLDERS = [("holder", None, None)] * 3
@@ -88,16 +89,16 @@ def compared(name: str, seeds: range) -> Counter[str]:
 
 
 @pytest.mark.parametrize("name", [*PROCESSES, *TOKENS])
-def test_holds_agree_with_the_search(name: str) -> None:
-    answers = compared(name, range(300))
-    assert min(answers["valid"], answers["invalid"]) > 20, answers
-    assert answers["declined"] < 100, answers
+def test_lock_decider_agrees_with_the_search(name: str) -> None:
+    answers = compared(name, range(scaled(120, 300)))
+    assert min(answers["valid"], answers["invalid"]) > scaled(5, 20), answers
+    assert answers["declined"] < scaled(40, 100), answers
     assert name in TOKENS or not answers["declined"], answers
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", [*PROCESSES, *TOKENS])
-def test_holds_agree_with_the_search_on_many(name: str) -> None:
+def test_lock_decider_agrees_with_the_search_on_many(name: str) -> None:
     print(name, dict(compared(name, range(300, 16_300))))
 
 
@@ -137,7 +138,7 @@ def long_history(
 @pytest.mark.parametrize("fencing", [True, False], ids=["tokens", "owners"])
 def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
     specification = Lock() if fencing else model("lock")
-    for seed in range(20):
+    for seed in range(scaled(1, 20)):
         chance = Stream(seed, "planted")
         clean = long_history(chance, fencing)
         decision = decide_lock(*object_of(history_of(clean), specification), specification)
@@ -147,14 +148,14 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
             i for i, c in enumerate(clean) if c.f == "holder" and c.result is not None
             and c.call > 400
         ]  # fmt: skip
-        spoilt = clean.copy()
+        corrupted = clean.copy()
         bad = chance.choice(told)
         early = [clean[i].result for i in told if clean[i].end < clean[bad].call - 300]
         if fencing:
-            spoilt[bad] = replace(clean[bad], result=chance.choice(early or [("0", 10**9)]))
+            corrupted[bad] = replace(clean[bad], result=chance.choice(early or [("0", 10**9)]))
         else:
-            spoilt[bad] = replace(clean[bad], result=99)
-        decision = decide_lock(*object_of(history_of(spoilt), specification), specification)
+            corrupted[bad] = replace(clean[bad], result=99)
+        decision = decide_lock(*object_of(history_of(corrupted), specification), specification)
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -167,11 +168,11 @@ def test_two_processes_that_hold_a_lock_at_once_are_found() -> None:
     assert decision.anomaly == [
         "process 0: acquire(0) -> True, 0s to 0.000000005s (events 0-1)",
         "process 1: acquire(1) -> True, 0.00000001s to 0.000000015s (events 2-3)",
-        "  but the former did not give it back",
+        "  but the first holder never released the lock",
     ]
 
 
-def test_who_holds_it_twice_is_told_in_three_lines() -> None:
+def test_double_acquire_is_explained_in_three_lines() -> None:
     specification = model("lock")
     turns = [
         Call(0, f, None, None, 20 * i + 10 * late, 20 * i + 10 * late + 5)
@@ -187,17 +188,17 @@ def test_who_holds_it_twice_is_told_in_three_lines() -> None:
 
 
 @pytest.mark.parametrize(("initial", "told"), [(1, True), (0, False), (1, "1"), ("1", 1)])
-def test_holder_is_no_look_alike(initial: Any, told: Any) -> None:
+def test_holder_is_compared_by_type_and_value(initial: Any, told: Any) -> None:
     specification = model("lock", initial=initial)
     for seen in (told, initial):
         calls = [Call(0, "holder", None, None, 0, 1, result=seen)]
         found = object_of(history_of(calls), specification)
         decision = decide_lock(*found, specification)
-        assert search_says(found.operations, found.timeline, specification) is (seen is initial)
+        assert search_verdict(found.operations, found.timeline, specification) is (seen is initial)
         assert decision is None or bool(decision.anomaly) is (seen is not initial)
 
 
-def test_holds_decline_an_owner_that_does_two_things_at_once() -> None:
+def test_lock_decider_declines_overlapping_operations_of_one_owner() -> None:
     specification = model("lock")
     calls = [Call(i, "acquire", None, 7, 0, 10, result=i == 0) for i in range(2)]
     assert decide_lock(*object_of(history_of(calls), specification), specification) is None

@@ -17,6 +17,7 @@ from concur.machines.register import Register
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
 from tests.histories.polynomial.agreement import agree, object_of
 from tests.histories.polynomial.order_helpers import check_order
+from tests.scale import scaled
 
 READS = [("read", None, None)] * 5
 CASES: dict[str, tuple[Any, list[Any]]] = {
@@ -62,21 +63,21 @@ def compared(name: str, seeds: range) -> Counter[str]:
     return agree(zones, machine, histories(), lambda found: brute_force(found, machine))
 
 
-def test_it_decides_registers_and_keys() -> None:
+def test_register_decider_is_registered() -> None:
     assert zones in DECIDERS[Register].values()
     assert zones in DECIDERS[KeyValue].values()
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_zones_agree_with_the_search(name: str) -> None:
-    answers = compared(name, range(400))
-    assert min(answers["valid"], answers["invalid"]) > 20, answers
+def test_register_decider_agrees_with_the_search(name: str) -> None:
+    answers = compared(name, range(scaled(120, 400)))
+    assert min(answers["valid"], answers["invalid"]) > scaled(5, 20), answers
     assert (answers["declined"] > 0) is (name in DECLINED), answers
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", CASES)
-def test_zones_agree_with_the_search_on_many(name: str) -> None:
+def test_register_decider_agrees_with_the_search_on_many(name: str) -> None:
     print(name, dict(compared(name, range(400, 20_400))))
 
 
@@ -104,7 +105,7 @@ def long_history(chance: Stream, operations: int = 3000, processes: int = 10) ->
 
 def test_bad_read_in_a_long_valid_history_is_found() -> None:
     specification = Register()
-    for seed in range(20):
+    for seed in range(scaled(2, 20)):
         chance = Stream(seed, "planted")
         clean = long_history(chance)
         found = object_of(history_of(clean), specification)
@@ -115,14 +116,14 @@ def test_bad_read_in_a_long_valid_history_is_found() -> None:
         reads = [i for i, call in enumerate(clean) if call.f == "read" and call.call > 400]
         bad = chance.choice(reads)
         gone = [c.result for c in clean if c.f == "read" and c.end < clean[bad].call - 300]
-        spoilt = clean.copy()
-        spoilt[bad] = replace(clean[bad], result=chance.choice(gone))
-        decision = zones(*object_of(history_of(spoilt), specification), specification)
+        corrupted = clean.copy()
+        corrupted[bad] = replace(clean[bad], result=chance.choice(gone))
+        decision = zones(*object_of(history_of(corrupted), specification), specification)
         assert decision is not None
         assert decision.anomaly, seed
 
 
-def test_zones_decline_what_they_cannot_tell_apart() -> None:
+def test_register_decider_declines_ambiguous_histories() -> None:
     specification = Register()
 
     def declined(*calls: Call) -> bool:
@@ -137,7 +138,7 @@ def test_zones_decline_what_they_cannot_tell_apart() -> None:
     assert declined(writes[0], Call(2, "cas", None, (1, 2), 20, 30, result=(1, 2)))
 
 
-def test_two_values_of_which_each_was_there_before_the_other() -> None:
+def test_two_values_that_each_precede_the_other_are_explained() -> None:
     specification = Register()
     calls = [
         Call(0, "write", None, 1, 0, 10),
@@ -147,13 +148,13 @@ def test_two_values_of_which_each_was_there_before_the_other() -> None:
     decision = zones(*object_of(history_of(calls), specification), specification)
     assert decision is not None
     assert decision.anomaly == [
-        "1 came before 2, since the first of these ended before the second began:",
+        "1 came before 2, because the first of these returned before the second was called:",
         "  process 0: write(1) -> ok, 0s to 0.00000001s (events 0-1)",
         "  process 0: write(2) -> ok, 0.00000002s to 0.00000003s (events 2-3)",
-        "2 came before 1, since the first of these ended before the second began:",
+        "2 came before 1, because the first of these returned before the second was called:",
         "  process 0: write(2) -> ok, 0.00000002s to 0.00000003s (events 2-3)",
         "  process 1: read() -> 1, 0.00000004s to 0.00000005s (events 4-5)",
-        "1 was there only once, written by event 0",
-        "2 was there only once, written by event 2",
+        "1 was written only once, by event 0",
+        "2 was written only once, by event 2",
     ]
     assert decision.core == [0, 1, 2]

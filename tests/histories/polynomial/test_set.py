@@ -14,6 +14,7 @@ from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
 from tests.histories.models.plain import Plain, in_order, set_, valid
 from tests.histories.polynomial.agreement import agree, object_of
+from tests.scale import scaled
 
 BLIND = ("add", "remove")
 CONTAINS = [("contains", None, 1)] * 4 + [("contains", None, True)]
@@ -75,15 +76,15 @@ def scattered(history: History, seed: int) -> History:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_values_agree_with_the_search(name: str) -> None:
-    answers = compared(name, range(350))
-    assert min(answers["valid"], answers["invalid"]) > 20, answers
+def test_set_decider_agrees_with_the_search(name: str) -> None:
+    answers = compared(name, range(scaled(150, 350)))
+    assert min(answers["valid"], answers["invalid"]) > scaled(5, 20), answers
     assert answers["declined"] == 0 or name not in NEVER_DECLINED, answers
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", CASES)
-def test_values_agree_with_the_search_on_many(name: str) -> None:
+def test_set_decider_agrees_with_the_search_on_many(name: str) -> None:
     print(name, dict(compared(name, range(350, 20_350))))
 
 
@@ -130,9 +131,9 @@ def long_history(
 @pytest.mark.parametrize("whole", [True, False], ids=["whole reads", "value by value"])
 def test_bad_result_in_a_long_valid_history_is_found(whole: bool) -> None:
     specification = model("set")
-    for seed in range(12):
+    for seed in range(scaled(2, 12)):
         chance = Stream(seed, "planted")
-        clean = long_history(chance, whole)
+        clean = long_history(chance, whole, scaled(1000, 3000))
         decision = decide_set(*object_of(history_of(clean), specification), specification)
         assert decision is not None
         assert not decision.anomaly
@@ -141,7 +142,7 @@ def test_bad_result_in_a_long_valid_history_is_found(whole: bool) -> None:
         for call in clean:
             if call.f == "remove" and call.result:
                 removed[call.value].append(call)
-        spoilt = clean.copy()
+        corrupted = clean.copy()
         for at in chance.shuffled(list(range(len(clean)))):
             call = clean[at]
             if call.call < 200:
@@ -149,20 +150,20 @@ def test_bad_result_in_a_long_valid_history_is_found(whole: bool) -> None:
             if whole and call.f == "read":  # loses a value that was certainly there
                 old = [v for v in call.result if added[v].end < call.call]
                 lost = chance.choice(old)
-                spoilt[at] = replace(call, result=tuple(v for v in call.result if v != lost))
+                corrupted[at] = replace(call, result=tuple(v for v in call.result if v != lost))
                 break
             if not whole and call.f == "contains":
                 made = added.get(call.value)
                 if made and made.end < call.call and not removed[call.value]:
-                    spoilt[at] = replace(call, result=False)
+                    corrupted[at] = replace(call, result=False)
                     break
-        assert spoilt != clean
-        decision = decide_set(*object_of(history_of(spoilt), specification), specification)
+        assert corrupted != clean
+        decision = decide_set(*object_of(history_of(corrupted), specification), specification)
         assert decision is not None
         assert decision.anomaly, seed
 
 
-def test_values_decline_what_they_cannot_tell_apart() -> None:
+def test_set_decider_declines_ambiguous_histories() -> None:
     specification = model("set")
 
     def declined(*calls: Call) -> bool:
@@ -189,7 +190,7 @@ def test_reads_that_contradict_each_other_are_both_named() -> None:
     assert decision.anomaly == [
         "process 3: read() -> (1,), 0s to 0.000000005s (events 2-4)",
         "process 4: read() -> (2,), 0s to 0.000000005s (events 3-5)",
-        "  but the first is without 2, the second without 1",
+        "  but the first lacks 2, and the second lacks 1",
     ]
     assert len(decision.core) == 2
 
@@ -203,7 +204,7 @@ def test_a_read_of_1_after_a_read_of_true_is_not_the_same() -> None:
     ]
     decision = decide_set(*object_of(history_of(calls), specification), specification)
     assert decision is not None
-    assert decision.anomaly[-1] == "  but the first is without 1, the second without True"
+    assert decision.anomaly[-1] == "  but the first lacks 1, and the second lacks True"
 
 
 def test_reads_that_are_named_contradict_each_other_though_another_was_called_later() -> None:

@@ -1,5 +1,7 @@
 """Each checker agrees with its definition, and the lattice is what it says."""
 
+from collections.abc import Iterable
+
 import pytest
 
 from concur.histories import History
@@ -7,6 +9,7 @@ from concur.histories.weaker import CONSISTENCIES, check_consistency, implies, p
 from concur.machines.kv import KeyValue
 from tests.histories.weaker.brute import DEFINITIONS, Small
 from tests.histories.weaker.generate import small_history, written
+from tests.scale import scaled
 
 SLOW = ("causal", "causal-memory", "causal-convergence")
 
@@ -37,12 +40,12 @@ def campaign(name: str, seeds: range, repeated: bool) -> None:
 
 @pytest.mark.parametrize("name", DEFINITIONS)
 def test_a_checker_agrees_with_its_definition_on_unique_values(name: str) -> None:
-    campaign(name, range(200 if name in SLOW else 600), repeated=False)
+    campaign(name, range(scaled(50, 200) if name in SLOW else scaled(150, 600)), repeated=False)
 
 
 @pytest.mark.parametrize("name", DEFINITIONS)
 def test_a_checker_agrees_with_its_definition_on_repeated_values(name: str) -> None:
-    campaign(name, range(200 if name in SLOW else 600), repeated=True)
+    campaign(name, range(scaled(50, 200) if name in SLOW else scaled(150, 600)), repeated=True)
 
 
 @pytest.mark.campaign
@@ -56,7 +59,7 @@ MODELS = [*CONSISTENCIES, "k-atomic=1", "k-atomic=3", "bounded-staleness=2ns", "
 MODELS += ["bounded-staleness=0ns"]
 
 RARE = {
-    # In a random history nobody learns so much so late.
+    # A process in a random history seldom learns so much so late.
     "causal-convergence and neither causal-memory nor pram": """
         process 0: put z 1 at 0-10
         process 0: put x 1 at 20-30
@@ -66,7 +69,7 @@ RARE = {
         process 1: get y 1 at 60-70
         process 1: get x 2 at 80-90
     """,
-    # Nor does knowledge often run in a circle.
+    # Cycles of reads and writes are rare too.
     "all that knows no real time and not writes-follow-reads": """
         process 0: get x 1
         process 0: put y 2
@@ -81,6 +84,9 @@ RARE = {
     """,
 }
 
+SEPARATING_SEEDS = (201, 377, 1029)
+"""Seeds of histories that separate the pairs of models that the first 200 seeds do not."""
+
 
 def verdicts(history: History) -> dict[str, object]:
     return {
@@ -88,7 +94,7 @@ def verdicts(history: History) -> dict[str, object]:
     }
 
 
-def implications_hold(seeds: range) -> None:
+def implications_hold(seeds: Iterable[int]) -> None:
     pairs = [
         (strong, weak)
         for strong in MODELS
@@ -114,7 +120,7 @@ def implications_hold(seeds: range) -> None:
 
 
 def test_what_implies_what_holds_between_independent_verdicts() -> None:
-    implications_hold(range(1500))
+    implications_hold(scaled([*range(200), *SEPARATING_SEEDS], range(1500)))
 
 
 @pytest.mark.campaign
@@ -123,7 +129,7 @@ def test_what_implies_what_holds_many_times() -> None:
 
 
 def test_spectrum_gives_the_verdicts_of_the_single_checks() -> None:
-    for seed in range(300):
+    for seed in range(scaled(100, 300)):
         history = small_history(seed, operations=8, repeated=seed % 4 == 0)
         placed = spectrum(history, KeyValue(), budget_s=1e9)
         assert [p.consistency.partition("=")[0] for p in placed.placements] == list(CONSISTENCIES)

@@ -1,4 +1,4 @@
-"""The histories in docs/consistency.md have the models that it says, and words for a person."""
+"""The examples in docs/consistency.md get their stated verdicts, with readable explanations."""
 
 import re
 from pathlib import Path
@@ -42,7 +42,7 @@ def test_the_document_says_what_implies_what() -> None:
     assert {name: rows.get(name, "") for name in implied} == implied
 
 
-def test_a_causal_violation_is_told_as_a_story() -> None:
+def test_a_causal_violation_is_explained_by_a_path() -> None:
     history = written("""
         process 0: put x 1
         process 1: get x 1
@@ -52,16 +52,16 @@ def test_a_causal_violation_is_told_as_a_story() -> None:
     """)
     verdict = check_consistency(history, KeyValue(), "causal")
     assert str(verdict).splitlines() == [
-        "INVALID: a read contradicts what came causally before it",
-        "The initial value was read, but a write came causally before (WriteCOInitRead):",
+        "INVALID: a read contradicts its causal past",
+        "A read returned the initial value, but a write causally precedes it (WriteCOInitRead):",
         "  process 0: put('x', 1) -> ok, 0s to 0.000000005s (events 0-1)",
-        "    was seen by",
+        "    was read by",
         "  process 1: get('x') -> 1, 0.00000001s to 0.000000015s (events 2-3)",
-        "    then, in the same process,",
+        "    was followed in its process by",
         "  process 1: put('y', 2) -> ok, 0.00000002s to 0.000000025s (events 4-5)",
-        "    was seen by",
+        "    was read by",
         "  process 2: get('y') -> 2, 0.00000003s to 0.000000035s (events 6-7)",
-        "    then, in the same process,",
+        "    was followed in its process by",
         "  process 2: get('x') -> None, 0.00000004s to 0.000000045s (events 8-9)",
     ]
 
@@ -97,7 +97,7 @@ def test_models_of_registers_do_not_apply_to_other_operations() -> None:
     assert statuses["linearizable"] == statuses["sequential"] == "holds"
 
 
-def test_a_value_out_of_thin_air_breaks_everything_and_says_if_its_write_was_refused() -> None:
+def test_a_thin_air_read_breaks_every_model_and_names_a_failed_write() -> None:
     calls = [
         Call(0, "write", None, 1, 0, 10, "fail", None, "overloaded"),
         Call(1, "read", None, None, 20, 30, result=1),
@@ -106,7 +106,7 @@ def test_a_value_out_of_thin_air_breaks_everything_and_says_if_its_write_was_ref
     assert {placement.status for placement in placed.placements} == {"broken"}
     verdict = check_consistency(history_of(calls), Register(), "monotonic-reads")
     assert verdict.anomaly[1:] == (
-        "  but nothing ever wrote 1, except for a write that was refused:",
+        "  but 1 was never written, except by a write that failed:",
         "process 0: write(1) -> refused (overloaded), 0s to 0.00000001s (events 0-1)",
     )
 
@@ -173,15 +173,15 @@ def test_a_session_guarantee_does_not_include_another(name: str) -> None:
     assert together["causal-memory"].status == "broken"
 
 
-def test_what_monotonic_writes_cannot_show_is_said() -> None:
+def test_the_monotonic_writes_verdict_states_its_limit() -> None:
     history = written(HOW_CLIENTS_MAY_BE_ANSWERED["monotonic-writes"])
     assert check_consistency(history, KeyValue(), "monotonic-writes").reason == (
-        "as far as reads of single values show, which alone cannot break it (pram has it, with "
-        "monotonic reads and read-your-writes)"
+        "reads of single values cannot violate it (pram combines it with "
+        "monotonic-reads and read-your-writes)"
     )
 
 
-def test_two_own_writes_that_were_each_read_last_are_told() -> None:
+def test_reading_both_own_writes_is_explained() -> None:
     history = written("""
         process 0: put x 1
         process 0: put x 2
@@ -191,8 +191,7 @@ def test_two_own_writes_that_were_each_read_last_are_told() -> None:
     verdict = check_consistency(history, KeyValue(), "read-your-writes")
     assert str(verdict).splitlines() == [
         "INVALID: a process does not see its own write",
-        "Process 0 read each of two writes of its own when it had made both, so neither can have "
-        "been the later one:",
+        "Process 0 made two writes and then read both, so neither can be the later one:",
         "  process 0: put('x', 1) -> ok, 0s to 0.000000005s (events 0-1)",
         "  process 0: put('x', 2) -> ok, 0.00000001s to 0.000000015s (events 2-3)",
         "  process 0: get('x') -> 2, 0.00000002s to 0.000000025s (events 4-5)",
@@ -200,7 +199,7 @@ def test_two_own_writes_that_were_each_read_last_are_told() -> None:
     ]
 
 
-def test_a_circle_of_writes_is_told() -> None:
+def test_a_cycle_of_writes_is_explained() -> None:
     history = written("""
         process 0: get x 1
         process 0: put y 2
@@ -209,7 +208,7 @@ def test_a_circle_of_writes_is_told() -> None:
     """)
     verdict = check_consistency(history, KeyValue(), "writes-follow-reads")
     assert verdict.anomaly[0] == (
-        "Each of these writes was made after somebody saw the one before, in a circle:"
+        "These writes form a cycle, in which each follows a read of the previous one:"
     )
     assert sorted(line.split(" ->")[0] for line in verdict.anomaly if line.startswith("  ")) == [
         "  process 0: get('x')",
@@ -219,7 +218,7 @@ def test_a_circle_of_writes_is_told() -> None:
     ]
 
 
-def test_a_stale_read_is_told_with_the_event_numbers_of_the_history() -> None:
+def test_a_stale_read_is_explained_with_the_event_numbers_of_the_history() -> None:
     calls = [
         Call(0, "write", None, 2, 2, 3),
         Call(1, "read", None, None, 2, 3, "fail", None, "overloaded"),
@@ -233,7 +232,7 @@ def test_a_stale_read_is_told_with_the_event_numbers_of_the_history() -> None:
     late = check_consistency(numbered, Register(), "bounded-staleness=1ns")
     for one, event in ((verdict, 0), (late, 2)):
         assert one.valid is False
-        assert f"2 was there only once, written by event {event}" in one.anomaly
+        assert f"2 was written only once, by event {event}" in one.anomaly
 
 
 def test_staleness_of_a_history_with_times_since_1970() -> None:

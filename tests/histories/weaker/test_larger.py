@@ -21,6 +21,7 @@ from concur.machines.queue import Queue
 from concur.machines.register import Register
 from tests.histories.helpers import Call, history_of, random_calls
 from tests.histories.weaker.generate import small_history
+from tests.scale import scaled
 
 LARGE = Budget(1e9, 10**12)
 
@@ -61,7 +62,7 @@ def replicated(seed: int, operations: int, processes: int, lag: int) -> History:
 
 def test_saturation_and_search_agree_on_sequential_consistency() -> None:
     answers = set()
-    for seed in range(600):
+    for seed in range(scaled(200, 600)):
         history = replicated(seed, operations=14, processes=3, lag=seed % 4)
         accesses = Accesses(history, KeyValue())
         if accesses.thin_air():
@@ -100,7 +101,8 @@ def view_exists(accesses: Accesses, chosen: list[int], before: Any, process: int
 @pytest.mark.parametrize("model", ["pram", "causal-memory"])
 def test_saturated_views_exist(model: str) -> None:
     answers = set()
-    for seed in range(1200):
+    # The extra seeds give histories that are causal but not causal memory.
+    for seed in scaled([*range(300), 654, 723, 792], range(1200)):
         if seed % 3:
             history = small_history(seed, 11, ("x", "y"), pending=0.0)
         else:
@@ -132,7 +134,7 @@ def test_saturated_views_exist(model: str) -> None:
 
 def test_two_atomic_agrees_with_the_search() -> None:
     answers: dict[tuple[bool, bool], int] = {}
-    for seed in range(1500):
+    for seed in range(scaled(400, 1500)):
         chance = Stream(seed, "two-atomic")
         processes = chance.between(2, 5)
         asks = [("write", None, i) for i in range(14)] + [("read", None, None)] * 14
@@ -148,7 +150,9 @@ def test_two_atomic_agrees_with_the_search() -> None:
         assert wrong is bool(_search(history, accesses, 2, LARGE)), seed
         one = check(history, Register(), budget_s=1e9).valid is True
         answers[one, not wrong] = answers.get((one, not wrong), 0) + 1
-    assert all(answers[case] > 50 for case in ((True, True), (False, True), (False, False)))
+    assert all(
+        answers[case] > scaled(13, 50) for case in ((True, True), (False, True), (False, False))
+    )
 
 
 def test_any_machine_may_be_checked_for_sequential_consistency() -> None:
@@ -163,14 +167,14 @@ def test_any_machine_may_be_checked_for_sequential_consistency() -> None:
     wrong = history_of([*calls, Call(2, "dequeue", "q", None, 0, 10, result=1)])
     verdict = check_consistency(wrong, Queue(), "sequential")
     assert verdict.valid is False
-    assert verdict.anomaly[0].startswith("All orders were tried; the furthest came to 3 of 4")
+    assert verdict.anomaly[0].startswith("The longest legal prefix of any order has 3 of 4")
     assert check_consistency(wrong, Queue(), "pram").reason == (
-        "not applicable: it is defined for reads and writes, and there is a enqueue"
+        "not applicable: the model needs reads and writes, but the history has enqueue"
     )
 
 
 def test_a_long_history_of_a_lagging_replica_is_placed() -> None:
-    for seed in range(3):
+    for seed in range(scaled(1, 3)):
         history = replicated(seed, operations=2000, processes=5, lag=3)
         verdict = check_consistency(history, KeyValue(), "k-atomic=8")
         assert verdict.valid in (True, False)
@@ -189,7 +193,7 @@ def steps_of(history: History, model: str) -> int:
     "model",
     ["writes-follow-reads", "pram", "causal", "causal-memory", "causal-convergence"],
 )
-def test_a_session_for_each_request_costs_what_it_knows(model: str) -> None:
+def test_one_session_per_request_takes_linear_work(model: str) -> None:
     """Twice the operations are twice the work, though there are twice the processes."""
 
     def requests(count: int) -> History:
@@ -202,7 +206,7 @@ def test_a_session_for_each_request_costs_what_it_knows(model: str) -> None:
     assert steps_of(requests(800), model) < 3 * steps_of(requests(400), model)
 
 
-def test_clocks_are_paid_for_while_they_are_made() -> None:
+def test_clock_entries_are_charged_to_the_budget() -> None:
     """So a history whose operations know of thousands of processes does not fill the memory."""
     count = 400
     calls = [Call(i, "put", f"{i}", i, 10 * i, 10 * i + 5) for i in range(count)]
@@ -233,7 +237,10 @@ def serial(seed: int, operations: int, processes: int, few_values: bool = False)
 
 
 def test_pram_needs_no_more_than_a_few_steps_for_an_operation_and_process() -> None:
-    steps = [steps_of(serial(0, operations, 10), "pram") for operations in (1000, 4000)]
+    steps = [
+        steps_of(serial(0, operations, 10), "pram")
+        for operations in scaled((500, 2000), (1000, 4000))
+    ]
     assert steps[1] < 6 * steps[0]
 
 
@@ -260,10 +267,10 @@ def test_reads_of_many_keys_in_many_sessions_share_one_list_of_sources() -> None
 def test_a_sequential_history_of_few_values_has_all_models_that_this_implies(model: str) -> None:
     """Though a search for what each read saw would not end."""
     decided = 0
-    for seed in range(8):
+    for seed in range(scaled(3, 8)):
         history = serial(seed, 600, 5, few_values=True)
         kept = check_consistency(history, KeyValue(), "sequential", 1e9, steps_max=10_000)
         if kept.valid is True:
             decided += 1
             assert check_consistency(history, KeyValue(), model, 1e9, 1_000_000).valid is True
-    assert decided > 2
+    assert decided > scaled(0, 2)

@@ -107,7 +107,7 @@ def model(name: str, *, initial: Any = UNSET, failed_cas: str = DROPPED) -> Spec
         raise BadInput(f"model {name!r}: unknown, expected one of {names}, or package.module:Class")
     if initial is not UNSET or failed_cas != DROPPED:
         option = "initial" if initial is not UNSET else "failed_cas"
-        raise BadInput(f"model {name!r}: {option}, expected none: it is for models by name only")
+        raise BadInput(f"model {name!r}: {option}, expected none: only built-in models take it")
     return _own(name) or load(name)
 
 

@@ -67,8 +67,8 @@ class LockModel(Model, Lock):
             return _with(event, event.value is not False)
         if asked.f == "acquire" and event.value is not None and type(event.value) is not int:
             raise BadInput(
-                f"history, event {event.index}: acquire of {value!r} gave {event.value!r}, "
-                "expected a token or null; a lock of processes has no owner as value"
+                f"history, event {event.index}: acquire of {value!r} returned {event.value!r}, "
+                "expected a token or null; omit the value if the process is the owner"
             )
         if asked.f == "release" and event.value in (None, value):
             return _with(event, True)

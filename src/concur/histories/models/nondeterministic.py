@@ -119,7 +119,7 @@ class Nondeterministic:
         except Exception as error:
             raise StepFailed(f"starts: {type(error).__name__}: {error}") from error
         if not states.members:
-            raise StepFailed("starts: no states, expected one at least")
+            raise StepFailed("starts: no states, expected at least one")
         return states
 
     def apply(self, state: "States", command: "_Completed") -> tuple["States", Any]:

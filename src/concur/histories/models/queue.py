@@ -43,7 +43,7 @@ class QueueModel(Model, Queue):
             return super().command(f, key, value)
         if self.start:
             raise BadInput(
-                f"model queue: key {key!r}, expected none, of one queue that is not empty"
+                f"model queue: key {key!r}, expected none for a queue with initial values"
             )
         if type(key) is str:
             return super().command(f, key, value)

@@ -56,7 +56,7 @@ class SetModel(Model):
         values = tuple(sorted(values_of(self, initial), key=rank))
         ranks = list(map(rank, values))
         if any(a == b for a, b in pairwise(ranks)):
-            raise self.wrong_initial(initial, "a list of different values")
+            raise self.wrong_initial(initial, "a list of distinct values")
         return values
 
     def admit(self, event: Event, asked: Event) -> Event:

@@ -78,9 +78,9 @@ def explain_precedence(
     """
     names = f"{phrase(one)} came before {phrase(other)}"
     if ended == INITIAL:
-        return [f"{names}: it was there from the beginning"]
+        return [f"{names}: it was present initially"]
     return [
-        f"{names}, since the first of these ended before the second began:",
+        f"{names}, because the first of these returned before the second was called:",
         "  " + describe(operations[ended]),
         "  " + describe(operations[started]),
     ]

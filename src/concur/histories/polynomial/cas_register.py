@@ -146,7 +146,7 @@ class _Blocks:
                 todo.append(self.olds[writer])
         for value, position in seen.items():
             if value not in self.writers:
-                text = "  but nothing ever wrote what it saw"
+                text = "  but the value that it saw was never written"
                 return Decision([describe(operations[position]), text], [position])
         if any(self.writers[value] is None for value in seen) or any(
             self.writers.get(old, INITIAL) is None for old, _ in self.mismatches
@@ -208,7 +208,9 @@ class _Blocks:
                 continue
             rivals = (cluster.following.write, position)
             lines = [describe(operations[p]) for p in rivals]
-            lines.append(f"  but {phrase(cluster.value)} was there only once")
+            lines.append(
+                f"  but {phrase(cluster.value)} was written only once, so only one can succeed"
+            )
             return Decision(lines, self._with_witnesses(rivals))
         return None
 
@@ -229,7 +231,7 @@ class _Blocks:
         if not left:
             return made
         lines = abridged(list(left), lambda p: describe(self.operations[p]))
-        text = "  but none of these can have been the first"
+        text = "  but each of these needs the value of another, so none can be first"
         return Decision([*lines, text], self._with_witnesses(left))
 
     def _with_witnesses(self, positions: Iterable[int]) -> list[int]:
@@ -257,7 +259,7 @@ class _Blocks:
         operations = self.operations
         lines = [
             describe(operations[early]),
-            "  but it returned before this was called, which by the values must come first:",
+            "  but it returned before the call of this operation, which must precede it:",
             describe(operations[late]),
         ]
         return Decision(lines, sorted((early, late)))
@@ -277,7 +279,7 @@ class _Blocks:
                 chained = (
                     f"{phrase(block.returned_first.value)} and {phrase(block.called_last.value)}"
                 )
-                lines.append(f"compare-and-set leads from one of {chained} to the other")
+                lines.append(f"{chained} are linked by a chain of compare-and-sets")
         return Decision(lines, self._with_witnesses(core))
 
     def _order(self, made: list[Block]) -> list[int]:

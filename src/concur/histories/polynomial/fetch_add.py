@@ -98,8 +98,8 @@ def _contradiction(
             lines = [
                 describe(one),
                 describe(other),
-                f"  but the total went from {one.result} to {one.result + one.value} at once, "
-                "and never down",
+                f"  but the total went from {one.result} to {one.result + one.value} in one step "
+                "and never decreases",
             ]
             return Decision(lines, sorted((first, second)))
     return None
@@ -126,7 +126,7 @@ def _decreasing_totals(
             lines = [
                 describe(other),
                 describe(one),
-                "  but the total never goes down, and the second was called later",
+                "  but the total never decreases, and the first precedes the second",
             ]
             return Decision(lines, sorted((latest, position)))
         if before < 0 or timeline.calls[position] > timeline.calls[before]:
@@ -218,7 +218,7 @@ class _Counter:
 
     def _impossible_total(self, position: int) -> Decision:
         op = self.operations[position]
-        lines = [describe(op), "  but no additions give this total"]
+        lines = [describe(op), "  but no combination of the additions gives this total"]
         return Decision(lines, sorted(self.positions))
 
     def _stuck(self, stuck: Stuck, targets: dict[int, int]) -> Decision:
@@ -229,9 +229,9 @@ class _Counter:
         lines = [describe(operations[stuck.operation])]
         passed = targets.get(stuck.operation, stuck.phase) < stuck.phase
         if passed:
-            lines.append(f"  but the total was {total} or more when it was called, after")
+            lines.append(f"  but the total was already {total} or more when it was called, after")
         elif missing is None:
-            lines.append(f"  but the total can have been {total} at most: no more was added, as in")
+            lines.append(f"  but the additions called so far give a total of at most {total}")
         else:
             lines.append(f"  but the total cannot have gone beyond {total} before it returned:")
             lines.append("  " + describe(operations[missing]))

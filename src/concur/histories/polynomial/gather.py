@@ -76,7 +76,7 @@ def lifetimes(
         op = operations[position]
         name = identity(op.result)
         if name not in of:
-            lines = [describe(op), f"  but nothing ever inserted {phrase(op.result)}"]
+            lines = [describe(op), f"  but {phrase(op.result)} was never inserted"]
             violation = Decision(lines, [position])
             continue
         found = of[name]

@@ -173,13 +173,13 @@ class Lifetimes:
     def presence(self, lifetime: Lifetime) -> list[str]:
         """Explain why the value must have been present."""
         name, operations = phrase(lifetime.value), self.operations
-        lines = [f"{name} was there from the beginning"]
+        lines = [f"{name} was present initially"]
         if lifetime.from_op >= 0:
-            lines = [f"{name} was there after", "  " + describe(operations[lifetime.from_op])]
+            lines = [f"{name} was present after", "  " + describe(operations[lifetime.from_op])]
         if lifetime.until_op == NO_POSITION:
-            return [*lines, "  and nothing that is known to have happened removed it"]
+            return [*lines, "  and no completed operation removed it"]
         if operations[lifetime.until_op].type == "info":
-            until = "until a removal that may have been its, whose outcome is unknown:"
+            until = "until this removal, whose outcome is unknown, may have taken it:"
             return [*lines, "  " + until, "  " + describe(operations[lifetime.until_op])]
         return [*lines, "  before", "  " + describe(operations[lifetime.until_op])]
 
@@ -203,7 +203,7 @@ def explain_blocked(history: Lifetimes, blocked: Blocked, what: str) -> Decision
     chain = history.cover(blocked.others, blocked.first, blocked.last)
     lines = [
         describe(operations[blocked.position]),
-        f"  but at every moment of it {what} must have been there:",
+        f"  but {what} must have been present throughout:",
     ]
     core = [blocked.position]
     if blocked.saw is not None:

@@ -142,9 +142,9 @@ class _Holds:
                     self.failed.append(position)
                 elif acquiring is (acquire is not None):
                     before = own[: own.index(position) + 1]
-                    text = "held it" if acquiring else "did not hold it"
+                    text = "already held the lock" if acquiring else "did not hold the lock"
                     lines = [describe(operations[p]) for p in before if operations[p].result][-2:]
-                    return Decision([*lines, f"  but {phrase(owner)} {text} then"], before)
+                    return Decision([*lines, f"  but {phrase(owner)} {text}"], before)
                 elif acquiring:
                     acquire = position
                 else:
@@ -161,12 +161,12 @@ class _Holds:
         core: set[int] = set()
         for position in (acquire, other):
             if position == INITIAL:
-                lines.append(f"  {phrase(self.start)} held it from the beginning")
+                lines.append(f"  {phrase(self.start)} held the lock initially")
                 core.update(self.owners.get(self.start, ()))
             else:
                 lines.append(describe(operations[position]))
                 core.update(self.owners[operations[position].value])
-        return Decision([*lines, "  but the former did not give it back"], sorted(core))
+        return Decision([*lines, "  but the first holder never released the lock"], sorted(core))
 
     def _decide(self, last: int | None) -> tuple[Decision, int]:
         """Sweep, allowing the pending acquire of owner `last` to begin the final hold.

@@ -86,7 +86,7 @@ class _Tokens:
             elif type(op.result) is not int:
                 return False
             else:
-                self._once(self.acquires, op.result, position, "both got this token")
+                self._once(self.acquires, op.result, position, "but both acquired the same token")
                 self._owns(position, op.value, op.result)
             return True
         if not _names_token(op.value):
@@ -97,7 +97,7 @@ class _Tokens:
         elif type(op.result) is not bool:
             return False
         elif op.result:
-            self._once(self.releases, token, position, "both ended this hold")
+            self._once(self.releases, token, position, "but both released the same token")
             self._owns(position, owner, token)
         else:
             self.observers.append(position)
@@ -115,10 +115,10 @@ class _Tokens:
     def _owns(self, position: int, owner: Any, token: int) -> None:
         lowest = 0 if self.start is not None and self.operations[position].f == "release" else 1
         if token < lowest:
-            self.violation = self.violation or ([position], "but there was no such token")
+            self.violation = self.violation or ([position], "but no such token was issued")
         elif self.owners.setdefault(token, owner) != owner:
             other = self.owners[token]
-            self.violation = self.violation or ([position], f"but that token was of {other!r}")
+            self.violation = self.violation or ([position], f"but that token belonged to {other!r}")
 
     def decide(self) -> Decision | None:
         if self.violation:
@@ -129,7 +129,7 @@ class _Tokens:
         got = len(self.acquires) + sum(map(len, self.pending.values()))
         if last > got:
             return self._decision(
-                [f"token {last} was given, but there were {got} acquires at most"]
+                [f"token {last} was issued, but at most {got} acquires succeeded"]
             )
         lacking: dict[Any, int] = {}  # owner -> number of tokens that went to its pending acquires
         for token in range(1, last + 1):
@@ -140,9 +140,7 @@ class _Tokens:
                 if len(owners) > 1:
                     return None
                 if not owners:
-                    text = (
-                        f"token {last} was given, but nobody can have had and ended token {token}"
-                    )
+                    text = f"token {last} was issued, but token {token} was never released"
                     return self._decision([text])
                 self.owners[token] = next(iter(owners))
             if token not in self.acquires:
@@ -240,7 +238,7 @@ class _Tokens:
 def explain_stuck(operations: Sequence[Operation], stuck: Stuck, state: str) -> list[str]:
     """Explain a failed sweep of a lock that was in `state`."""
     lines = [describe(operations[stuck.operation])]
-    lines.append(f"  but the lock was {state}, and nothing that was called so far changes that")
+    lines.append(f"  but the lock was {state}, and no operation called so far can change that")
     if stuck.cause != stuck.operation:
         lines += ["  after", "  " + describe(operations[stuck.cause])]
     return lines

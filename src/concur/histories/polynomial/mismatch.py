@@ -261,7 +261,7 @@ class MismatchPlacer:
             return None
         lines = [
             describe(self.operations[mismatch.position]),
-            f"  but {phrase(cluster.value)} was there all the time",
+            f"  but the value was {phrase(cluster.value)} throughout",
         ]
         core = {mismatch.position, cluster.returned_first}
         if cluster.last_call > end:

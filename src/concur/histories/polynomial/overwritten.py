@@ -107,7 +107,7 @@ def _stale(
     else:
         lines.append(f"  but {name} was only the initial value")
     lines += [
-        "  and then, before it began, there was another value:",
+        "  and after that, before its call, the register held another value:",
         describe(operations[witness]),
     ]
     return Decision(lines, sorted({read, witness, *sources}))

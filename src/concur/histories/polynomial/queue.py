@@ -244,9 +244,7 @@ class _Front:
                 if later.removed_by == NO_POSITION:
                     core += history.evidence(later, earlier.seen)
         if self.lost and any(value.removed_by == NO_POSITION for value in cycle):
-            lines.append(
-                "and each dequeue that may have taken a value and left no trace was needed"
-            )
+            lines.append("and every dequeue with an unknown outcome was needed")
             lines += abridged(self.lost, lambda lost: f"  for {phrase(lost[0].value)}")
             for value, others in self.lost:
                 for other in (value, *others):
@@ -263,8 +261,8 @@ class _Front:
         lines = [f"{names}, which was at the front after"]
         lines.append("  " + describe(operations[earlier.seen_by]))
         if later.until_op == NO_POSITION:
-            return [*lines, "  since nothing that is known to have happened took it"]
-        return [*lines, "  as is seen by", "  " + describe(operations[later.until_op])]
+            return [*lines, "  because no completed dequeue took it"]
+        return [*lines, "  as shown by", "  " + describe(operations[later.until_op])]
 
 
 def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]) -> list[int]:

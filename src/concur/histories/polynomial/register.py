@@ -91,7 +91,7 @@ def zones(
                 early = position
     if orphan != INITIAL:
         text = phrase(operations[orphan].result)
-        lines = [describe(operations[orphan]), f"  but nothing ever wrote {text}"]
+        lines = [describe(operations[orphan]), f"  but {text} was never written"]
         return Decision(lines, [orphan])
     if early != INITIAL:
         write = of[identity(operations[early].result)]
@@ -136,11 +136,11 @@ def _contradiction(
         return explain_precedence(operations, value(a), a.returned_first, value(b), b.called_last)
 
     once = [
-        f"{phrase(value(c))} was there only once, "
+        f"{phrase(value(c))} was written only once, "
         + (
-            "at the beginning"
+            "as the initial value"
             if c.write == INITIAL
-            else f"written by event {operations[c.write].index}"
+            else f"by event {operations[c.write].index}"
         )
         for c in (first, second)
     ]

@@ -137,15 +137,13 @@ class _Element:
         present = self.present is (stuck.phase % 2 == 0)
         lines = [describe(op)]
         if self.unrecorded:
-            lines.append("  does not fit, whatever these have done:")
+            lines.append("  is illegal, whatever these operations returned:")
             lines += ["  " + describe(operations[p]) for p in self.unrecorded]
         value = phrase(op.value)
         if present:
-            lines.append(f"  but {value} was there until it returned: nothing can have removed it")
+            lines.append(f"  but {value} was present throughout: no operation can have removed it")
         else:
-            lines.append(
-                f"  but {value} was not there before it returned: nothing can have added it"
-            )
+            lines.append(f"  but {value} was absent throughout: no operation can have added it")
         if stuck.cause != stuck.operation:
             lines += ["  since", "  " + describe(operations[stuck.cause])]
         return Decision(lines, [p for p in self.positions if calls[p] <= stuck.rank])

@@ -112,7 +112,7 @@ class _Growing:
             self.finders.setdefault(value, []).append(position)
         for value, position in missed:
             if adds.get(value) == INITIAL:
-                return self._violation([position], "but it was there from the beginning")
+                return self._violation([position], "but it was present initially")
             self._put(position)
             if calls[position] > calls[self.missers.setdefault(value, position)]:
                 self.missers[value] = position
@@ -178,29 +178,29 @@ class _Growing:
         """Compare a read with `before`, which is no larger. Return a violation, or None."""
         result = self.operations[position].result
         if len(now) < len(result):
-            return self._violation([position], "but a set holds nothing twice")
+            return self._violation([position], "but a set cannot contain an element twice")
         if not now.issuperset(held):
             values = self.start if before == INITIAL else self.operations[before].result
             lost = next(value for value in values if identity(value) not in now)
             if before == INITIAL:
-                text = f"but {phrase(lost)} was there from the beginning"
+                text = f"but {phrase(lost)} was present initially"
                 return self._violation([position], text)
             more = next(value for value in result if identity(value) not in held)
-            text = f"but the first is without {phrase(more)}, the second without {phrase(lost)}"
+            text = f"but the first lacks {phrase(more)}, and the second lacks {phrase(lost)}"
             return self._violation([before, position], text)
         if not self.adds.keys() >= now:
             return self._orphan(position, next(v for v in result if identity(v) not in self.adds))
         return None
 
     def _orphan(self, position: int, value: Any) -> Decision:
-        return self._violation([position], f"but nothing ever added {phrase(value)}")
+        return self._violation([position], f"but {phrase(value)} was never added")
 
     def _cycle(self, position: int) -> Decision:
         chain = [position]
         while chain[-1] in self.after and chain[-1] != self.due[position]:
             chain.append(self.after[chain[-1]])
         chain.reverse()
-        text = "by what they saw, each of these came before the next; but the last ended first"
+        text = "the results put these in this order, but the last returned before the first began"
         return self._violation(chain, text)
 
     def _violation(self, positions: list[int], text: str) -> Decision:

@@ -145,7 +145,7 @@ def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:
         if access in (lifetime.insert, lifetime.removed_by):
             what = "pushed" if access == lifetime.insert else "popped"
         if number < SHOWN_MAX:
-            lines.append(f"{name} was {what} while {some} was there, so it lay upon {some}:")
+            lines.append(f"{name} was {what} while {some} was present, so it was above {some}:")
             lines.append("  " + describe(history.operations[access]))
         core += [*lifetime.positions(), access]
         core += history.evidence(lifetime, history.end)
@@ -154,7 +154,7 @@ def _explain(history: Lifetimes, remaining: Sequence[Lifetime]) -> Decision:
     if len(together) > SHOWN_MAX:
         lines.append(f"and so on, {len(together) - SHOWN_MAX} more values")
     names = [phrase(lifetime.value) for lifetime in together[:SHOWN_MAX]]
-    lines.append(f"so none of {', '.join(names)} can have been the lowest")
+    lines.append(f"so none of {', '.join(names)} can have been at the bottom")
     return Decision(lines, sorted({p for p in core if p >= 0}))
 
 

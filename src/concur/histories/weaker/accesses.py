@@ -116,14 +116,14 @@ class Accesses:
         for i in self.reads:
             if not self.candidates[i]:
                 op = self.operations[i]
-                lines = [self.describe(i), f"  but nothing ever wrote {phrase(op.result)}"]
+                lines = [self.describe(i), f"  but {phrase(op.result)} was never written"]
                 for failed in self._failed:
                     if (
                         failed.f in WRITES
                         and identity(failed.key) == identity(op.key)
                         and identity(failed.value) == identity(op.result)
                     ):
-                        lines[-1] += ", except for a write that was refused:"
+                        lines[-1] += ", except by a write that failed:"
                         return [*lines, describe(failed)]
                 return lines
         return []
@@ -162,7 +162,7 @@ def _initial_values(operations: Sequence[Operation], machine: Specification) -> 
     probed = False
     for op in operations:
         if op.f not in READS and op.f not in WRITES:
-            raise NotApplicable(f"it is defined for reads and writes, and there is a {op.f}")
+            raise NotApplicable(f"the model needs reads and writes, but the history has {op.f}")
         key = identity(op.key)
         try:
             command = machine.command(op.f, op.key, op.value)
@@ -175,7 +175,7 @@ def _initial_values(operations: Sequence[Operation], machine: Specification) -> 
                     _probe(machine, command, read, op)
                     probed = True
             if not machine.read_only(read):
-                raise NotApplicable(f"a {op.f} of {machine.name} is no access to a register")
+                raise NotApplicable(f"{op.f} of {machine.name} is not a register access")
         except BadInput as error:
             raise BadInput(f"history, event {op.index}: {error}") from None
         initial[key] = identity(machine.completion(read, machine.apply(state, read)[1])[1])
@@ -186,7 +186,7 @@ def _probe(machine: Specification, write: Any, read: Any, op: Operation) -> None
     state, _ = machine.apply(machine.initial(), write)
     _, value, _ = machine.completion(read, machine.apply(state, read)[1])
     if identity(value) != identity(op.value):
-        raise NotApplicable(f"a {op.f} of {machine.name} is no write to a register")
+        raise NotApplicable(f"{op.f} of {machine.name} is not a register write")
 
 
 def _read_of(f: str) -> str:

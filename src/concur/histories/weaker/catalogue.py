@@ -224,9 +224,9 @@ def _monotonic_writes(task: Task, _: int, budget: Budget) -> Answer:
 _WEAKEST_FIRST = (
     Consistency(
         name="monotonic-writes",
-        holds="as far as reads of single values show, which alone cannot break it (pram has it, "
-        "with monotonic reads and read-your-writes)",
-        broken="a value was read that nobody wrote",
+        holds="reads of single values cannot violate it (pram combines it "
+        "with monotonic-reads and read-your-writes)",
+        broken="a read returned a value that was never written",
         implies=(),
         decide=_monotonic_writes,
     ),
@@ -240,53 +240,53 @@ _WEAKEST_FIRST = (
     ),
     Consistency(
         name="monotonic-reads",
-        holds="no process sees a value come back",
-        broken="a process sees a value come back",
+        holds="no process reads an older value after a newer one",
+        broken="a process reads an older value after a newer one",
         implies=("monotonic-writes",),
         decide=_searched(sessions.monotonic_reads, "sessions"),
     ),
     Consistency(
         name="read-your-writes",
-        holds="every process sees its own writes, or what can have been ordered after them",
+        holds="every process sees its own writes, or writes that can be ordered after them",
         broken="a process does not see its own write",
         implies=("monotonic-writes",),
         decide=_searched(sessions.read_your_writes, "sessions"),
     ),
     Consistency(
         name="writes-follow-reads",
-        holds="every write can be ordered after what its writer had read (causal-memory has it, "
-        "with monotonic reads)",
-        broken="writes were each made by one who had read the one before, in a circle",
+        holds="every write can be ordered after what its writer had read (causal-memory combines "
+        "it with monotonic-reads)",
+        broken="writes form a cycle, in which each follows a read of the previous one",
         implies=("monotonic-writes",),
         decide=_searched(sessions.writes_follow_reads, "sessions"),
     ),
     Consistency(
         name="pram",
-        holds="each process has an order of all writes, each process's in its order, that explains "
+        holds="each process has an order of all writes that keeps program order and explains "
         "its reads",
-        broken="a process's reads fit no order of the writes that keeps each process's order",
+        broken="a process's reads fit no order of the writes that keeps program order",
         implies=("monotonic-reads", "read-your-writes"),
         decide=_searched(pram, "views"),
     ),
     Consistency(
         name="causal",
-        holds="each read is explained by an order of what came causally before it",
-        broken="a read contradicts what came causally before it",
+        holds="each read is explained by an order of its causal past",
+        broken="a read contradicts its causal past",
         implies=("read-your-writes", "writes-follow-reads"),
         decide=_searched(_each_choice(causal), "bad patterns"),
     ),
     Consistency(
         name="causal-memory",
-        holds="each process has an order of what came causally before it, within causality, that "
+        holds="each process has an order of its causal past that respects causality and "
         "explains its reads",
-        broken="a process's reads fit no order of what came causally before it",
+        broken="a process's reads fit no order of its causal past",
         implies=("causal", "pram"),
         decide=_searched(_memory, "bad patterns"),
     ),
     Consistency(
         name="causal-convergence",
-        holds="one order of all writes, within causality, explains each read by what it knew",
-        broken="reads fit no one order of the writes that keeps causality",
+        holds="one order of all writes, respecting causality, explains each read by its past",
+        broken="the reads fit no single order of the writes that respects causality",
         implies=("causal", "monotonic-reads"),
         decide=_searched(_each_choice(convergence), "bad patterns"),
     ),
@@ -301,8 +301,8 @@ _WEAKEST_FIRST = (
     ),
     Consistency(
         name="bounded-staleness",
-        holds="every read returns what was current at its time or at most so much earlier",
-        broken="a read returns what was no longer current so much earlier",
+        holds="every read returns a value that was current within the staleness bound",
+        broken="a read returns a value that is staler than the bound",
         implies=("writes-follow-reads",),
         decide=_bounded_staleness,
         parameter="duration",
@@ -311,8 +311,8 @@ _WEAKEST_FIRST = (
     ),
     Consistency(
         name="sequential",
-        holds="an order of all operations, each process's in its order, explains every outcome",
-        broken="no order of all operations that keeps each process's order explains every outcome",
+        holds="an order of all operations, in program order, explains every outcome",
+        broken="no order of all operations, in program order, explains every outcome",
         implies=("causal-memory", "causal-convergence"),
         decide=_sequential,
         registers_only=False,

@@ -38,7 +38,7 @@ def causal_order(
     """Return the least causal order, and the explanation of its first bad pattern, if any."""
     order = Order(accesses, sources, budget)
     if order.cycle:
-        return order, ["Each of these had to come before the next (CyclicCO):", *order.cycle]
+        return order, ["Each of these operations must precede the next (CyclicCO):", *order.cycle]
     for read in accesses.reads:
         source = sources[read]
         if source == UNKNOWN:
@@ -49,14 +49,14 @@ def causal_order(
                 continue
             if source == INITIAL:
                 lines = [
-                    "The initial value was read, but a write came causally before "
+                    "A read returned the initial value, but a write causally precedes it "
                     "(WriteCOInitRead):",
                     *order.chain(write, read),
                 ]
                 return order, lines
             if order.before(source, write):
                 lines = [
-                    f"{accesses.value(source)} was read, but it had been overwritten, causally, by "
+                    f"{accesses.value(source)} was read, but it had been causally overwritten by "
                     f"{accesses.value(write)} (WriteCORead).",
                     f"First {accesses.value(source)}, then {accesses.value(write)}:",
                     *order.chain(source, write),

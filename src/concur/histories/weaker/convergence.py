@@ -44,11 +44,11 @@ def convergence(accesses: Accesses, sources: Sequence[int], budget: Budget) -> l
                 "Reads disagree on the order of writes (CyclicCF).",
                 f"{accesses.value(source)} came before {accesses.value(write)}:",
                 *order.chain(source, write),
-                f"but {accesses.value(write)} before {accesses.value(source)}, since the last "
-                "of these knew of both and saw the latter:",
+                f"but {accesses.value(write)} before {accesses.value(source)}, because both writes "
+                "are visible to this read, which saw the latter:",
                 *order.path([source, read]),
             ]
         event = accesses.operations[read].index
-        why = f"event {event} knew of both and saw {accesses.value(source)}"
+        why = f"event {event} depends on both and saw {accesses.value(source)}"
         order.infer(write, source, why)
     return []

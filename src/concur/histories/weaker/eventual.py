@@ -48,7 +48,7 @@ def eventual(accesses: Accesses, settling_ns: int) -> tuple[list[str], int]:
                 continue
             if end is not None and accesses.candidates[i] == [INITIAL]:
                 return [
-                    "A write was acknowledged and never arrived: after the last write had settled, "
+                    "An acknowledged write was lost: after the last write had settled, "
                     "the initial value was read:",
                     *accesses.listing(last, i),
                 ], settled

@@ -262,8 +262,8 @@ class Order:
 
     def _why(self, a: int, b: int) -> str:
         if self._source(b) == a:
-            return "was seen by"
+            return "was read by"
         for before, why in self.inferred.get(b, ()):
             if before == a:
-                return f"came before (since {why})"
-        return "then, in the same process,"
+                return f"must precede (because {why})"
+        return "was followed in its process by"

@@ -32,7 +32,7 @@ def pram(accesses: Accesses, budget: Budget) -> list[str]:
     def check(chain: list[int], reads: list[int], _: Accesses, sources: list[int]) -> list[str]:
         order = written.seen_by(chain, sources)
         if order.cycle:
-            return ["Each of these had to come before the next:", *order.cycle]
+            return ["Each of these operations must precede the next:", *order.cycle]
         return view(order, reads, budget)
 
     for chain in accesses.processes:

@@ -23,7 +23,7 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
     """Return the saturated order, and the explanation of a cycle if one is found."""
     order = Order(accesses, sources, budget)
     if order.cycle:
-        return order, ["Each of these had to come before the next:", *order.cycle]
+        return order, ["Each of these operations must precede the next:", *order.cycle]
     reads = [read for read in accesses.reads if sources[read] != UNKNOWN]
     changed = True
     while changed:
@@ -35,10 +35,10 @@ def saturate(accesses: Accesses, sources: Sequence[int], budget: Budget) -> tupl
                 if order.before(b, a):
                     first, second = accesses.operations[b].index, accesses.operations[a].index
                     return order, [
-                        "No one order of all operations explains the reads.",
-                        f"Event {first} had to come before event {second}:",
+                        "No single order of all operations explains the reads.",
+                        f"Event {first} must precede event {second}:",
                         *order.chain(b, a),
-                        "and the other way round, since " + why + ":",
+                        "but also the reverse, because " + why + ":",
                         *(order.path([a]) + order.path([b])),
                     ]
                 order.infer(a, b, why)
@@ -59,9 +59,9 @@ def _rules(order: Order, read: int, budget: Budget) -> list[tuple[int, int, str]
         return [(read, writes[0], why) for writes in writers.values()]
     for write in order.last_writes(key, read):
         if write != source:
-            found.append((write, source, f"event {event} came after and saw {value}"))
+            found.append((write, source, f"event {event} came later and saw {value}"))
     for process in writers:
         write = order.first_write_after(key, process, source)
         if write >= 0:
-            found.append((read, write, f"event {event} saw {value}, not yet what came next"))
+            found.append((read, write, f"event {event} saw {value}, not the next write"))
     return found

@@ -66,7 +66,7 @@ def _explain(
         if at < len(chain)
     ]
     return [
-        f"All orders were tried; the furthest came to {done} of {total} operations. "
-        "None of the next ones fits there:",
+        f"The longest legal prefix of any order has {done} of {total} operations. "
+        "None of these can follow it:",
         *waiting,
     ]

@@ -96,8 +96,8 @@ def _reappearance(positions: list[int], accesses: Accesses, sources: list[int]) 
         if last >= 0 and source != sources[last] and (source in first or source == INITIAL):
             shown = [first[source], last, read] if source in first else [last, read]
             return [
-                f"Process {accesses.operations[read].process} saw {accesses.value(source)} come "
-                "back after something else:",
+                f"Process {accesses.operations[read].process} read {accesses.value(source)} "
+                "after a newer value:",
                 *accesses.listing(*shown),
             ]
         first.setdefault(source, read)
@@ -117,13 +117,13 @@ def _missed_own_write(positions: list[int], accesses: Accesses, sources: list[in
             continue
         if source > i:
             return [
-                f"Process {process} read its own write before it made it:",
+                f"Process {process} read its own write before making it:",
                 *accesses.listing(i, source),
             ]
         if source == INITIAL:
             if own >= 0:
                 return [
-                    f"Process {process} read the initial value after a write of its own:",
+                    f"Process {process} read the initial value after its own write:",
                     *accesses.listing(own, i),
                 ]
             continue
@@ -132,8 +132,8 @@ def _missed_own_write(positions: list[int], accesses: Accesses, sources: list[in
         if last > source and sources[last] != source:
             shown = sorted([source, sources[last], last, i])
             return [
-                f"Process {process} read each of two writes of its own when it had made both, so "
-                "neither can have been the later one:",
+                f"Process {process} made two writes and then read both, so "
+                "neither can be the later one:",
                 *accesses.listing(*shown),
             ]
         last = i
@@ -157,7 +157,7 @@ def _write_cycle(accesses: Accesses, sources: list[int]) -> list[str]:
     except CycleError as error:
         cycle = error.args[1][1:]
         return [
-            "Each of these writes was made after somebody saw the one before, in a circle:",
+            "These writes form a cycle, in which each follows a read of the previous one:",
             *("  " + accesses.describe(i) for i in cycle if accesses.is_write[i]),
             "as these reads show:",
             *("  " + accesses.describe(i) for i in cycle if not accesses.is_write[i]),

@@ -58,8 +58,8 @@ def find_sources(
         if not check(accesses, sources):
             depth += 1
     return [
-        "Values were written more than once, so some reads may have seen one of several writes.",
-        "No choice of them explains everything; the likeliest fails because of this:",
+        "Some values were written more than once, so a read may have seen one of several writes.",
+        "No choice of writes explains all reads. The likeliest choice fails as follows:",
         *first,
     ]
 

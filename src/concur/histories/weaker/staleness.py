@@ -127,14 +127,14 @@ def _whole(
     kept = [i for i, op in enumerate(operations) if op.type != "info" or not reads[i]]
     commands = [machine.command(op.f, op.key, op.value) for op in operations]
     if any(machine.key(commands[i]) is None and operations[i].key is not None for i in kept):
-        raise Undecided("several processes go on at equal times")
+        raise Undecided("several processes return and call at equal times")
     calls, returns = [0] * len(operations), [NEVER] * len(operations)
     for rank, (_, ends, i) in enumerate(_events(operations, reads, timeline, delta_ns)):
         (returns if ends else calls)[i] = rank
     before = {i: a for i, a in timeline.before.items() if not (reads[i] and delta_ns)}
     if any(a in timeline.before and a not in before for a in before.values()):
         # Within one instant, a moved read has both a predecessor and a successor in its process.
-        raise Undecided("several processes go on at equal times")
+        raise Undecided("several processes return and call at equal times")
     has_bools = any(holds_bool(op.value) or holds_bool(op.result) for op in operations)
     exact = Timeline(calls, returns, before, True)
     search = Search(machine, operations, kept, commands, exact, has_bools)

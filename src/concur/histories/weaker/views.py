@@ -40,7 +40,7 @@ def view(order: Order, reads: Sequence[int], budget: Budget) -> list[str]:
                 continue
             if source == INITIAL:
                 return [
-                    "This process read the initial value after a write that it must have known of "
+                    "This process read the initial value after a write that must be visible to it "
                     "(WriteHBInitRead):",
                     *order.chain(write, read),
                 ]
@@ -56,7 +56,7 @@ def view(order: Order, reads: Sequence[int], budget: Budget) -> list[str]:
                     *order.chain(write, read),
                 ]
             event = accesses.operations[read].index
-            why = f"event {event} came after and saw {accesses.value(source)}"
+            why = f"event {event} came later and saw {accesses.value(source)}"
             for changed in order.infer(write, source, why):
                 if queued.get(changed) is False:
                     queued[changed] = True
