@@ -20,6 +20,7 @@ from tests.scale import scaled
 from tests.serve.gateways import Client, Rig, request
 
 TIMED_OUT = Indefinite("no answer to 3 requests")
+REQUESTS = scaled(1000, 5000)
 
 
 @pytest.fixture
@@ -879,10 +880,10 @@ def test_replies_that_the_gateway_has_taken_are_held_too() -> None:
 @pytest.mark.parametrize(
     "sent",
     [
-        request("get", "a") * 5000,
-        request("ttl", "a") * 5000,
-        request("multi") + request("incr", "a") * 5000,
-        b"*20000\r\n" + b"$2\r\nab\r\n" * 19_999,
+        request("get", "a") * REQUESTS,
+        request("ttl", "a") * REQUESTS,
+        request("multi") + request("incr", "a") * REQUESTS,
+        b"*%d\r\n" % (4 * REQUESTS) + b"$2\r\nab\r\n" * (4 * REQUESTS - 1),
     ],
     ids=["short commands", "commands that need a clock", "a transaction", "half a request"],
 )
