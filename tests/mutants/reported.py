@@ -10,7 +10,7 @@ from concur.protocols.raft.log import place
 from concur.protocols.raft.messages import PreVote
 from concur.protocols.raft.recovery import Replica
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
-from concur.protocols.viewstamped_replication.reconfiguration import ReplicaOnDisk
+from concur.protocols.viewstamped_replication.replica import ReplicaOnDisk
 from tests.mutants.base import SAFETY, SwarmMutant
 
 

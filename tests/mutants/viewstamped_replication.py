@@ -16,7 +16,7 @@ from concur.protocols.viewstamped_replication.messages import (
     Entry,
     Prepare,
 )
-from concur.protocols.viewstamped_replication.reconfiguration import Replica, ReplicaOnDisk
+from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
 from concur.testing.unsafe import send_before_durable
 from tests.mutants.base import HASTY, SAFETY, Mutant
 

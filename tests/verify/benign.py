@@ -8,7 +8,7 @@ from concur.protocols.raft import Raft
 from concur.protocols.raft.messages import Entry
 from concur.protocols.raft.recovery import Replica as RaftReplica
 from concur.protocols.viewstamped_replication import ViewstampedReplication
-from concur.protocols.viewstamped_replication.reconfiguration import Replica as ViewReplica
+from concur.protocols.viewstamped_replication.replica import Replica as ViewReplica
 
 
 class BeginsWithANoOp(PaxosReplica):

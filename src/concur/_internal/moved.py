@@ -46,6 +46,15 @@ MOVED = {
     "plot.palette": "_internal.drawing.palette",
     "plot.report": "score.report.page",
     "plot.witness": "plot.recorder",
+    "protocols.jit_paxos.backup": "protocols.jit_paxos.replica",
+    "protocols.jit_paxos.primary": "protocols.jit_paxos.replica",
+    "protocols.viewstamped_replication.normal": "protocols.viewstamped_replication.replica",
+    "protocols.viewstamped_replication.reconfiguration": (
+        "protocols.viewstamped_replication.replica"
+    ),
+    "protocols.viewstamped_replication.recovery": "protocols.viewstamped_replication.replica",
+    "protocols.viewstamped_replication.state_transfer": "protocols.viewstamped_replication.replica",
+    "protocols.viewstamped_replication.view_change": "protocols.viewstamped_replication.replica",
     "score.metrics": "simulate.named_metrics",
     "score.story": "score.faults",
     "score.words": "score.findings",

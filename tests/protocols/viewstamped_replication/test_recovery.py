@@ -21,7 +21,7 @@ from concur.protocols.viewstamped_replication.messages import (
     RecoveryResponse,
     StartViewChange,
 )
-from concur.protocols.viewstamped_replication.normal import EARLY_BYTES_MAX
+from concur.protocols.viewstamped_replication.replica import EARLY_BYTES_MAX
 from concur.values import Map
 from tests.protocols.harness import KV, Table, apart
 from tests.protocols.viewstamped_replication.helpers import (

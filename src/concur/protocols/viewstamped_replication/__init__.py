@@ -123,7 +123,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.membership import OPERATOR
-from concur.protocols.viewstamped_replication.reconfiguration import Replica, ReplicaOnDisk
+from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
 
 
 class ViewstampedClient(Client["ViewstampedReplication"]):
