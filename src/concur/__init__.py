@@ -1,7 +1,6 @@
-"""Concur: every consensus and replication protocol behind one small API.
+"""Concur: consensus and replication protocols behind one API.
 
-The public names live here; importing this package is light, and simulators, checkers and the
-command line load when they are first used.
+Importing this package is cheap. Each public name loads its module on first use.
 """
 
 import importlib
@@ -131,5 +130,5 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    """The public names: what tab completion should offer, loaded or not."""
+    """List the public names for tab completion, loaded or not."""
     return sorted([*__all__, "__version__"])

@@ -1,4 +1,4 @@
-"""`Protocol`: a description of a protocol. Parameters only, as an estimator in scikit-learn.
+"""`Protocol`: the parameters, tags and roles of a protocol, like an estimator in scikit-learn.
 
     class Paxos(Protocol):
         name = "paxos"
@@ -6,8 +6,9 @@
 
         def roles(self): ...
 
-`Paxos(retry_s=1.0)` stores what it is given and computes nothing; drivers call `validate` before
-they use it. A protocol is cheap to clone and to pickle, and equal to another with equal parameters.
+`Paxos(retry_s=1.0)` stores its arguments and computes nothing; drivers call `validate` before they
+use it. A protocol is cheap to clone and to pickle. Two are equal if their classes and parameters
+are.
 """
 
 import inspect
@@ -34,7 +35,7 @@ ORDERINGS = ("total", "partial", "none", "single")
 
 
 class Parameter(msgspec.Struct, frozen=True):
-    """The declarative constraint of one parameter; `describe` is its only error style."""
+    """One parameter's default, type and constraints."""
 
     default: Any
     above: float | None = None
@@ -46,7 +47,7 @@ class Parameter(msgspec.Struct, frozen=True):
     kind: Any = None
 
     def describe(self) -> str:
-        """What values are accepted, in words."""
+        """Describe the accepted values, for error messages and help."""
         bounds = [
             f"{word} {bound:.15g}"
             for word, bound in (
@@ -88,39 +89,51 @@ def parameter(
     ascending: bool = False,
     doc: str = "",
 ) -> Any:
-    """Declare a parameter of a protocol: its default, what is accepted, and what it does.
+    """Declare a parameter of a protocol. Its annotation is the accepted type.
 
-    The accepted type is the annotation. Bounds hold for numbers and for each number of a tuple.
+    Parameters
+    ----------
+    default : object
+        The value if none is given.
+    above, at_least, at_most : float, optional
+        Bounds on a number, or on each number of a tuple.
+    one_of : iterable, optional
+        The only accepted values.
+    ascending : bool, default False
+        Whether the numbers of a tuple must be in ascending order.
+    doc : str, optional
+        What the parameter does; `concur list` prints it.
     """
     return Parameter(default, above, at_least, at_most, tuple(one_of), ascending, doc)
 
 
 class Tags(msgspec.Struct, frozen=True):
-    """What a protocol is, needs, gives and claims. Drivers and checks go by these, not by names."""
+    """What a protocol needs and guarantees. Drivers and checks read these, never its name."""
 
     log: bool = True
-    """Runs a log of commands for a machine (False: decides single values)."""
+    """Orders all commands in one log. Derived from `ordering`; False alone means "single"."""
     leader: bool = False
-    """Has a distinguished replica, announced by `observe("leader", ...)`."""
+    """Has a leader, which it announces with `observe("leader", ballot)`."""
     durable: bool = True
-    """Keeps its promises on disk, so that a crashed replica may come back by itself."""
+    """Keeps its votes on disk, so a crashed replica restarts without help from its peers."""
     crash_tolerant: bool = True
-    """Goes on while a minority of the replicas is down."""
+    """Stays available while a minority of the replicas is down."""
     recovers_wiped: bool = True
-    """A replica that lost its disk can come back."""
+    """A replica that lost its disk can rejoin."""
     membership: bool = False
-    """Replicas may be added and removed, as an operator orders (`concur.parts.membership`)."""
+    """An operator can add and remove replicas (`concur.parts.membership`)."""
     learners: bool = False
-    """Replicas may follow without a vote."""
+    """Replicas can follow the log without voting."""
     needs: tuple[str, ...] = ()
-    """What the world must offer: synchronized_clock, sequencer, one_sided_memory ..."""
+    """Features of the environment, such as synchronized_clock, sequencer or one_sided_memory."""
     reads: str = "linearizable"
     tolerates: tuple[str, ...] = ("loss", "duplication", "reordering")
     exhibit: bool = False
-    """Known to be wrong, and here to show how. Whoever names it can simulate it and search it for
-    its faults; nothing else takes it for a protocol, and no cluster runs it."""
+    """Known to be incorrect, and kept as an example. It can be simulated and verified by name;
+    default selections skip it, and a cluster rejects it.
+    """
     memoise: bool = True
-    """Steps are functions of interned values (False for nodes that learn floats)."""
+    """The model checker may cache its steps. False for nodes that hold learned floats."""
     consistency: str = "linearizable"
     """The consistency model that clients get, as `concur check --consistency` names it."""
     ordering: Literal["total", "partial", "none", "single"] = "total"
@@ -148,12 +161,27 @@ class Tags(msgspec.Struct, frozen=True):
 
 
 class Role(msgspec.Struct, frozen=True):
-    """A kind of node: how many there are, where they stand, what their work costs.
+    """A kind of node in a protocol.
 
-    `count` is a number, "replicas" or "clients". `place` is replica, client or network. `beside`
-    names a role whose hosts these nodes share, one each (the same CPU, disk and crash fate). `cost`
-    is the cost class: server, client (free), switch (line rate) or memory (network card only).
-    `links` are datagram or stream.
+    Attributes
+    ----------
+    name : str
+        The name of the role, such as "replica".
+    node : type
+        Its `Node` subclass.
+    prefix : str
+        Ids are this prefix and a number from 1, such as "r1".
+    count : int or {"replicas", "clients"}
+        How many nodes have this role.
+    place : {"replica", "client", "network"}
+        Where they are in the topology.
+    beside : str
+        Another role. Each node shares a host, and so CPU, disk and crashes, with one node of it.
+    cost : {"server", "client", "switch", "memory"}
+        What a message costs in the simulator. Clients are free, a switch works at line rate, and
+        memory uses only the network card.
+    links : {"datagram", "stream"}
+        The kind of link that the nodes need (docs/contract.md, rule 17).
     """
 
     name: str
@@ -168,15 +196,15 @@ class Role(msgspec.Struct, frozen=True):
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(parameter,))
 class _Described:
-    """Gives type checkers the keyword-only `__init__` that parameters make."""
+    """Tells type checkers about the keyword-only `__init__` that the parameters define."""
 
 
 class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
-    """What can happen in a world, for a protocol that is asked what follows from that.
+    """The model checker's configuration, as passed to `interchangeable` and `tells_time`.
 
-    `asking` are the clients that ask for something, each with how many commands it has. `rings`
-    says whether a timer of that name can ring at a node. `orders`: whether operators give any;
-    `wipes`: whether a replica may lose its disk, and come back knowing nothing.
+    `asking` lists the clients that send commands, each with its number of commands. `rings(timer,
+    node)` tells whether that timer can fire at that node. `orders` is whether an operator sends
+    admin commands, and `wipes` whether a replica can lose its disk.
     """
 
     config: "Config"
@@ -187,7 +215,10 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Protocol(_Described):
-    """Base of all protocols. Subclasses declare parameters and name their roles."""
+    """The base class of all protocols. A subclass declares parameters, `tags` and `roles`.
+
+    The constructor takes the parameters as keywords, and raises BadInput for an unknown name.
+    """
 
     name: ClassVar[str] = ""
     summary: ClassVar[str] = ""
@@ -209,7 +240,7 @@ class Protocol(_Described):
                 kind = _evaluated(annotations[name], cls)
                 own[name] = msgspec.structs.replace(declared, kind=kind)
                 setattr(cls, name, declared.default)
-            elif name in inherited:  # a plain value is a new default under the old constraint
+            elif name in inherited:  # a plain value is a new default with the inherited constraint
                 own[name] = msgspec.structs.replace(inherited[name], default=declared)
         cls.parameters = {**inherited, **own}
 
@@ -220,19 +251,19 @@ class Protocol(_Described):
                 raise BadInput(_unknown(self, name))
         for name, declared in known.items():
             value = params.get(name, _UNSET)
-            if value is _UNSET:  # a default is shared; a protocol among them must not be
+            if value is _UNSET:  # defaults are shared, so clone a nested protocol
                 value = declared.default
                 value = value.clone() if isinstance(value, Protocol) else value
             setattr(self, name, value)
 
-    # --- what subclasses say ----------------------------------------------------------------------
+    # --- methods to override ----------------------------------------------------------------------
 
     def roles(self) -> tuple[Role, ...]:
-        """The roles of this protocol. Ids are their prefixes and a number from 1."""
+        """Return the roles of this protocol."""
         raise NotImplementedError(f"{type(self).__name__} names no roles")
 
     def problems(self, replicas: int) -> Iterable[str]:
-        """What is wrong with these parameters for this number of replicas, beyond each alone."""
+        """Yield a message for each combination of parameters and `replicas` that cannot work."""
         return ()
 
     def properties(self) -> tuple[Property, ...]:
@@ -244,10 +275,10 @@ class Protocol(_Described):
         return STANDARD if self.tags.ordering in ("total", "single") else (LeaderUniqueness(),)
 
     def crash_tolerance(self, replicas: int) -> int:
-        """How many replicas may be down, or without their disk, while the others go on.
+        """Return how many of `replicas` can be down or wiped while the cluster stays available.
 
-        A minority, or none for protocols that tolerate no crash. Override it where quorums are not
-        majorities: no more than n less the largest quorum that anything needs.
+        The default is a minority, or 0 without `tags.crash_tolerant`. If quorums are not
+        majorities, override it to return at most `replicas` minus the largest quorum.
         """
         return (replicas - 1) // 2 if self.tags.crash_tolerant else 0
 
@@ -260,27 +291,27 @@ class Protocol(_Described):
         return None
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Groups of nodes in which it does not matter which is which; none unless a protocol says.
+        """Return the groups of nodes that are symmetric, for the model checker; by default none.
 
-        That is so if nobody's code ever asks more of two of their ids than whether they are equal:
-        no order of ids, no place in a list of members, no number in an id. Where order tells
-        nothing but the order of ids, a tuple is to be declared `unordered_`. Clients are compared
-        with their commands, which is not for the protocol to do. The model checker believes it,
-        and checks it on a sample of what happens (`concur.verify.reductions.symmetry`).
+        Nodes are symmetric if the code only compares their ids for equality: it does not sort them,
+        use their position among the members, or parse them. Declare a tuple whose order reflects
+        only the order of ids as `unordered_`. The checker compares the clients' commands itself. It
+        relies on this declaration, and tests it on a sample of steps
+        (`concur.verify.reductions.symmetry`).
         """
         return ()
 
     def tells_time(self, role: Role, world: Circumstances) -> bool:
-        """Whether anything at nodes of `role` depends on `uptime`, if their code reads it at all.
+        """Return whether the behaviour of `role` depends on `uptime`, given that its code reads it.
 
-        The model checker does not let time pass where nothing does. It refuses to tell it then.
+        If not, the model checker keeps that role's clock at zero, and rejects a step that reads it.
         """
         return True
 
     # --- parameters -------------------------------------------------------------------------------
 
     def get_params(self, deep: bool = True) -> dict[str, Any]:
-        """Parameters by name; those of nested protocols too, as `a__b`, if `deep`."""
+        """Return the parameters by name. If `deep`, include nested ones as `outer__inner`."""
         params: dict[str, Any] = {}
         for name in type(self).parameters:
             value = getattr(self, name)
@@ -290,7 +321,10 @@ class Protocol(_Described):
         return params
 
     def set_params(self, **params: Any) -> Self:
-        """Set parameters, nested ones as `a__b`; returns self. Raises BadInput on unknown names."""
+        """Set parameters, nested ones as `outer__inner`, and return self.
+
+        Raises BadInput for an unknown name.
+        """
         nested: dict[str, dict[str, Any]] = {}
         for name, value in params.items():
             outer, _, inner = name.partition("__")
@@ -308,14 +342,14 @@ class Protocol(_Described):
         return self
 
     def clone(self) -> Self:
-        """A new description with the same parameters, nested protocols cloned too."""
+        """Return a new protocol with the same parameters; nested protocols are cloned too."""
         params = self.get_params(deep=False)
         return type(self)(
             **{k: v.clone() if isinstance(v, Protocol) else v for k, v in params.items()}
         )
 
     def validate(self, replicas: int) -> Self:
-        """Raise BadInput, in one line, if a parameter or the number of replicas cannot be."""
+        """Return self, or raise BadInput if a parameter or the number of `replicas` is invalid."""
         if not isinstance(replicas, int) or isinstance(replicas, bool) or replicas < 1:
             raise BadInput(f"replicas: {replicas!r}, expected a whole number of at least 1")
         if replicas > REPLICAS_MAX:
@@ -330,14 +364,14 @@ class Protocol(_Described):
             raise BadInput(f"{self.label}: {problem}")
         return self
 
-    # --- what follows from the roles --------------------------------------------------------------
+    # --- derived from the roles -------------------------------------------------------------------
 
     @property
     def label(self) -> str:
         return self.name or type(self).__name__
 
     def messages(self) -> "list[type[Message]]":
-        """Every message class that some role handles, children of known roles not included."""
+        """Return the message classes that the roles handle, without those of their children."""
         kinds = {kind for role in self.roles() for kind in role.node._messages}
         return sorted(kinds, key=lambda kind: kind.__name__)
 
@@ -350,7 +384,7 @@ class Protocol(_Described):
         return f"{type(self).__name__}({', '.join(changed)})"
 
     def _repr_html_(self) -> str:
-        """What a notebook shows."""
+        """Return the HTML that a notebook shows."""
         from concur._internal.card import card
 
         return card(self)
@@ -363,11 +397,11 @@ class Protocol(_Described):
 
 
 REPLICAS_MAX = 1000
-"""More replicas than this are refused: a typing error, not a cluster."""
+"""A larger number of replicas is taken for a typing error."""
 
 
 def parse_parameter(protocol: type[Protocol], text: str) -> tuple[str, Any]:
-    """Read "name=value" as a user types it, the value as JSON or, failing that, as a string."""
+    """Parse "name=value". The value is JSON or, failing that, a string."""
     name, equals, value = text.partition("=")
     declared = protocol.parameters.get(name.partition("__")[0])
     if not equals or declared is None:
@@ -396,7 +430,7 @@ def parse_value(text: str, where: str) -> Any:
 
 
 def _evaluated(annotation: Any, cls: type) -> Any:
-    """An annotation that `from __future__ import annotations` has left as a string."""
+    """Evaluate an annotation that `from __future__ import annotations` has left as a string."""
     if not isinstance(annotation, str):
         return annotation
 
@@ -416,7 +450,7 @@ def _unknown(protocol: Protocol, name: str) -> str:
 
 
 def _is_a(value: Any, kind: Any) -> bool:
-    """Whether `value` fits an annotation; whole numbers fit float."""
+    """Return whether `value` fits an annotation. An int is accepted as a float."""
     origin = typing.get_origin(kind)
     if origin in (Union, UnionType):
         return any(_is_a(value, option) for option in typing.get_args(kind))

@@ -1,13 +1,13 @@
-"""What goes into a node and what comes out of it: events and effects, plain frozen values.
+"""The events that a driver gives to a node, and the effects that the node returns.
 
-`effects = node.step(event, inputs)` is the one door of a node (`concur.node`). Drivers turn what
-happens into events and carry out the effects; the meaning of each is CORE.md's, in brief:
+All are frozen values. docs/contract.md defines their meaning. In brief:
 
-* Nothing visible (Send, Multicast, Complete, and the observations) leaves a node before every
-  Persist of its own and of all earlier steps is durable, first in, first out.
-* A Persist is one atomic record. A crash keeps a prefix of the records.
-* What a step says before its Persist does not wait for that one (`Node.release`).
-* Timers are volatile, keyed by name; setting replaces; a cancelled or replaced one never fires.
+* No `Send`, `Multicast`, `Complete` or observation leaves a node before every `Persist` of its own
+  step and of all earlier steps is durable. They leave in order.
+* A `Persist` is one atomic record. A crash keeps a prefix of the records.
+* Effects that precede a step's `Persist` do not wait for it (`Node.release`).
+* Timers are volatile and keyed by name. Setting one replaces it, and a cancelled or replaced timer
+  never fires.
 """
 
 import typing
@@ -23,16 +23,17 @@ TimerName = str | tuple[Any, ...]
 
 
 class Value(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Base of events and effects."""
+    """The base class of events and effects."""
 
 
 # --- events ------------------------------------------------------------------------------------
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """A machine and its sessions after the commands up to `index`; with it a log may be cut.
+    """The state after the first `index` commands. Once it is saved, the log may be compacted.
 
-    `machine` is the captured state: a reference to an immutable value, free to take.
+    `machine` is a reference to the immutable machine state, so taking a snapshot copies nothing.
+    `mark` identifies the last log entry in the protocol's own terms.
     """
 
     index: int
@@ -43,9 +44,10 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Start(Value, frozen=True):
-    """The node begins. `kind` is new, restart (durable fields are back) or wiped (they are lost).
+    """The first event of every incarnation of a node.
 
-    `incarnation` is never reused by a node. `snapshot` is the last one saved, if any survived.
+    `kind` is "new", "restart" (the durable fields are restored) or "wiped" (they are lost). A node
+    never reuses an `incarnation`. `snapshot` is the last saved one, if it survived.
     """
 
     kind: str
@@ -54,7 +56,7 @@ class Start(Value, frozen=True):
 
 
 class Deliver(Value, frozen=True):
-    """A message arrived from `source` for the node at `path`, "" being the root."""
+    """A message from `source` has arrived for the node at `path`; "" is the root."""
 
     source: str
     message: Message
@@ -62,21 +64,21 @@ class Deliver(Value, frozen=True):
 
 
 class Timer(Value, frozen=True):
-    """A timer fired. As a trigger, `on(Timer("retry"))` also takes timers named ("retry", ...)."""
+    """A timer has fired. `on(Timer("retry"))` also handles timers named ("retry", ...)."""
 
     name: TimerName
     path: str = ""
 
 
 class Invoke(Value, frozen=True):
-    """A client application asks for `body` to be executed; `op` names the operation."""
+    """The application submits the encoded command `body` as operation `op`."""
 
     op: int
     body: bytes
 
 
 class TurnEnd(Value, frozen=True):
-    """The inbox has been drained; what was gathered meanwhile can be sent as one."""
+    """The driver has drained the inbox, so the node can flush what it has batched."""
 
 
 class LinkDown(Value, frozen=True):
@@ -99,21 +101,24 @@ Event = Start | Deliver | Timer | Invoke | TurnEnd | LinkDown | LinkUp | Snapsho
 
 
 class Ok(Value, frozen=True):
-    """Done; `result` is what the machine answered, encoded."""
+    """The command was executed; `result` is the machine's encoded result."""
 
     result: bytes
 
 
 class Definite(Value, frozen=True):
-    """It did not happen and never will. Where only one command ever does, `chosen` is its body:
-    then nothing else will happen either, however often it is asked for."""
+    """The command was not executed and never will be.
+
+    In a protocol that decides a single value, `chosen` is the body of the command that won. No
+    retry can succeed then.
+    """
 
     error: str
     chosen: bytes | None = None
 
 
 class Indefinite(Value, frozen=True):
-    """Nobody knows whether it happened, happens, or will happen."""
+    """The outcome is unknown: the command may have been executed, or may be executed later."""
 
     error: str
 
@@ -125,7 +130,10 @@ Outcome = Ok | Definite | Indefinite
 
 
 class Send(Value, frozen=True):
-    """`path` says which node below the root sends, here and in the effects that follow."""
+    """Send `message` to the address `to`.
+
+    In every effect, `path` names the descendant that caused it; "" is the root.
+    """
 
     to: str
     message: Message
@@ -133,7 +141,7 @@ class Send(Value, frozen=True):
 
 
 class Multicast(Value, frozen=True):
-    """One message to many at one sender's cost. `group` is a role's name or a tuple of ids."""
+    """Send one message to many nodes at the cost of one. `group` is a role name or addresses."""
 
     group: str | tuple[str, ...]
     message: Message
@@ -141,10 +149,10 @@ class Multicast(Value, frozen=True):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A durable field of the node at `path` changed by `delta`.
+    """The change of one durable field of the node at `path`.
 
-    `delta` is a MapDelta or LogDelta for those types, else the whole new value. A `field` of ""
-    says that the node at `path` was dropped, with everything below it.
+    `delta` is a `MapDelta` or `LogDelta` for those types, and otherwise the whole new value. An
+    empty `field` means that the node at `path` was dropped, with its descendants.
     """
 
     path: str
@@ -168,10 +176,9 @@ class CancelTimer(Value, frozen=True):
 
 
 class SaveSnapshot(Value, frozen=True):
-    """Save asynchronously; the driver answers with SnapshotSaved(index) once it is durable.
+    """Save a snapshot in the background; `SnapshotSaved` follows when it is durable.
 
-    A node's snapshots become durable in the order in which it saves them, each in the place of the
-    one before.
+    A node's snapshots become durable in order, and each replaces the previous one.
     """
 
     snapshot: Snapshot
@@ -179,21 +186,21 @@ class SaveSnapshot(Value, frozen=True):
 
 
 class Decide(Value, frozen=True):
-    """`command` is chosen for `slot`: an observation for properties, reports and parents."""
+    """`command` is chosen for `slot`. Only properties, reports and the parent node see this."""
 
     slot: int
     command: Command
 
 
 class Observe(Value, frozen=True):
-    """Something worth knowing, for properties, coverage and diagrams. Has no other effect."""
+    """A named event for properties, coverage, logs and diagrams. No other node sees it."""
 
     name: str
     values: tuple[Any, ...]
 
 
 class Complete(Value, frozen=True):
-    """The client operation `op` has ended. Emitted exactly once for each Invoke."""
+    """The client operation `op` has ended. Every `Invoke` gets exactly one."""
 
     op: int
     outcome: Outcome
@@ -212,13 +219,13 @@ Effect = Union[  # noqa: UP007 - one readable column
 ]
 
 
-# --- what a journal holds -------------------------------------------------------------------------
+# --- replaying a journal --------------------------------------------------------------------------
 
 
 def patch(image: dict[tuple[str, str], Any], persist: Persist) -> None:
-    """Apply one journal record to a durable image, by (path, field), in place.
+    """Apply one journal record in place to the durable fields, keyed by (path, field).
 
-    A durable `Map` or `Log` is empty in a new node, so a field's first delta says what it is.
+    A durable `Map` or `Log` starts empty, so the type of a field's first delta tells which it is.
     """
     for change in persist.changes:
         path, field, delta = change.path, change.field, change.delta
@@ -236,22 +243,26 @@ def patch(image: dict[tuple[str, str], Any], persist: Persist) -> None:
 
 
 class Inputs(typing.Protocol):
-    """Everything that a step may read besides its state and its event. Drivers implement it."""
+    """Everything that a step may read besides its state and its event. Each driver implements
+    it.
+    """
 
     def now(self) -> int:
-        """Wall time, ns: skews, drifts, jumps."""
+        """Return the wall time in ns. It may be skewed, drift and jump."""
 
     def uptime(self) -> int:
-        """Monotonic ns since this incarnation began, with bounded drift."""
+        """Return the monotonic time in ns since this incarnation started. Its drift is bounded."""
 
     def interval(self) -> tuple[int, int]:
-        """(earliest, latest) wall time, ns."""
+        """Return the earliest and the latest that the wall time can be, in ns."""
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
-        """A random duration; one value in the model checker."""
+        """Return a random duration between the bounds. The model checker always returns the
+        lower.
+        """
 
     def choose(self, options: int) -> int:
-        """A semantic choice in range(options): a seeded draw, or a branch in the checker."""
+        """Return a number in range(options): a seeded draw, or a branch in the model checker."""
 
     def peek(self, node: str, address: Any) -> Any:
-        """What the memory `node` on the same host holds at `address`."""
+        """Return the cell at `address` of the `Memory` node `node` on the same host."""

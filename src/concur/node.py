@@ -1,21 +1,21 @@
-"""`Node`: a deterministic state machine with one door, `step(event, inputs) -> effects`.
+"""`Node`, the base class of every protocol role: a deterministic state machine.
 
-A node is a mutable shell with frozen contents: handlers rebind fields to immutable values and
-never edit a value in place, so a snapshot of a node is a tuple of references. Fields are declared
-by annotation; those declared with `durable(...)` survive a crash, because every step that rebinds
-one yields a `Persist`. Handlers are methods tagged with what triggers them, and note down effects
-with verbs (`send`, `set_timer`, `decide`, ...) that do nothing else.
+A driver calls `step(event, inputs)` and carries out the effects that it returns. Handlers rebind
+fields to immutable values and never edit a value in place, so a snapshot of a node is a tuple of
+references. Fields are declared by annotation. Those declared with `durable(...)` survive a crash,
+because every step that rebinds one yields a `Persist`. Handlers are methods marked with `@on`. They
+call `send`, `set_timer`, `decide` and the like, which only record an effect.
 
     class Acceptor(Node["Paxos"]):
         promised: Ballot = durable((0, ""))
 
         @on(Prepare, paper="section 2.2, phase 1(b)")
-        def promise(self, source: str, m: Prepare) -> None:
+        def handle_prepare(self, source: str, m: Prepare) -> None:
             if m.ballot >= self.promised:
                 self.promised = m.ballot
                 self.send(source, Promise(m.ballot))
 
-CORE.md is the contract, rule by rule; the numbers in comments here are its.
+"Rule N" in this module refers to docs/contract.md.
 """
 
 import typing
@@ -76,39 +76,40 @@ F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 
 Execute = Callable[[Sessions, Any, Any, Command], tuple[Any, Sessions, bytes | None]]
-"""`Sessions.execute`, or what does the same."""
+"""`Sessions.execute`, or an equivalent function."""
 
 Parts = Callable[[str, int, int, int], tuple[int, bytes, bytes] | None]
-"""Of (path, index, offset, size): length and digest of an encoded snapshot, and a part of it."""
+"""Maps (path, index, offset, size) to the length, the digest and one chunk of a saved snapshot."""
 
 SECOND = 1_000_000_000
 STEP_CASCADE_MAX = 10_000
-"""Messages to oneself and events from children that one step may set off; past it, fail-stop."""
+"""The most messages to itself and child events in one step; beyond that the node fail-stops."""
 
 
 def seconds(duration_s: float) -> int:
-    """A duration in seconds as integer nanoseconds, the unit of all times inside nodes."""
+    """Convert seconds to integer nanoseconds, the unit of all times inside a node."""
     return round(duration_s * SECOND)
 
 
 class Config(msgspec.Struct, frozen=True):
-    """Who is there: ids by role. `members` are the replicas that vote at the start."""
+    """The node ids of a cluster, by role. `members` are the replicas that vote at the start."""
 
     members: tuple[str, ...]
     roles: tuple[tuple[str, tuple[str, ...]], ...]
 
     def role(self, name: str) -> tuple[str, ...]:
+        """Return the ids of the role called `name`, or () if there is no such role."""
         return next((ids for role, ids in self.roles if role == name), ())
 
     @property
     def universe(self) -> tuple[str, ...]:
-        """All replicas: the members, and the spares that may become members (18)."""
+        """All replicas: the members, and the spares that may become members (rule 18)."""
         inside = set(self.members)
         return next((ids for _, ids in self.roles if inside <= set(ids)), self.members)
 
     @classmethod
     def of(cls, roles: "Sequence[Role]", replicas: int, clients: int, spares: int = 0) -> Self:
-        """The ids of a protocol's roles; the last `spares` of the replicas are no members yet."""
+        """Number the nodes of each role. The last `spares` replicas are not members yet."""
         counts = {"replicas": replicas + spares, "clients": clients}
         ids = {
             role.name: tuple(
@@ -122,7 +123,7 @@ class Config(msgspec.Struct, frozen=True):
         return cls(ids[first.name][:voters], tuple(ids.items()))
 
     def below(self, path: str) -> "Config":
-        """The same places seen by children: every id with the child's path behind it."""
+        """Return the configuration that children see: every id with `path` appended."""
         return Config(
             tuple(f"{m}/{path}" for m in self.members),
             tuple((role, tuple(f"{i}/{path}" for i in ids)) for role, ids in self.roles),
@@ -139,32 +140,49 @@ def _declare(cls: "type[Node[Any]]", /, **kwargs: Any) -> None:
 
 
 class Node(Slotted, Generic[P]):
-    """Base of all roles. See the module's docstring for what a subclass looks like."""
+    """The base class of all roles. The module docstring has an example.
 
-    # What every node may use; machine, sessions and the count are volatile (8): a restart rebuilds
-    # them from the saved snapshot and the log.
+    Parameters
+    ----------
+    id : str
+        The node's address, such as "r1".
+    params : Protocol
+        The protocol, with its parameters.
+    config : Config
+        The ids of all nodes.
+    machine : Machine, optional
+        The replicated state machine.
+    durable : dict, optional
+        What survived a crash: journalled values by (path, field), and each descendant's snapshot by
+            (path, ""). Every node takes its own entries when it is created.
+    parent : Node, optional
+        Set by `child`.
+    """
+
+    # The machine state, the sessions and `executed` are volatile (rule 8): a restart rebuilds them
+    # from the saved snapshot and the log.
     machine_state: Any = None
     sessions: Sessions = Sessions()
     executed: int = 0
     incarnation: int = 0
-    began: str = ""  # new, restart or wiped: how this incarnation began (19)
+    began: str = ""  # this incarnation's `Start.kind` (rule 19)
 
     fields_: ClassVar[tuple[str, ...]] = ()
     durable_: ClassVar[tuple[str, ...]] = ()
     defaults_: ClassVar[dict[str, Any]] = {}
-    body_: ClassVar[dict[str, Any]]  # of the class, as it was written
+    body_: ClassVar[dict[str, Any]]  # the class body, before slots replaced the defaults
     _declared: ClassVar[dict[str, bool]] = dict.fromkeys(
         ("machine_state", "sessions", "executed", "incarnation", "began"), False
     )
     invariants_: ClassVar[tuple[tuple[str, Callable[[Any], bool]], ...]] = ()
-    unsafe_: ClassVar[frozenset[str]] = frozenset()  # set by concur.testing.unsafe only (6)
+    unsafe_: ClassVar[frozenset[str]] = frozenset()  # set only by concur.testing.unsafe (rule 6)
     _messages: ClassVar[dict[type, Callable[..., None]]] = {}
     _timers: ClassVar[dict[str, Callable[..., None]]] = {}
     _events: ClassVar[dict[type, Callable[..., None]]] = {}
     _from_child: ClassVar[dict[type, Callable[..., None]]] = {}
     _get_fields: "ClassVar[staticmethod[[Any], tuple[Any, ...]]]"
 
-    __init_subclass__: ClassVar[Any] = classmethod(_declare)  # Cython refuses a `def` of it
+    __init_subclass__: ClassVar[Any] = classmethod(_declare)  # Cython rejects a `def` of it
 
     def __init__(
         self,
@@ -176,11 +194,6 @@ class Node(Slotted, Generic[P]):
         durable: "dict[tuple[str, str], Any] | None" = None,
         parent: "Node[Any] | None" = None,
     ) -> None:
-        """A node as it is before its `Start` event.
-
-        `durable` maps (path, field) to what a journal holds, for a restart, and (path, "") to the
-        snapshot that a node below saved; each takes its share when it is created.
-        """
         self.id = id
         self.params = params
         self.config = config
@@ -190,16 +203,16 @@ class Node(Slotted, Generic[P]):
         self._path = id.partition("/")[2]
         self._children: dict[str, Node[Any]] = {}
         if parent is None:
-            self._out: list[Effect] = []  # of this step, by nodes below with it
+            self._out: list[Effect] = []  # this step's effects, descendants' included
             self._pending: list[tuple[Node[Any], Any, Any]] = []
             self._dropped: list[str] = []
-            self._ahead = 0  # how many effects of this step wait for nothing that it persists
+            self._ahead = 0  # how many of them need not wait for this step's `Persist`
             self._image: Map[tuple[str, str], Any] = Map(durable or {})
         else:
             self._pending = self._root._pending
         self._failed = False
         self._has_turn_end = TurnEnd in self._events
-        # Looked up in every step; as attributes of the class they would take thrice as long.
+        # Every step looks these up, which takes three times as long on the class.
         self._handlers: dict[type, Callable[..., None]] = {
             **dict.fromkeys(_EVENTS, type(self)._dispatch),
             **self._messages,
@@ -221,16 +234,17 @@ class Node(Slotted, Generic[P]):
         self._root._image = image.without((self._path, field) for field in share)
         self._restored = bool(share)
         self._persisted = self._durable()
-        """The durable fields as of the last step: what the records persisted so far add up to."""
+        """The durable fields as of the last step; replaying the journal must give these values."""
 
-    # --- the one door -------------------------------------------------------------------------
+    # --- steps ------------------------------------------------------------------------------------
 
     def step(self, event: Event, inputs: Inputs) -> list[Effect]:
-        """Handle one event: a pure function of state, event and the inputs that it reads.
+        """Handle one event, as a pure function of the state, the event and the inputs that it
+        reads.
 
-        Returns the effects in order; `Persist`, if any, stands before all that waits for it, which
-        is everything but what was let go before (`release`). If it raises, the node has failed: the
-        driver discards it and nothing of the step is persisted or released (1).
+        Return the effects in order. A `Persist` precedes every effect that must wait for it, which
+        is all but those sent before `release`. If the step raises, the node has failed: the driver
+        discards it, and nothing of the step is persisted or released (rule 1).
         """
         if self._inputs is not inputs:
             self.bind(inputs)
@@ -239,8 +253,9 @@ class Node(Slotted, Generic[P]):
         return self.deliver("", event)
 
     def deliver(self, source: str, what: Message | Event, path: str = "") -> list[Effect]:
-        """The step of a node that is bound to its inputs: `what` is a message from `source` to the
-        node at `path`, or an event other than Deliver. All in one place, for it runs all the time.
+        """Take a step with the inputs given to `bind`. This is the drivers' hot path.
+
+        `what` is a message from `source` to the node at `path`, or any event other than `Deliver`.
         """
         if self._failed:
             raise RuntimeError(f"{self.id} failed in an earlier step and must not be used again")
@@ -275,10 +290,10 @@ class Node(Slotted, Generic[P]):
     def bind(
         self, inputs: Inputs, execute: "Execute | None" = None, parts: "Parts | None" = None
     ) -> None:
-        """Say where time and chance come from; drivers that use `deliver` call it once.
+        """Set the source of time and randomness. A driver that uses `deliver` calls this once.
 
-        For drivers that know a shorter way: `execute` does what `Sessions.execute` does, and
-        `parts` gives parts of what `concur.parts.transfer` encodes of a saved snapshot.
+        A driver may also supply faster equivalents: `execute` for `Sessions.execute`, and `parts`
+        for reading chunks of a saved snapshot as `concur.parts.transfer` encodes it.
         """
         self._inputs = inputs
         if execute is not None:
@@ -292,7 +307,7 @@ class Node(Slotted, Generic[P]):
         return tuple([(field, getattr(self, field)) for field in self.durable_])
 
     def _changes(self) -> list[Change]:
-        """What has become of the durable fields, here and below, in the step that ends now."""
+        """Return this step's changes to durable fields, descendants' included."""
         changes = self._own_changes()
         if self._children or self._dropped:
             changes += [Change(path, "", None) for path in self._dropped]
@@ -314,7 +329,7 @@ class Node(Slotted, Generic[P]):
         return changes
 
     def _cascade(self) -> None:
-        """Messages to oneself (15) and what children reported (16), within the same step."""
+        """Handle messages to self (rule 15) and child events (rule 16) within the same step."""
         pending = self._pending
         for _ in range(STEP_CASCADE_MAX):
             if not pending:
@@ -332,7 +347,7 @@ class Node(Slotted, Generic[P]):
             raise RuntimeError(f"{self.id}: over {STEP_CASCADE_MAX} messages to itself in a step")
 
     def turn_end_due(self) -> bool:
-        """False only if a `TurnEnd` would change and say nothing here, so drivers may spare it."""
+        """Return False only if `TurnEnd` would have no effect here, so that drivers may skip it."""
         return True
 
     def needs_turn_end(self) -> bool:
@@ -376,28 +391,27 @@ class Node(Slotted, Generic[P]):
         if kind in (TurnEnd, LinkDown, LinkUp):
             for name, child in self._children.items():
                 if self._children.get(name) is not child:
-                    continue  # dropped by what an earlier one did
+                    continue  # an earlier child's handler dropped it
                 if kind is TurnEnd:
                     child._dispatch("", event)
-                else:  # children know their peers by addresses with their own path behind
+                else:  # a child's peers have the child's own path
                     child._dispatch("", kind(f"{event.peer}/{name}"))  # type: ignore[union-attr]
 
-    # --- verbs: they only note down -----------------------------------------------------------
+    # --- effects ----------------------------------------------------------------------------------
 
     def release(self) -> None:
-        """Let what this step has said so far leave before what it persists from now on is durable.
+        """Send what this step has queued so far without waiting for its later writes to be synced.
 
-        So others can work on it while this node's disk writes. It is as if the step ended here and
-        another one began at once (5): a crash may come between, and then the others have heard what
-        this node does not know. If the step has persisted something already, all that it says waits
-        for that, and this does nothing.
+        Peers can then work while this node's disk writes. It is as if the step ended here and
+        another began (rule 5): after a crash in between, peers have received something that this
+        node has no record of. If the step has already changed a durable field, this does nothing.
         """
         root = self._root
         if not root._dropped and not root._has_rebound():
             root._ahead = len(root._out)
 
     def _has_rebound(self) -> bool:
-        """Whether this step has rebound a durable field, here or below."""
+        """Return whether this step has rebound a durable field of this node or a descendant."""
         for field, value in self._persisted:
             if getattr(self, field) is not value:
                 return True
@@ -408,14 +422,16 @@ class Node(Slotted, Generic[P]):
         return False
 
     def send(self, to: str, message: Message) -> None:
-        """Send to an address. A message to oneself is handled at the end of this step."""
+        """Send `message` to the address `to`. A message to self is handled at the end of this
+        step.
+        """
         if to == self.id:
             self._pending.append((self, to, message))
         else:
             self._root._out.append(Send(to, message, self._path))
 
     def broadcast(self, to: tuple[str, ...], message: Message) -> None:
-        """Send to each of several addresses: a message, and a sender's cost, for every one."""
+        """Send a separate copy of `message` to each address in `to`, and pay for each."""
         id, path, out = self.id, self._path, self._root._out
         for address in to:
             if address == id:
@@ -424,29 +440,37 @@ class Node(Slotted, Generic[P]):
                 out.append(Send(address, message, path))
 
     def multicast(self, group: str | tuple[str, ...], message: Message) -> None:
-        """Send to a role or to several addresses at one sender's cost, which takes a network that
-        multicasts (17); never to oneself."""
+        """Send `message` to a role or to several addresses at the cost of one send (rule 17).
+
+        This models a network with multicast. The sender itself never receives the message.
+        """
         self._root._out.append(Multicast(group, message, self._path))
 
     def set_timer(self, name: TimerName, after_ns: int) -> None:
+        """Fire the timer `name` after `after_ns` nanoseconds, replacing any timer of that name."""
         self._root._out.append(SetTimer(name, after_ns, self._path))
 
     def cancel_timer(self, name: TimerName) -> None:
+        """Cancel the timer `name`, if it is set."""
         self._root._out.append(CancelTimer(name, self._path))
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
+        """Save `snapshot` in the background. `SnapshotSaved` follows when it is durable."""
         self._root._out.append(SaveSnapshot(snapshot, self._path))
 
     def decide(self, slot: int, command: Command) -> None:
+        """Report that `command` is chosen for `slot`, for properties and for the parent node."""
         if self._parent is None:
             self._out.append(Decide(slot, command))
         else:
             self._report(Decide(slot, command))
 
     def observe(self, name: str, *values: Any) -> None:
+        """Report an event called `name`, for properties, coverage, logs and diagrams."""
         self._report(Observe(name, values))
 
     def complete(self, op: int, outcome: Outcome) -> None:
+        """End the client operation `op` with `outcome`: `Ok`, `Definite` or `Indefinite`."""
         self._report(Complete(op, outcome))
 
     def _report(self, effect: Decide | Observe | Complete) -> None:
@@ -459,38 +483,39 @@ class Node(Slotted, Generic[P]):
 
     @property
     def now(self) -> int:
-        """Wall time, ns. Only for protocols tagged as needing synchronized clocks (11)."""
+        """Wall time in ns. Only for protocols that need synchronized clocks (rule 11)."""
         return self._inputs.now()
 
     @property
     def uptime(self) -> int:
-        """Monotonic ns since this incarnation began; what timers and leases use."""
+        """Monotonic time in ns since this incarnation started. Timers and leases use it."""
         return self._inputs.uptime()
 
     def interval(self) -> tuple[int, int]:
-        """Wall time with its error bound: (earliest, latest), ns."""
+        """Return the earliest and the latest that the wall time can be, in ns."""
         return self._inputs.interval()
 
     def jitter(self, low_s: float, high_s: float) -> int:
-        """A random duration between two bounds in seconds, as ns."""
+        """Return a random duration in ns, between `low_s` and `high_s` seconds."""
         return self._inputs.jitter(seconds(low_s), seconds(high_s))
 
     def choose(self, options: tuple[T, ...]) -> T:
-        """One of several: a seeded draw in the simulator, a branch in the model checker."""
+        """Return one of `options`: a seeded draw in the simulator, a branch in the model
+        checker.
+        """
         return options[self._inputs.choose(len(options))]
 
     def peek(self, memory: str, address: Any) -> Any:
-        """Read the co-located memory `memory` directly, a recorded input (15)."""
+        """Return the cell at `address` of the `Memory` node `memory` on the same host (rule 15)."""
         return self._inputs.peek(memory, address)
 
-    # --- execution (7, 8, 10) -----------------------------------------------------------------
+    # --- execution (rules 7, 8 and 10) ------------------------------------------------------------
 
     def execute(self, command: Command) -> bytes | None:
         """Apply a chosen command, at most once for each (session, seq).
 
-        Returns the encoded result, which for a repeated command is the remembered one; None if
-        the session has expired or never was, so that nothing can be said, and in a child that has
-        no machine.
+        Return the encoded result; for a repeated command, the result of its first execution. Return
+        None if the session is unknown or has expired, or if this node is a child without a machine.
         """
         if self.machine is None:
             self.executed += 1
@@ -502,23 +527,25 @@ class Node(Slotted, Generic[P]):
         return result
 
     def query(self, body: bytes) -> bytes:
-        """The result of a read-only command on the executed prefix."""
+        """Return the encoded result of the read-only command `body` on the executed prefix."""
         result: bytes = self.machine.run(self.machine_state, body)[1]
         return result
 
     def capture(self, mark: tuple[int, str], members: tuple[str, ...]) -> Snapshot:
-        """A snapshot of what has been executed so far."""
+        """Return a snapshot of the executed prefix, with the protocol's `mark` and the
+        `members`.
+        """
         machine = None if self.machine is None else self.machine.capture(self.machine_state)
         return Snapshot(self.executed, mark, machine, self.sessions, members)
 
     def install(self, snapshot: Snapshot) -> None:
-        """Take machine, sessions and the executed count from a snapshot."""
+        """Replace the machine state, the sessions and `executed` with those of `snapshot`."""
         if self.machine is not None:
             self.machine_state = self.machine.release(snapshot.machine)
         self.sessions = snapshot.sessions
         self.executed = snapshot.index
 
-    # --- children (16) ------------------------------------------------------------------------
+    # --- children (rule 16) -----------------------------------------------------------------------
 
     def child(
         self,
@@ -528,11 +555,16 @@ class Node(Slotted, Generic[P]):
         machine: Any = None,
         kind: str = "",
     ) -> "Node[Any]":
-        """The child called `name`; created, and started, if it is not there and `role` is given.
+        """Return the child called `name`. If there is none, create one of class `role` and start
+        it.
 
-        Without a machine of its own it only decides, and its parent executes. It starts as
-        `restart` if the journal knows it; otherwise as `wiped` in a node that was wiped, which
-        cannot know what the child promised (19), and else as `new`; `kind` overrules that.
+        `params` defaults to the parent's. A child without a `machine` only decides, and its parent
+        executes. The child starts as "restart" if it has durable state. Otherwise it starts as
+        "new", or as "wiped" if the parent was wiped and so cannot know what the child promised
+        (rule 19). `kind` overrides this.
+
+        Raises KeyError if the child does not exist and `role` is None, and ValueError if `name` is
+        empty or contains a slash.
         """
         known = self._children.get(name)
         if known is not None:
@@ -543,7 +575,7 @@ class Node(Slotted, Generic[P]):
             raise ValueError(f"{self.id}: a child cannot be called {name!r}")
         config = self.config.below(name)
         node = role(f"{self.id}/{name}", params or self.params, config, machine, parent=self)
-        # In order of names, so that equal states go through their children in the same order.
+        # Sorted by name, so that equal states visit their children in the same order.
         self._children = dict(sorted({**self._children, name: node}.items()))
         saved = self._root._image.get((node._path, ""))
         self._root._image = self._root._image.discard((node._path, ""))
@@ -553,10 +585,10 @@ class Node(Slotted, Generic[P]):
         return node
 
     def drop(self, name: str) -> None:
-        """Remove a child, what it holds, and its durable fields.
+        """Remove the child `name` with its descendants and all their durable state.
 
-        It need not have been created since the last restart. Do not use its name again: messages
-        and timers of the one that was dropped may still be on their way.
+        The child need not have been created since the last restart. Do not reuse its name: its
+        messages and timers may still be in flight.
         """
         path = f"{self._path}/{name}" if self._path else name
         root = self._root
@@ -566,7 +598,9 @@ class Node(Slotted, Generic[P]):
         root._image = root._image.without(gone)
 
     def invoke(self, op: int, body: bytes) -> None:
-        """Ask this node, from its parent, to execute a command. Synchronous."""
+        """Submit `body` as operation `op` to this node. Its parent calls this; it is
+        synchronous.
+        """
         self._dispatch("", Invoke(op, body))
 
     def descendant_at(self, path: str) -> "Node[Any] | None":
@@ -592,7 +626,7 @@ class Node(Slotted, Generic[P]):
     # --- state --------------------------------------------------------------------------------
 
     def snapshot(self) -> tuple[Any, ...]:
-        """The whole state as a tuple of references, hashable, comparable, free to take (3)."""
+        """Return the whole state as a hashable tuple of references; nothing is copied (rule 3)."""
         children = tuple(
             (name, type(child), child.params, child.machine, child.snapshot())
             for name, child in self._children.items()
@@ -600,7 +634,7 @@ class Node(Slotted, Generic[P]):
         return self._get_fields(self), children, self._image if self._parent is None else None
 
     def restore(self, snapshot: tuple[Any, ...]) -> None:
-        """Go to a state taken by `snapshot` of a node with the same id and parameters."""
+        """Return to a state that `snapshot` took of a node with the same id and parameters."""
         values, children, image = snapshot
         for field, value in zip(self.fields_, values, strict=True):
             setattr(self, field, value)
@@ -611,7 +645,7 @@ class Node(Slotted, Generic[P]):
             self._dropped.clear()
             self._ahead = 0
             self._failed = False
-            self._image = Map()  # children made here take nothing from it
+            self._image = Map()  # so that the children created below take nothing from it
         self._children = {}
         for name, role, params, machine, below in children:
             address = f"{self.id}/{name}"
@@ -619,23 +653,23 @@ class Node(Slotted, Generic[P]):
             child.restore(below)
             self._children[name] = child
         if self._parent is None:
-            self._image = Map() if image is None else image  # a child has none
+            self._image = Map() if image is None else image  # only a root has one
 
     def clone(self) -> Self:
-        """An independent node in the same state."""
+        """Return an independent node in the same state."""
         twin = type(self)(self.id, self.params, self.config, self.machine)
         twin.restore(self.snapshot())
         return twin
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A copy, or what comes of a pickle, is a `clone`."""
+        """Copy and pickle a node as `clone` does."""
         return type(self), (self.id, self.params, self.config, self.machine), self.snapshot()
 
     def __setstate__(self, snapshot: tuple[Any, ...]) -> None:
         self.restore(snapshot)
 
     def persisted(self) -> dict[tuple[str, str], Any]:
-        """All durable fields by (path, field): what a journal of this node must add up to."""
+        """Return all durable fields by (path, field), as replaying the journal must give them."""
         return {key: value for key, value in self._image.items() if key[1]} | {
             (node._path, field): getattr(node, field)
             for node in self.with_descendants()
@@ -643,11 +677,12 @@ class Node(Slotted, Generic[P]):
         }
 
     def state(self) -> dict[str, Any]:
-        """The fields by name, for people."""
+        """Return the fields by name."""
         return {field: getattr(self, field) for field in self.fields_}
 
     @property
     def wants_turn_end(self) -> bool:
+        """Whether this node or a descendant has a handler for `TurnEnd`."""
         return TurnEnd in self._events or any(c.wants_turn_end for c in self._children.values())
 
     def replica_status(self) -> ReplicaStatus:
@@ -676,14 +711,17 @@ class Node(Slotted, Generic[P]):
         )
 
     def leadership(self) -> Leadership | None:
-        """For protocols whose leaders begin with a log that has all that is committed: what this
-        node is while it leads. The model checker holds them to it (`leader_completeness`)."""
+        """Return this replica's ballot and log while it leads, or None.
+
+        Override it if a new leader's log must contain every committed entry. The model checker then
+        checks `leader_completeness`.
+        """
         return None
 
     def broken_invariants(self) -> list[str]:
-        """The names of the local properties that do not hold in this state, here or in children."""
+        """Return the names of the invariants that this node or a descendant violates."""
         broken = []
-        for name, holds in self.invariants_:  # after every step: a comprehension costs a call more
+        for name, holds in self.invariants_:  # runs after every step; a comprehension is slower
             if not holds(self):
                 broken.append(name)
         for child in self._children.values():
@@ -692,7 +730,7 @@ class Node(Slotted, Generic[P]):
 
 
 def change_of(path: str, field: str, old: Any, new: Any) -> Change | None:
-    """How a durable field of the node at `path` has changed, if it has (4)."""
+    """Return the change of one durable field, or None if its value is the same (rule 4)."""
     kind = type(new)
     if kind is not type(old):
         return Change(path, field, new)

@@ -1,8 +1,8 @@
-"""Properties: pure folds over what nodes decide, observe and complete (CORE.md, 22).
+"""Global safety properties, as pure folds over the `Decide` and `Observe` effects of all nodes.
 
-A property is a sentence with a state of its own. `after(state, node, effect)` returns the next
-state and raises `Broken` when the sentence stops being true. The simulator, the model checker and
-the cluster feed the same folds, in the order in which effects become visible.
+`after(state, node, effect)` returns the property's next state, or raises `Broken`. The simulator,
+the model checker and the manual cluster call it in the order in which effects become visible
+(docs/contract.md, rule 22). A protocol lists its properties in `Protocol.properties`.
 """
 
 from typing import Any, ClassVar
@@ -16,17 +16,19 @@ from concur.status import LEADER
 from concur.values import Map
 
 WINDOW_MAX = 100_000
-"""Slots that `Agreement` remembers below the highest: the memory of a long run stays bounded."""
+"""`Agreement` remembers this many slots below the highest, which bounds the memory of a long
+run.
+"""
 PAGE = 16
-"""It keeps so many neighbours together, for they are decided at about the same time."""
+"""Neighbouring slots are decided at about the same time, so they share one map entry."""
 
 
 class Broken(ConcurError):
-    """A property does not hold; the message says why."""
+    """A property is violated; the message says how."""
 
 
 class Violation(msgspec.Struct, frozen=True):
-    """Which property broke, where and when; `time_ns` is virtual time, `step` counts from 1."""
+    """A violation in a simulated run. `time_ns` is virtual time, and `step` counts from 1."""
 
     property: str
     reason: str
@@ -36,7 +38,11 @@ class Violation(msgspec.Struct, frozen=True):
 
 
 class Property:
-    """Base of global properties."""
+    """The base class of global properties.
+
+    A subclass sets `name`, lists the effect classes that it `watches`, and implements `initial` and
+    `after`. Its state must be an immutable value, because the model checker stores it.
+    """
 
     name: ClassVar[str] = ""
     watches: ClassVar[tuple[type, ...]] = (Decide, Observe)
@@ -49,7 +55,7 @@ class Property:
 
 
 class Agreement(Property):
-    """No two nodes decide differently for one slot, nor one node at two times."""
+    """No two decisions for the same slot differ."""
 
     name = "agreement"
     watches = (Decide,)
@@ -78,7 +84,9 @@ class Agreement(Property):
 
 
 class LeaderUniqueness(Property):
-    """At most one node leads in a ballot, term or view; `observe("leader", ballot)` tells."""
+    """At most one node leads in each ballot, term or view, as `observe("leader", ballot)`
+    reports.
+    """
 
     name = "at_most_one_leader_per_ballot"
     watches = (Observe,)
@@ -97,4 +105,4 @@ class LeaderUniqueness(Property):
 
 
 STANDARD: tuple[Property, ...] = (Agreement(), LeaderUniqueness())
-"""What every protocol must keep. Validity and integrity are checked by whoever knows the inputs."""
+"""The default properties of a protocol with one log. Drivers check validity and integrity."""

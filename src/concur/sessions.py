@@ -1,12 +1,12 @@
-"""The session table: each command of a client takes effect at most once.
+"""The session table, which makes each client command take effect at most once.
 
-A command's identity is `(session, seq)`. Sessions are opened through the log, by a command whose
-result is the new session's name, and expire by log content alone: when the table is full, the one
-unused for the most commands goes. The table remembers the results of a window of commands, not
-only of the last, because a client's commands may be chosen out of order. Every replica and every
-snapshot holds them, so large ones are remembered only as far as RESULTS_BYTES_MAX goes.
+A command is identified by `(session, seq)`. A session is opened by a command in the log, whose
+result is the session's name. Expiry depends only on the log: when the table is full, the least
+recently used session is evicted. A client's commands may be chosen out of order, so the table keeps
+a window of results for each session. Every replica and snapshot holds these results, so large ones
+are kept only up to `RESULTS_BYTES_MAX`.
 
-(Ongaro's dissertation, section 6.3, describes the problem and this solution.)
+See Ongaro's dissertation, section 6.3.
 """
 
 from typing import Any
@@ -17,25 +17,25 @@ from concur.messages import Command, encode
 from concur.values import Map
 
 IN_FLIGHT_MAX = 8
-"""Commands that a client may have outstanding; results remembered for each session."""
+"""The most commands that a client may have in flight, and results that a session keeps."""
 
 RESULTS_BYTES_MAX = 64 << 20
-"""Bytes of large results that a table remembers, of all sessions together."""
+"""The total size of the large results that a table keeps."""
 
 LARGE = 16 << 10
-"""Bytes of a result from which on room is made for it; smaller ones need not be counted."""
+"""Results of at least this many bytes count towards `RESULTS_BYTES_MAX`."""
 
 SESSIONS_MAX = 4096
-"""Sessions in a table; one more evicts the least recently used."""
+"""The most sessions in a table. Opening one more evicts the least recently used."""
 
 _OPENING = "open:"
 _NOTHING = encode(None)
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`results` of the last commands as (seq, result), and when, by count, it was last used.
+    """One session: the value of `Sessions.passed` at its last use, and its latest (seq, result).
 
-    The result is None if there was no room for it: executed, and no more is known.
+    A result is None if it was evicted: the command was executed, but its result is lost.
     """
 
     used: int
@@ -43,8 +43,10 @@ class Session(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Sessions(msgspec.Struct, frozen=True, array_like=True):
-    """The table, and the number of commands that have passed through it. `large` says of the last
-    large results whose they are, (session, seq, bytes), oldest first."""
+    """The session table. `passed` counts the commands that have gone through it.
+
+    `large` lists the large results as (session, seq, bytes), oldest first.
+    """
 
     table: Map[str, Session] = Map()
     passed: int = 0
@@ -53,10 +55,10 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
     def execute(
         self, machine: Any, state: Any, command: Command
     ) -> "tuple[Any, Sessions, bytes | None]":
-        """Apply `command` to `state` unless it was applied before.
+        """Apply `command` to `state`, unless it was applied before.
 
-        Returns the new state, the new table and the encoded result: of now or of the first time;
-        None if the session is unknown or the result is forgotten.
+        Return the new state, the new table, and the encoded result of the first execution. The
+        result is None if the session is unknown or the result was evicted.
         """
         name, seq = command.session, command.seq
         session = self.table.get(name)
@@ -66,7 +68,7 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
             return state, self, _NOTHING if not name else None
         results = session.results
         passed = self.passed + 1
-        if not results or seq > results[0][0]:  # in order, as most are
+        if not results or seq > results[0][0]:  # the common case: in order
             state, result = machine.run(state, command.body)
             results = ((seq, result), *results[: IN_FLIGHT_MAX - 1])
         else:
@@ -96,8 +98,10 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
 def _made_room(
     table: Map[str, Session], large: tuple[tuple[str, int, int], ...]
 ) -> tuple[Map[str, Session], tuple[tuple[str, int, int], ...]]:
-    """Without the oldest of the `large` results, if there is no room for all. The last one stays
-    however large it is: its client may yet ask again, and has only this to learn it from."""
+    """Evict the oldest large results until the rest fit.
+
+    The newest stays whatever its size, because its client may still retry.
+    """
     over = sum([size for _, _, size in large]) - RESULTS_BYTES_MAX
     while over > 0 and len(large) > 1:
         (name, seq, size), large = large[0], large[1:]
@@ -110,5 +114,5 @@ def _made_room(
 
 
 def opening(client: str, seq: int) -> Command:
-    """The command that opens a session for `client`. Opened twice, one of the two expires."""
+    """Return the command that opens a session for `client`. A duplicate opens an unused one."""
     return Command(_OPENING + client, seq, b"")

@@ -1,7 +1,7 @@
-"""The card of a protocol: what it is, in a notebook, instead of its bare `repr`.
+"""Render a protocol as an HTML card for notebooks.
 
-A piece of HTML that stands for itself: no script, no font, no address of anything. It takes the
-colours of the page around it, so it is readable on light and on dark paper, whoever chose that.
+The card has no script, font or external reference. It inherits the page's colours, so it is
+readable in light and dark themes.
 """
 
 from html import escape
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from concur.base import Parameter, Protocol, Role, Tags
 
 VALUE_LENGTH_MAX = 120
-"""Characters of a value that are shown."""
+"""Longer values are truncated."""
 
 STYLE = """
 .concur-card {max-width: 62em; padding: .7em 1em; border: 1px solid rgba(127, 127, 127, .45);
@@ -38,7 +38,7 @@ STYLE = """
 
 
 def card(protocol: "Protocol") -> str:
-    """The card as HTML. Never raises: a protocol that is being written is shown as far as it is."""
+    """Return the card as HTML. Never raises, so that an unfinished protocol can be displayed."""
     kind = type(protocol)
     name = f'<span class="concur-name">{escape(kind.__name__)}</span>'
     if protocol.name:
@@ -65,7 +65,7 @@ ORDERINGS = {
 
 
 def traits(tags: "Tags") -> list[str]:
-    """Tags in words."""
+    """Describe the tags in words."""
     said = [
         "an exhibit, known to be wrong: not to be deployed" if tags.exhibit else "",
         ORDERINGS[tags.ordering],

@@ -1,6 +1,6 @@
-"""How a class becomes a node: its fields, its handlers, its invariants.
+"""Collect the fields, handlers and invariants that a `Node` subclass declares.
 
-`concur.node` says how these are used; whoever writes a protocol imports them from there.
+Protocol authors import `on`, `durable` and `invariant` from `concur`.
 """
 
 import inspect
@@ -40,19 +40,28 @@ PLAIN_EVENTS = (Start, Invoke, TurnEnd, LinkDown, LinkUp, SnapshotSaved)
 
 
 class Trigger(msgspec.Struct, frozen=True):
-    """What a handler answers to, and where the paper says so."""
+    """An event that a handler handles, and the section of the paper that specifies it."""
 
     event: Any
     paper: str
 
 
 def on(*triggers: Any, paper: str = "") -> Callable[[F], F]:
-    """Tag a method as the handler of message classes, events, timers or a child's effects.
+    """Mark a method as the handler of messages, events, timers or a child's effects.
 
-    `on(Prepare)` is called with (source, message); `on(Timer("retry"))` with what follows the name
-    in a keyed timer ("retry", ...); `on(Start)` and `on(SnapshotSaved)` with the event and its
-    index; `on(Invoke)` with (op, body); `on(LinkDown)` with the peer; `on(TurnEnd)` with nothing;
-    `on(Decide)`, `on(Complete)` and `on(Observe)`, which only children cause, with (child, effect).
+    | trigger | the handler's arguments |
+    | --- | --- |
+    | a message class | source, message |
+    | `Timer("retry")` | the rest of a keyed name ("retry", ...) |
+    | `Start` | the event |
+    | `Invoke` | op, body |
+    | `SnapshotSaved` | index |
+    | `LinkDown`, `LinkUp` | peer |
+    | `TurnEnd` | none |
+    | a child's `Decide`, `Complete` or `Observe` | child's name, effect |
+
+    `paper` names the section that the handler implements; `check_protocol` reports those never
+    reached.
     """
 
     def tag(method: F) -> F:
@@ -69,19 +78,18 @@ class _Durable:
 
 
 def durable(default: T) -> T:
-    """Declare a field that survives a crash, with the value that it has in a new node."""
+    """Declare a field that survives a crash. `default` is its value in a new node."""
     return typing.cast(T, _Durable(default))
 
 
 def invariant(method: F) -> F:
-    """Tag a method `() -> bool` as a local property: a sentence that holds in every state."""
+    """Mark a method `() -> bool` as a local property, which must hold after every step."""
     method.invariant_ = True  # type: ignore[attr-defined]
     return method
 
 
 def collect_fields(cls: "type[Node[Any]]") -> None:
-    """Find the fields that `cls` and the classes before it declare, mixins with them. In the
-    class their slots (`concur._internal.slots`) take the place of their defaults."""
+    """Collect the fields of `cls` and its bases, and replace their defaults with slots."""
     fields: dict[str, bool] = {}
     for base in reversed(cls.__mro__):
         if "_declared" not in base.__dict__:
@@ -95,7 +103,7 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
     cls.defaults_ = {name: given[name] for name in fields}
     for name, default in cls.defaults_.items():
         check_value(default, f"{cls.__name__}.{name}")
-    slots = iter(SLOTS)  # what finds none is an attribute like any other
+    slots = iter(SLOTS)  # a field beyond the last slot is an ordinary attribute
     for name in ("id", "params", "config", "machine", *fields):
         setattr(cls, name, next(slots, None))
     cls.fields_, cls.durable_ = tuple(fields), tuple(lasting)
@@ -103,7 +111,7 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
 
 
 def _declared(cls: type) -> dict[str, bool]:
-    """The fields in a class's own body, and whether they are durable; unwraps their defaults."""
+    """Return whether each field in a class's own body is durable, and unwrap the defaults."""
     declared: dict[str, bool] = {}
     annotations = {} if cls.__module__ in ("builtins", "typing") else inspect.get_annotations(cls)
     for name, annotation in annotations.items():
@@ -130,10 +138,10 @@ def _declared(cls: type) -> dict[str, bool]:
 
 
 def collect_handlers(cls: "type[Node[Any]]") -> None:
-    """Find which method answers to what. Tags stay with a name when a subclass overrides it.
+    """Build the handler tables. A method that overrides a handler inherits its triggers.
 
-    A method that is tagged anew answers to its new triggers only; of two methods for one trigger
-    the one in the more derived class counts.
+    An override with its own `@on` has only the new triggers. If two methods have the same trigger,
+    the one in the more derived class wins.
     """
     tags: dict[str, tuple[Trigger, ...]] = {}
     owners: dict[Any, tuple[str, type]] = {}

@@ -1,12 +1,12 @@
-"""The modules that every message passes through, translated to C where there is a compiler.
+"""Load Cython builds of the hot-path modules in place of their Python sources.
 
-There is one source. Installing translates MODULES with Cython, with the C types that the `.pxd`
-files here give to their hottest names (setup.py). What comes of it is used as Python uses a `.pyc`:
-only if it was made of the very files that are there. So after an edit, without a compiler, or with
-CONCUR_PURE=1 (for a debugger, say), the same files run as they are, to the same trace.
+There is one source. Installation compiles `MODULES` with the C types declared in the `.pxd` files
+here (setup.py). Like a `.pyc`, a build is used only if it matches the current sources. After an
+edit, without a compiler, or with CONCUR_PURE=1 (for a debugger), the Python sources run and produce
+the same traces.
 
-Only the agenda and the slots have a `.pyx` in their place, for what cannot be said in Python.
-Protocols are never translated.
+Only the event queue and the field slots have a separate `.pyx`, for what Python cannot express.
+Protocols are never compiled.
 """
 
 import os
@@ -19,7 +19,7 @@ from zlib import crc32
 HERE = Path(__file__).parent
 
 MODULES = {types.stem: types for types in sorted(HERE.glob("concur.*.pxd"))}
-"""The file with the C types of each, by the module's full name."""
+"""The `.pxd` file of each compiled module, by the module's full name."""
 
 
 def source_of(module: str) -> Path:
@@ -27,7 +27,7 @@ def source_of(module: str) -> Path:
 
 
 def stems() -> dict[str, str]:
-    """What each translation is called. They know each other's layout, so all go stale together."""
+    """Return each build's file stem. They share memory layouts, so one checksum covers them all."""
     files = [*MODULES.values(), *sorted(HERE.glob("concur.*.pyx")), *map(source_of, MODULES)]
     files.append(HERE / "attributes.h")
     checksum = crc32(b"".join(file.read_bytes() for file in files))
@@ -35,7 +35,7 @@ def stems() -> dict[str, str]:
 
 
 def translations() -> dict[str, Path]:
-    """Those to use, by module: all or none."""
+    """Return the current builds by module name: all of them, or none."""
     if os.environ.get("CONCUR_PURE") == "1" or not source_of("concur.node").exists():
         return {}
     found = {module: HERE / (stem + EXTENSION_SUFFIXES[0]) for module, stem in stems().items()}
@@ -46,13 +46,13 @@ IN_USE = translations()
 
 
 class Finder:
-    """Lets `import` take a translation in the place of its source."""
+    """An import hook that finds a module's build before its source."""
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
         return spec_from_file_location(name, IN_USE[name]) if name in IN_USE else None
 
 
 def prefer() -> None:
-    """To be called before any of MODULES is imported."""
+    """Install the import hook. Call this before importing any of `MODULES`."""
     if IN_USE:
         sys.meta_path.insert(0, Finder())
