@@ -441,7 +441,7 @@ def _evaluated(annotation: Any, cls: type) -> Any:
     try:
         return inspect.get_annotations(holder, globals=known, eval_str=True)["it"]
     except (NameError, SyntaxError):
-        raise TypeError(f"{cls.__name__}: cannot make out the annotation {annotation!r}") from None
+        raise TypeError(f"{cls.__name__}: cannot evaluate the annotation {annotation!r}") from None
 
 
 def _unknown(protocol: Protocol, name: str) -> str:

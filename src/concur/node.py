@@ -387,7 +387,7 @@ class Node(Slotted, Generic[P]):
         elif handler is not None:
             handler(self, *astuple(event))
         elif kind is Invoke:
-            raise TypeError(f"{type(self).__name__} handles no Invoke, so nobody can ask it")
+            raise TypeError(f"{type(self).__name__} has no handler for Invoke")
         if kind in (TurnEnd, LinkDown, LinkUp):
             for name, child in self._children.items():
                 if self._children.get(name) is not child:

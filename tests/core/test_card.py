@@ -115,7 +115,7 @@ def test_changed_parameters_are_marked_with_their_defaults() -> None:
     assert outline.style_of("pair") == ""
     calm = Made()._repr_html_()
     assert "<details>" in calm
-    assert "3, as by default" in calm
+    assert "3, all default" in calm
 
 
 def test_values_that_are_not_accepted_are_marked() -> None:

@@ -481,7 +481,7 @@ def test_a_handler_is_taken_away_by_none() -> None:
 
 
 def test_two_methods_for_one_trigger_are_refused() -> None:
-    with pytest.raises(TypeError, match="one and two both answer to"):
+    with pytest.raises(TypeError, match="one and two both handle"):
 
         class Twice(Node[Protocol]):
             @on(Poke)
@@ -539,12 +539,12 @@ def test_a_subclass_may_make_a_durable_field_volatile_and_back() -> None:
 @pytest.mark.parametrize(
     ("body", "why"),
     [
-        ({"__annotations__": {"x": int}}, "needs a value to begin with"),
+        ({"__annotations__": {"x": int}}, "needs a default value"),
         ({"__annotations__": {"x": list[int]}, "x": ()}, "is no value"),
         ({"__annotations__": {"x": tuple}, "x": ([],)}, "holds a list"),
         ({"__annotations__": {"_x": int}, "_x": 0}, "underscore"),
         ({"x": durable(0)}, "needs a type annotation"),
-        ({"__annotations__": {"x": Map}, "x": durable(Map({1: 1}))}, "begins empty"),
+        ({"__annotations__": {"x": Map}, "x": durable(Map({1: 1}))}, "must start empty"),
         ({"f": on(int)(lambda self: None)}, "expected a message class"),
     ],
 )

@@ -6,7 +6,7 @@ from concur.base import Role
 from concur.effects import Deliver, Snapshot
 from concur.logs import Mark
 from concur.messages import Command, Message
-from concur.node import on
+from concur.node import Config, on
 from concur.parts.batching import Batching
 from concur.parts.client import Client, Read, Request
 from concur.parts.execution import Execution
@@ -99,3 +99,12 @@ def test_multi_paxos_keeps_unknown_replicas_out_of_its_crash_vector() -> None:
     table = Table(MultiPaxos(), 3)
     table.step("r2", Deliver("r1", Prepare((1, "r1"), 1, Map({"r3": 2, "r9": 5}))))
     assert table.nodes["r2"].state()["reborn"] == Map({"r3": 2})
+
+
+def test_a_hook_that_is_not_implemented_raises():
+    class Incomplete(Batching):
+        pass
+
+    node = Incomplete("r1", MultiPaxos(), Config.of(MultiPaxos().roles(), 3, 1))
+    with pytest.raises(NotImplementedError, match=r"Incomplete must implement Batching\.leads"):
+        node.leads()

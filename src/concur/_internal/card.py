@@ -66,18 +66,18 @@ ORDERINGS = {
 
 def traits(tags: "Tags") -> list[str]:
     """Describe the tags in words."""
-    said = [
-        "an exhibit, known to be wrong: not to be deployed" if tags.exhibit else "",
+    phrases = [
+        "known to be incorrect: do not deploy" if tags.exhibit else "",
         ORDERINGS[tags.ordering],
         "has a leader" if tags.leader else "",
         "survives crashes of a minority" if tags.crash_tolerant else "stops with one crash",
         "durable" if tags.durable else "keeps nothing on disk",
-        "takes back wiped replicas" if tags.recovers_wiped else "",
+        "recovers wiped replicas" if tags.recovers_wiped else "",
         "changes its membership" if tags.membership else "",
         f"consistency: {tags.consistency}",
         f"needs {', '.join(tags.needs)}" if tags.needs else "",
     ]
-    return [text for text in said if text]
+    return [text for text in phrases if text]
 
 
 def _roles(protocol: "Protocol") -> str:
@@ -117,7 +117,7 @@ def _parameters(protocol: "Protocol") -> str:
         changed += differs
         rows += _parameter(name, one, value, differs=differs)
     count = (
-        f"{changed} of {len(declared)} changed" if changed else f"{len(declared)}, as by default"
+        f"{changed} of {len(declared)} changed" if changed else f"{len(declared)}, all default"
     )
     return (
         f"<details{' open' if changed else ''}><summary>Parameters ({count})</summary>"

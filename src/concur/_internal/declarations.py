@@ -7,7 +7,9 @@ import inspect
 import typing
 from collections import ChainMap
 from collections.abc import Callable
+from functools import wraps
 from operator import attrgetter
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import msgspec
@@ -98,6 +100,9 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
                 base._declared = declared  # type: ignore[attr-defined]
         fields |= base.__dict__.get("_declared", {})
     lasting = [name for name, is_durable in fields.items() if is_durable]
+    for name, method in list(vars(cls).items()):
+        if isinstance(method, FunctionType) and hasattr(method, "__isabstractmethod__"):
+            setattr(cls, name, _missing_hook(method))
     cls.body_ = dict(vars(cls))
     given = ChainMap(*(vars(base).get("body_", vars(base)) for base in cls.__mro__))
     cls.defaults_ = {name: given[name] for name in fields}
@@ -108,6 +113,16 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
         setattr(cls, name, next(slots, None))
     cls.fields_, cls.durable_ = tuple(fields), tuple(lasting)
     cls._get_fields = staticmethod(attrgetter(*fields))
+
+
+def _missing_hook(hook: Callable[..., Any]) -> Callable[..., Any]:
+    """Make an abstract method raise when it is called. Nodes do not use `ABCMeta`."""
+
+    @wraps(hook)
+    def missing(node: Any, *args: Any, **kwargs: Any) -> None:
+        raise NotImplementedError(f"{type(node).__name__} must implement {hook.__qualname__}")
+
+    return missing
 
 
 def _declared(cls: type) -> dict[str, bool]:
@@ -121,15 +136,15 @@ def _declared(cls: type) -> dict[str, bool]:
         if isinstance(annotation, str) and "ClassVar" in annotation:
             continue
         if name.startswith("_") or name.endswith("_"):
-            raise TypeError(f"{where}: a field's name neither begins nor ends with an underscore")
+            raise TypeError(f"{where}: a field's name must not start or end with an underscore")
         if name not in cls.__dict__:
-            raise TypeError(f"{where} needs a value to begin with")
+            raise TypeError(f"{where} needs a default value")
         check_annotation(annotation, where)
         default = cls.__dict__[name]
         declared[name] = isinstance(default, _Durable)
         if isinstance(default, _Durable):
             if isinstance(default.default, Map | Log) and default.default not in (Map(), Log()):
-                raise TypeError(f"{where}: a durable Map or Log begins empty")
+                raise TypeError(f"{where}: a durable Map or Log must start empty")
             setattr(cls, name, default.default)
     for name, default in cls.__dict__.items():
         if isinstance(default, _Durable):
@@ -157,7 +172,7 @@ def collect_handlers(cls: "type[Node[Any]]") -> None:
                 key = _key(trigger.event)
                 if owners.get(key, ("", None))[1] is base:
                     raise TypeError(
-                        f"{base.__name__}: {owners[key][0]} and {name} both answer to {key[1]}"
+                        f"{base.__name__}: {owners[key][0]} and {name} both handle {key[1]}"
                     )
                 owners[key] = name, base
     tables: dict[str, dict[Any, Any]] = {"message": {}, "timer": {}, "event": {}, "child": {}}
