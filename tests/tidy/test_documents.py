@@ -149,3 +149,17 @@ def test_evidence_exists() -> None:
 )
 def test_missing_evidence_is_found(said: str, missing: list[str]) -> None:
     assert list(missing_evidence(said)) == missing
+
+
+def test_documents_that_the_source_cites_exist() -> None:
+    known = {name(path) for path in documents()} | {path.name for path in documents()}
+    refuse(
+        (
+            f"{name(path)}: {cited}"
+            for path in files()
+            if PACKAGE in path.parents
+            for cited in re.findall(r"[\w/-]+\.md\b", text(path))
+            if cited not in known
+        ),
+        "cite a document of this repository, or a published one",
+    )
