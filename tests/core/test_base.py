@@ -194,7 +194,7 @@ def test_a_parameter_needs_an_annotation_that_can_be_made_out() -> None:
     made: Any = type("Postponed", (Protocol,), dict(body))
     with pytest.raises(BadInput, match="expected a whole number or None"):
         made(x="1").validate(1)
-    with pytest.raises(TypeError, match="cannot make out"):
+    with pytest.raises(TypeError, match="cannot evaluate"):
         type("Wrong", (Protocol,), {**body, "__annotations__": {"x": "Nothing"}})
 
 

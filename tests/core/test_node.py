@@ -407,7 +407,7 @@ def test_events_reach_their_handlers_with_their_arguments() -> None:
 
 
 def test_nobody_can_ask_a_node_that_handles_no_invoke() -> None:
-    with pytest.raises(TypeError, match="handles no Invoke"):
+    with pytest.raises(TypeError, match="no handler for Invoke"):
         started(Recorder).step(Invoke(1, b""), STILL)
 
 

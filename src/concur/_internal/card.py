@@ -116,9 +116,7 @@ def _parameters(protocol: "Protocol") -> str:
         differs = not _equal(value, one.default)
         changed += differs
         rows += _parameter(name, one, value, differs=differs)
-    count = (
-        f"{changed} of {len(declared)} changed" if changed else f"{len(declared)}, all default"
-    )
+    count = f"{changed} of {len(declared)} changed" if changed else f"{len(declared)}, all default"
     return (
         f"<details{' open' if changed else ''}><summary>Parameters ({count})</summary>"
         f"{_table(('Name', 'Value', 'What it is', 'Expected'), rows)}</details>"
