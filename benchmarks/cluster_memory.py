@@ -28,7 +28,7 @@ from cluster.workload import GetsOfAll, Puts, Table
 
 from concur._internal.parallel import unwinding
 from concur.serve.load.drive import Address, Load
-from concur.serve.load.measurements import Answers
+from concur.serve.load.measurements import Latencies
 from concur.serve.load.resp import command
 from concur.serve.system.process import run_loop
 
@@ -91,16 +91,16 @@ async def puts(system: Ours, count: int, folder: Path) -> None:
     addresses = system.addresses(spread=False)
     began = time.perf_counter()
     for step in range(1, STEPS + 1):
-        answers = Answers()
-        askers = [Puts(table, answers, i, CONNECTIONS) for i in range(CONNECTIONS)]
-        load = Load(addresses, system.wire, askers)
+        answers = Latencies()
+        sources = [Puts(table, answers, i, CONNECTIONS) for i in range(CONNECTIONS)]
+        load = Load(addresses, system.wire, sources)
         try:
             await load.connect()
             load.begin()
             while table.puts < count * step // STEPS:
-                await load.during(0.02)
+                await load.run_for(0.02)
             load.stop()
-            await load.ended()
+            await load.drain()
         finally:
             await load.close()
         show(f"{table.puts:,} puts", system)
@@ -154,9 +154,9 @@ async def idle(system: Ours, count: int) -> None:
     figures = await _busy(system, (host, port))
     for protocol in protocols:
         protocol.ping()
-    answered = sum(await asyncio.gather(*(protocol.pong for protocol in protocols)))
+    on_reply = sum(await asyncio.gather(*(protocol.pong for protocol in protocols)))
     print(
-        f"{len(protocols):,} connections made in {took:.1f} s, {answered:,} of them answered a "
+        f"{len(protocols):,} connections made in {took:.1f} s, {on_reply:,} of them answered a "
         f"PING in the end; meanwhile {BUSY} others had {figures['throughput']:,.0f} puts per s, "
         f"p99 {figures['latency_ms_p99']:.1f} ms",
         flush=True,
@@ -166,16 +166,16 @@ async def idle(system: Ours, count: int) -> None:
 
 
 async def _busy(system: Ours, address: Address) -> dict[str, float]:
-    answers, table = Answers(), Table()
+    answers, table = Latencies(), Table()
     load = Load([address], system.wire, [Puts(table, answers, i, BUSY) for i in range(BUSY)])
     try:
         await load.connect()
         load.begin()
         began = time.perf_counter_ns()
-        await load.during(IDLE_S)
+        await load.run_for(IDLE_S)
         figures = answers.figures(began, time.perf_counter_ns())
         load.stop()
-        await load.ended()
+        await load.drain()
     finally:
         await load.close()
     return figures

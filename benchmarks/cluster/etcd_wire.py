@@ -9,7 +9,7 @@ come as a literal.
 
 import struct
 
-from concur.serve.load.wire import MORE, Answer, Garbled, More, Refusal, Wire
+from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, More, Wire
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
@@ -154,7 +154,7 @@ class EtcdWire(Wire):
         elif kind == HEADERS and flags & END_STREAM:
             return self._result() if STATUS_OK in body else _refusal(body)
         elif kind == RST_STREAM:
-            return Refusal("info", "it reset the stream")
+            return ErrorReply("info", "it reset the stream")
         return answer
 
     def _of_connection(self, kind: int, flags: int, body: bytes) -> None:
@@ -177,8 +177,8 @@ class EtcdWire(Wire):
         return None
 
 
-def _refusal(body: bytes) -> Refusal:
+def _refusal(body: bytes) -> ErrorReply:
     """Some other status. Which one does not matter: whether it was done is not known from it."""
     at = body.find(STATUS)
     status = body[at + len(STATUS) + 1 :][:2] if at >= 0 else body
-    return Refusal("info", f"gRPC status {status!r}")
+    return ErrorReply("info", f"gRPC status {status!r}")

@@ -11,7 +11,7 @@ from itertools import count
 from cluster.processes import Broken
 from cluster.system import System
 from concur.errors import ConcurError
-from concur.serve.load.drive import Address, Asker, Load
+from concur.serve.load.drive import Address, Load, RequestSource
 from concur.serve.load.wire import Answer, Wire
 
 INTERVAL_S = 0.01
@@ -19,20 +19,20 @@ GAP_S_MAX = 30.0
 _numbers = count()
 
 
-class _Probe(Asker):
+class _Probe(RequestSource):
     """One put."""
 
     def __init__(self, found: "asyncio.Future[float]") -> None:
         self.found = found
         self.asked = False
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         if self.asked:
             return None
         self.asked = True
         return wire.put(b"probe", b"%d" % next(_numbers))
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
         if answer is True and not self.found.done():
             self.found.set_result(time.monotonic())
 
@@ -53,7 +53,7 @@ async def served(system: System, doors: list[Address]) -> float:
         try:
             await load.connect()
             load.begin()
-            await load.during(GAP_S_MAX)
+            await load.run_for(GAP_S_MAX)
         except ConcurError:
             pass  # the next one may be luckier
         finally:

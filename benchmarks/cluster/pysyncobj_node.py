@@ -25,8 +25,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
 from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
-from concur.serve.load.measurements import Answers
-from concur.serve.load.wire import Answer, More, Refusal, Wire
+from concur.serve.load.measurements import Latencies
+from concur.serve.load.wire import Answer, ErrorReply, More, Wire
 
 pysyncobj: Any = importlib.import_module("pysyncobj")
 """Not always installed, and without types."""
@@ -73,30 +73,30 @@ class Calls(Wire):
 class Loop:
     """So many requests outstanding, each replaced when it is answered."""
 
-    def __init__(self, store: Store, askers: list[Asks]) -> None:
+    def __init__(self, store: Store, sources: list[Asks]) -> None:
         self.store = store
         self.calls = Calls()
         self.stopping = False
-        self.open = len(askers)
-        for asker in askers:
-            self.next(asker)
+        self.open = len(sources)
+        for source in sources:
+            self.next(source)
 
-    def next(self, asker: Asks) -> None:
+    def next(self, source: Asks) -> None:
         now = time.perf_counter_ns()
-        what = None if self.stopping else asker.ask(self.calls, now)
+        what = None if self.stopping else source.next_request(self.calls, now)
         if what is None:
             self.open -= 1
             return
 
-        def answered(result: Any, error: int) -> None:
-            answer = Refusal("info", f"error {error}") if error else result
-            asker.answered(answer, now, time.perf_counter_ns())
-            self.next(asker)
+        def on_reply(result: Any, error: int) -> None:
+            answer = ErrorReply("info", f"error {error}") if error else result
+            source.on_reply(answer, now, time.perf_counter_ns())
+            self.next(source)
 
         if what == b"put":
-            self.store.put(self.calls.key, self.calls.value, callback=answered)
+            self.store.put(self.calls.key, self.calls.value, callback=on_reply)
         else:
-            self.store.get(self.calls.key, callback=answered)
+            self.store.get(self.calls.key, callback=on_reply)
 
 
 class Node:
@@ -127,15 +127,15 @@ class Node:
             self.store.doTick(TICK_S)
 
     def once(self, asks: type[Asks], table: Table) -> None:
-        askers = [asks(table, Answers(), i, FILLING) for i in range(FILLING)]
-        self.tick(None, Loop(self.store, askers))
+        sources = [asks(table, Latencies(), i, FILLING) for i in range(FILLING)]
+        self.tick(None, Loop(self.store, sources))
 
     def load(self, order: dict[str, Any]) -> None:
         if self.table is None:
             table = Table()
             self.once(PutsOfAll, table)
             self.table = table
-        table, answers = self.table, Answers()
+        table, answers = self.table, Latencies()
         count = order["connections"]
         asks = ASKS[order["workload"]]
         loop = Loop(self.store, [asks(table, answers, i, count) for i in range(count)])
@@ -156,18 +156,18 @@ class Node:
         """A put every so often, until one that was asked after `after` is acknowledged."""
         found: list[float] = []
 
-        def ask() -> None:
+        def next_request() -> None:
             asked = time.monotonic()
 
-            def answered(result: Any, error: int) -> None:
+            def on_reply(result: Any, error: int) -> None:
                 if not error and asked >= order["after"]:
                     found.append(time.monotonic())
 
-            self.store.put(b"probe", b"v", callback=answered)
+            self.store.put(b"probe", b"v", callback=on_reply)
 
         deadline = time.monotonic() + order["seconds_max"]
         while not found and time.monotonic() < deadline:
-            ask()
+            next_request()
             time.sleep(order["interval_s"])
         say({"served": found[0] if found else None})
 

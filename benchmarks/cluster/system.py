@@ -13,7 +13,7 @@ from typing import Any
 from cluster.processes import Process, wait_for
 from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
 from concur.serve.load.drive import Address, Load
-from concur.serve.load.measurements import Answers
+from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Wire
 
 START_S_MAX = 60.0
@@ -102,24 +102,24 @@ class System(ABC):
             table = Table()
             await self.once(PutsOfAll, table, addresses)
             self.table = table
-        table, answers = self.table, Answers()
+        table, answers = self.table, Latencies()
         asks = ASKS[workload]
-        askers = [asks(table, answers, i, connections) for i in range(connections)]
-        load = Load(addresses, self.wire, askers)
+        sources = [asks(table, answers, i, connections) for i in range(connections)]
+        load = Load(addresses, self.wire, sources)
         gc.collect()
         gc.disable()  # nothing here makes cycles; a collection would be a pause of the generator
         refusals = table.refusals
         try:
             await load.connect()
             load.begin()
-            await load.during(warmup_s)
+            await load.run_for(warmup_s)
             begin, used = time.perf_counter_ns(), _own_cpu_s()
             mark()
-            await load.during(seconds)
+            await load.run_for(seconds)
             end, used = time.perf_counter_ns(), _own_cpu_s() - used
             mark()
             load.stop()
-            await load.ended()
+            await load.drain()
         finally:
             gc.enable()
             await load.close()
@@ -132,14 +132,14 @@ class System(ABC):
 
     async def once(self, asks: type[Asks], table: Table, addresses: list[Address]) -> None:
         """Ask about every key once."""
-        askers = [asks(table, Answers(), i, FILLING) for i in range(FILLING)]
-        load = Load(addresses, self.wire, askers)
+        sources = [asks(table, Latencies(), i, FILLING) for i in range(FILLING)]
+        load = Load(addresses, self.wire, sources)
         try:
             await load.connect()
             load.begin()
-            await load.during(START_S_MAX)
+            await load.run_for(START_S_MAX)
             load.stop()
-            await load.ended()
+            await load.drain()
         finally:
             await load.close()
 

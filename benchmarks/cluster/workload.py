@@ -9,9 +9,9 @@ import random
 from itertools import cycle
 
 from concur.errors import ConcurError
-from concur.serve.load.drive import Asker
-from concur.serve.load.measurements import Answers
-from concur.serve.load.wire import Answer, Refusal, Wire
+from concur.serve.load.drive import RequestSource
+from concur.serve.load.measurements import Latencies
+from concur.serve.load.wire import Answer, ErrorReply, Wire
 
 KEYS = 10_000
 VALUE_BYTES = 128
@@ -46,13 +46,13 @@ class Table:
         )
 
 
-class Asks(Asker):
+class Asks(RequestSource):
     """Asks about the keys of one connection, in a random order that is drawn beforehand: the
     generator shares its cores with the servers."""
 
     endless = True
 
-    def __init__(self, table: Table, answers: Answers, index: int, count: int) -> None:
+    def __init__(self, table: Table, answers: Latencies, index: int, count: int) -> None:
         self.table = table
         mine = range(index, len(table.keys), count)
         self.at = -1
@@ -69,18 +69,18 @@ class Puts(Asks):
 
     putting = b""
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         at = self.at = next(self.order, -1)
         if at < 0:
             return None
         self.putting = self.table.value()
         return wire.put(self.table.keys[at], self.putting)
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
         if answer is True:
-            self.add(asked_ns, now_ns)
+            self.add(started_ns, now_ns)
             self.table.values[self.at] = self.putting
-        elif isinstance(answer, Refusal):
+        elif isinstance(answer, ErrorReply):
             self.lost(answer.text, now_ns)
         else:
             raise Wrong(f"a put was answered {answer!r}")
@@ -99,16 +99,16 @@ class PutsOfAll(Puts):
 class Gets(Asks):
     """Linearizable reads of random keys, without end."""
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         at = self.at = next(self.order, -1)
         return None if at < 0 else wire.get(self.table.keys[at])
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
-        if isinstance(answer, Refusal):
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
+        if isinstance(answer, ErrorReply):
             self.lost(answer.text, now_ns)
             return
         self.table.check(self.at, answer)
-        self.add(asked_ns, now_ns)
+        self.add(started_ns, now_ns)
 
 
 class GetsOfAll(Gets):

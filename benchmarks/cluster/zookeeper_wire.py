@@ -7,7 +7,7 @@ the requests of a session in order.
 
 import struct
 
-from concur.serve.load.wire import MORE, Answer, Garbled, More, Refusal, Wire
+from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, More, Wire
 
 CREATE, GET_DATA, SET_DATA, SYNC, CLOSE = 1, 4, 5, 9, -11
 NO_NODE = -101
@@ -92,7 +92,7 @@ class ZooKeeperWire(Wire):
         if not self.session:
             self.session = True
             if not INT.unpack_from(frame, 8)[0]:
-                return Refusal("fail", "the session was refused")
+                return ErrorReply("fail", "the session was refused")
             return True
         _, xid, _, error = REPLY.unpack_from(frame)
         if self._syncing and xid == self.xid - 1:
@@ -125,5 +125,5 @@ def _refusal(error: int) -> Answer:
     if error == NO_NODE:
         return None
     if error in (CONNECTION_LOSS, OPERATION_TIMEOUT):
-        return Refusal("info", f"error {error}")
-    return Refusal("fatal", f"error {error}")
+        return ErrorReply("info", f"error {error}")
+    return ErrorReply("fatal", f"error {error}")

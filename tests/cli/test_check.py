@@ -78,7 +78,7 @@ def test_a_weaker_consistency_may_hold() -> None:
     arguments = ("check", "h.jsonl", "--model", "kv", "--consistency")
     done = concur(*arguments, "sequential")
     assert done.exit_code == 0, done.output
-    assert done.stdout.startswith("valid: an order of all operations, each process's in its order")
+    assert done.stdout.startswith("valid: an order of all operations, in program order")
     found = concur_json(*arguments, "k-atomic=2", status=1)
     assert (found["valid"], found["consistency"]) == (False, "k-atomic=2")
 

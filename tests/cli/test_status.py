@@ -15,7 +15,7 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.memory import GENEROUS_S
-from tests.serve.standing import Standing
+from tests.serve.standing import InMemoryServers
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
@@ -36,7 +36,7 @@ class Running:
     async def _main(self) -> None:
         self.loop = asyncio.get_running_loop()
         self._end = asyncio.Event()
-        self.standing = Standing(self._protocol, self.folder, **self._listen)
+        self.standing = InMemoryServers(self._protocol, self.folder, **self._listen)
         for at in range(3):
             await self._open(at)
         self._started.set()
@@ -57,14 +57,14 @@ class Running:
             f'[listen]\nadmin = "{address}"\n[security]\n'
             + "".join(f'{name} = "{file}"\n' for name, file in self._listen.items())
         )
-        while await self.standing.doors[at].readiness.why_not():
+        while await self.standing.admins[at].readiness.why_not():
             await asyncio.sleep(0)
 
     def token(self, at: int) -> Path:
         return self.folder / f"r{at + 1}" / "storage" / "admin-token"
 
     def stop_admin(self, at: int) -> None:
-        endpoint = self.standing.doors[at]
+        endpoint = self.standing.admins[at]
         asyncio.run_coroutine_threadsafe(endpoint.stop(), self.loop).result(GENEROUS_S)
 
     def stop(self) -> None:

@@ -15,7 +15,7 @@ from concur.histories.certificate import verify
 from concur.histories.linearizability.product import Product
 from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.timeline import strict
-from concur.histories.polynomial.register import zones
+from concur.histories.polynomial.register import decide_register
 from concur.machines.counter import Counter
 from concur.machines.kv import KeyValue
 from concur.machines.queue import Queue
@@ -168,7 +168,7 @@ def test_zones_and_search_agree_on_unique_writes() -> None:
         everything = list(range(len(operations)))
         commands = [machine.command(op.f, op.key, op.value) for op in operations]
         timeline = strict(operations)
-        found = zones(operations, everything, timeline, machine)
+        found = decide_register(operations, everything, timeline, machine)
         assert found is not None
         search = Search(machine, operations, everything, commands, timeline, False)
         assert bool(search.run(10**9, 1e18).anomaly) is bool(found.anomaly), seed
@@ -252,14 +252,14 @@ def test_stale_read_is_explained_by_the_operations_that_contradict_each_other() 
     verdict = check(history_of(calls), KeyValue())
     assert verdict.reason == "no order of the operations on 'x' explains every outcome"
     assert verdict.anomaly == (
-        "1 came before 2, since the first of these ended before the second began:",
+        "1 came before 2, because the first of these returned before the second was called:",
         "  process 0: put('x', 1) -> 1, 0s to 0.00000001s (events 0-2)",
         "  process 1: get('x') -> 2, 0.000000025s to 0.000000028s (events 4-5)",
-        "2 came before 1, since the first of these ended before the second began:",
+        "2 came before 1, because the first of these returned before the second was called:",
         "  process 1: get('x') -> 2, 0.000000025s to 0.000000028s (events 4-5)",
         "  process 2: get('x') -> 1, 0.00000004s to 0.00000005s (events 7-8)",
-        "1 was there only once, written by event 0",
-        "2 was there only once, written by event 3",
+        "1 was written only once, by event 0",
+        "2 was written only once, by event 3",
     )
 
 

@@ -36,7 +36,7 @@ class Store:
     snapshot_failures = 0
 
 
-class Standing:
+class InMemoryServers:
     """The nodes of a cluster, and their open admin endpoints."""
 
     def __init__(self, protocol: Protocol, folder: Path, **listen: Any) -> None:
@@ -65,7 +65,7 @@ class Standing:
             base=str(folder),
         )
         (folder / "storage").mkdir(exist_ok=True)
-        self.doors: list[Admin] = []
+        self.admins: list[Admin] = []
 
     def server(self, at: int = 0) -> Server:
         from msgspec.structs import replace
@@ -78,7 +78,7 @@ class Standing:
 
     async def open(self, at: int = 0, **named: Any) -> tuple[Admin, str]:
         door = Admin(self.server(at), **named)
-        self.doors.append(door)
+        self.admins.append(door)
         return door, await door.start()
 
     @property
@@ -89,7 +89,7 @@ class Standing:
         await self.cluster.ask(at, (Put(key, value),))
 
     async def close(self) -> None:
-        for door in self.doors:
+        for door in self.admins:
             await door.stop()
         self.cluster.stop()
 

@@ -30,19 +30,19 @@ from concur.serve.server import Server
 from concur.sessions import IN_FLIGHT_MAX
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
-from tests.serve.standing import Standing, ask, bearer, parsed, send
+from tests.serve.standing import InMemoryServers, ask, bearer, parsed, send
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
 
 def door(
-    main: Callable[[Standing, Admin, str], Coroutine[Any, Any, None]],
+    main: Callable[[InMemoryServers, Admin, str], Coroutine[Any, Any, None]],
     folder: Path,
     protocol: Any = None,
     **named: Any,
 ) -> None:
     async def whole() -> None:
-        standing = Standing(protocol or Raft(**QUICK), folder)
+        standing = InMemoryServers(protocol or Raft(**QUICK), folder)
         try:
             made, address = await standing.open(**named)
             await asyncio.wait_for(main(standing, made, address), GENEROUS_S)
@@ -63,7 +63,7 @@ async def until_ready(address: str) -> None:
 @pytest.mark.parametrize("protocol", [Raft(**QUICK), MultiPaxos(**QUICK), Unreplicated()],
                          ids=lambda p: p.name)  # fmt: skip
 def test_a_node_is_ready_when_it_has_caught_up(tmp_path: Path, protocol: Any) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         assert await ask(address, "GET /health") == (200, b'{\n  "healthy": true\n}\n')
         await until_ready(address)
         assert admin.readiness.caught_up
@@ -118,7 +118,7 @@ def test_a_question_whose_request_is_lost_fails_no_write(
 def test_to_ask_whether_a_node_is_ready_decides_nothing(tmp_path: Path) -> None:
     """Where there is one decision for ever, a question that asks for a command would be it."""
 
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         client: Any = standing.cluster.hosts[0].places["c1"].node
         assert not client.operations
@@ -136,7 +136,7 @@ def test_to_ask_whether_a_node_is_ready_decides_nothing(tmp_path: Path) -> None:
 def test_a_clock_that_was_ahead_is_told_of_once_while_it_does_harm(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         server, replica = admin.server, standing.cluster.hosts[0].places["r1"].node
         calm = Keyspace(now_ms=10**12)
         spoilt = bind(calm, b"a", b"", 2 * 10**12)
@@ -158,7 +158,7 @@ def test_a_node_that_nobody_answers_is_not_ready_and_says_why(
 ) -> None:
     monkeypatch.setattr(readiness, "ANSWER_S_MAX", 0.1)
 
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for at in (1, 2):
             standing.cluster.kill(at)
         status, body = await ask(address, "GET /ready")
@@ -170,7 +170,7 @@ def test_a_node_that_nobody_answers_is_not_ready_and_says_why(
 
 
 def test_a_node_that_lost_its_leader_is_ready_no_more(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         for at in (1, 2):
             standing.cluster.kill(at)
@@ -182,7 +182,7 @@ def test_a_node_that_lost_its_leader_is_ready_no_more(tmp_path: Path) -> None:
 
 
 def test_a_node_that_has_failed_is_not_healthy(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         standing.cluster.hosts[0].fail(OSError(5, "Input/output error"))
         for path in ("/health", "/ready"):
             assert (await ask(address, f"GET {path}"))[0] == 503
@@ -192,7 +192,7 @@ def test_a_node_that_has_failed_is_not_healthy(tmp_path: Path) -> None:
 
 
 def test_status_tells_what_a_person_asks_first(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         await standing.put("x", 1)
         status, body = await ask(address, "GET /status")
@@ -211,7 +211,7 @@ def test_status_tells_what_a_person_asks_first(tmp_path: Path) -> None:
 
 
 def test_head_is_get_without_a_body(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         assert await ask(address, "HEAD /health") == (200, b"")
 
     door(main, tmp_path)
@@ -223,7 +223,7 @@ def test_head_is_get_without_a_body(tmp_path: Path) -> None:
 @pytest.mark.parametrize("protocol", [Raft(**QUICK), MultiPaxos(**QUICK), Unreplicated(),
                                       ViewstampedReplication()], ids=lambda p: p.name)  # fmt: skip
 def test_a_snapshot_is_taken_when_somebody_asks(tmp_path: Path, protocol: Any) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         for number in range(3):
             await standing.put("x", number)
@@ -241,7 +241,7 @@ def test_a_snapshot_is_taken_when_somebody_asks(tmp_path: Path, protocol: Any) -
 
 
 def test_leadership_is_handed_over(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         for to in ("r2", "r3"):
             answer = await ask(address, f"POST /leader?to={to}", bearer(standing.token))
@@ -253,7 +253,7 @@ def test_leadership_is_handed_over(tmp_path: Path) -> None:
 
 
 def test_nobody_knows_what_becomes_of_an_order_without_an_answer(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for at in (1, 2):
             standing.cluster.kill(at)
         status, body = await ask(address, "POST /leader?to=r2", bearer(standing.token))
@@ -265,7 +265,7 @@ def test_nobody_knows_what_becomes_of_an_order_without_an_answer(tmp_path: Path)
 def test_who_hangs_up_after_an_order_hurts_nobody(tmp_path: Path) -> None:
     """What becomes of the order has nobody to tell it to, and must not stop the node."""
 
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for at in (1, 2):
             standing.cluster.kill(at)
         host, _, port = address.rpartition(":")
@@ -284,7 +284,7 @@ def test_who_hangs_up_after_an_order_hurts_nobody(tmp_path: Path) -> None:
 
 
 def test_what_a_protocol_cannot_do_is_said(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         status, body = await ask(address, "POST /leader?to=r2", bearer(standing.token))
         assert status == 501
         assert "multi-paxos" in json.loads(body)["error"]
@@ -293,7 +293,7 @@ def test_what_a_protocol_cannot_do_is_said(tmp_path: Path) -> None:
 
 
 def test_a_leader_that_does_not_exist_is_refused(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for query in ("", "?to=", "?to=r9", "?leader=r2"):
             status, body = await ask(address, f"POST /leader{query}", bearer(standing.token))
             assert status == 400
@@ -303,7 +303,7 @@ def test_a_leader_that_does_not_exist_is_refused(tmp_path: Path) -> None:
 
 
 def test_other_members_that_cannot_be_are_refused(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for query, words in [
             ("", "expected some of r1, r2, r3"),
             ("?to=r1,r9", "expected some of r1, r2, r3"),
@@ -330,7 +330,7 @@ def test_other_members_that_cannot_be_are_refused(tmp_path: Path) -> None:
 def test_members_that_a_protocol_cannot_have_are_refused(
     tmp_path: Path, protocol: Any, words: str
 ) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         line = "POST /members?to=r1,r2&learners=r3"
         status, body = await ask(address, line, bearer(standing.token))
         assert (status, words in json.loads(body)["error"]) == (501, True)
@@ -354,7 +354,7 @@ def test_members_that_a_protocol_cannot_have_are_refused(
     ids=str,
 )
 def test_nothing_is_changed_without_the_token(tmp_path: Path, headers: dict[str, str]) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for path in ("/snapshot", "/leader?to=r2", "/members?to=r2"):
             assert (await ask(address, f"POST {path}", headers))[0] == 401
         assert not standing.cluster.hosts[0].places["o1"].waiting
@@ -363,7 +363,7 @@ def test_nothing_is_changed_without_the_token(tmp_path: Path, headers: dict[str,
 
 
 def test_two_tokens_are_none(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         both = f"Authorization: Bearer {standing.token}\r\nAuthorization: Bearer x\r\n"
         data = f"POST /snapshot HTTP/1.1\r\nHost: {address}\r\n{both}\r\n".encode()
         assert parsed(await send(address, data))[0] == 401
@@ -385,7 +385,7 @@ def test_two_tokens_are_none(tmp_path: Path) -> None:
     ],
 )
 def test_a_page_whose_name_was_made_to_lead_here_is_not_heard(tmp_path: Path, host: str) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         may = bearer(standing.token)
         for line in ("POST /snapshot", "GET /status"):
             status, _ = await ask(address, line, may, host=host)
@@ -395,7 +395,7 @@ def test_a_page_whose_name_was_made_to_lead_here_is_not_heard(tmp_path: Path, ho
 
 
 def test_this_door_has_several_names(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         for host in ("localhost", "LOCALHOST:1", "127.0.0.1", "[::1]", "[::1]:8001"):
             assert (await ask(address, "GET /health", host=host))[0] == 200
 
@@ -403,7 +403,7 @@ def test_this_door_has_several_names(tmp_path: Path) -> None:
 
 
 def test_a_token_is_made_for_its_owner_alone(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         path = tmp_path / "storage" / "admin-token"
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
         first = standing.token
@@ -419,7 +419,7 @@ def test_a_configured_token_is_used(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("a secret of mine\n")
 
     async def main() -> None:
-        standing = Standing(Raft(**QUICK), tmp_path, token_file="token")
+        standing = InMemoryServers(Raft(**QUICK), tmp_path, token_file="token")
         _, address = await standing.open()
         assert (await ask(address, "POST /leader?to=r9", bearer("a secret of mine")))[0] == 400
         assert not (tmp_path / "storage" / "admin-token").exists()
@@ -430,7 +430,7 @@ def test_a_configured_token_is_used(tmp_path: Path) -> None:
 
 def test_beyond_loopback_there_must_be_tls_and_a_token(tmp_path: Path) -> None:
     async def main() -> None:
-        standing = Standing(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
+        standing = InMemoryServers(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
         with pytest.raises(BadInput, match="TLS and a token_file"):
             await standing.open()
         standing.cluster.stop()
@@ -439,7 +439,7 @@ def test_beyond_loopback_there_must_be_tls_and_a_token(tmp_path: Path) -> None:
 
 
 def test_beyond_loopback_looking_needs_the_token_too(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         guarded = {path for path, (_, guard, _) in admin._routes.items() if guard}
         assert guarded == {"/snapshot", "/leader", "/members"}
 
@@ -448,7 +448,7 @@ def test_beyond_loopback_looking_needs_the_token_too(tmp_path: Path) -> None:
     async def exposed() -> None:
         import msgspec
 
-        standing = Standing(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
+        standing = InMemoryServers(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
         insecure = msgspec.structs.replace(standing.config.security, insecure=True)
         standing.config = msgspec.structs.replace(standing.config, security=insecure)
         _, address = await standing.open()
@@ -479,14 +479,14 @@ def test_beyond_loopback_looking_needs_the_token_too(tmp_path: Path) -> None:
     ],
 )
 def test_what_makes_no_sense_is_answered_so(tmp_path: Path, line: str, status: int) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         assert (await ask(address, line))[0] == status
 
     door(main, tmp_path)
 
 
 def test_bodies_and_heads_are_bounded(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         much = "x" * (BODY_BYTES_MAX + 1)
         head = f"POST /snapshot HTTP/1.1\r\nHost: {address}\r\n"
         long = f"{head}Content-Length: {len(much)}\r\n\r\n{much}".encode()
@@ -500,7 +500,7 @@ def test_bodies_and_heads_are_bounded(tmp_path: Path) -> None:
 
 
 def test_who_asks_too_slowly_or_not_at_all_is_cut_off(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         assert await send(address, b"") == b""
         assert await send(address, b"GET /health HTTP/1.1\r\nHost: loc") == b""
         assert admin.http.counters["dropped: too slow"] == 2
@@ -510,7 +510,7 @@ def test_who_asks_too_slowly_or_not_at_all_is_cut_off(tmp_path: Path) -> None:
 
 
 def test_who_does_not_go_is_cut_off(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         host, _, port = address.rpartition(":")
         reader, writer = await asyncio.open_connection(host, int(port))
         writer.write(f"GET /health HTTP/1.1\r\nHost: {address}\r\n\r\n".encode())
@@ -523,7 +523,7 @@ def test_who_does_not_go_is_cut_off(tmp_path: Path) -> None:
 
 
 def test_connections_are_bounded_and_the_longest_idle_gives_way(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         host, _, port = address.rpartition(":")
         idle = [await asyncio.open_connection(host, int(port)) for _ in range(2)]
         while len(admin.http.connections) < 2:
@@ -542,7 +542,7 @@ def test_connections_are_bounded_and_the_longest_idle_gives_way(tmp_path: Path) 
 
 
 def test_who_waits_for_an_answer_does_not_give_way(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         answer, meeting = admin.http.answer, asyncio.Barrier(2)
 
         async def slow(request: Any) -> Any:
@@ -561,7 +561,7 @@ def test_who_waits_for_an_answer_does_not_give_way(tmp_path: Path) -> None:
 
 
 def test_who_has_said_all_still_gets_an_answer(tmp_path: Path) -> None:
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         data = f"GET /ready HTTP/1.1\r\nHost: {address}\r\n\r\n".encode()
         assert parsed(await send(address, data, end=True))[0] in (200, 503)
 
@@ -577,7 +577,7 @@ def test_garbage_hurts_nobody(tmp_path: Path) -> None:
     )
     garbage = st.one_of(st.binary(max_size=200), cut, spoiled)
 
-    async def main(standing: Standing, admin: Admin, address: str) -> None:
+    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
         loop = asyncio.get_running_loop()
 
         def serve() -> None:

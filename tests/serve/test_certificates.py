@@ -14,7 +14,7 @@ from concur.machines.redis import Get, Set
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
 from concur.serve.config import Security
-from concur.serve.load.target import target, who
+from concur.serve.load.target import server_info, target
 from concur.serve.ops.readiness import Readiness
 from tests.cli.helpers import concur
 from tests.serve.servers import Nodes
@@ -54,7 +54,7 @@ def test_every_client_accepts_the_certificates(tmp_path, monkeypatch, recipe):
         if recipe is RECIPE:  # other clients compare host names, and may verify strictly
             strict = ssl.create_default_context(cafile="ca.pem")
             strict.verify_flags |= ssl.VERIFY_X509_STRICT
-            assert (await who(target(redis), strict))["node"] == "r1"
+            assert (await server_info(target(redis), strict))["node"] == "r1"
 
     async def main():
         cluster = Nodes(tmp_path / "cluster", Raft(), 3, "redis")

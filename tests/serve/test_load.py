@@ -9,11 +9,11 @@ import pytest
 from concur.errors import BadInput
 from concur.serve.load import bench as bench_module
 from concur.serve.load.bench import Bench, Plan, bench
-from concur.serve.load.drive import Asker, Load, Refused, Unreachable
-from concur.serve.load.measurements import Answers
+from concur.serve.load.drive import FatalReply, Load, RequestSource, Unreachable
+from concur.serve.load.measurements import Latencies
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.target import target
-from concur.serve.load.wire import MORE, Answer, Garbled, Refusal, Wire
+from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, Wire
 from tests.scale import scaled
 from tests.serve.fake_redis import FakeRedis, serving
 
@@ -46,10 +46,10 @@ def benched(server: FakeRedis, *others: FakeRedis, **changed: Any) -> Bench:
         (b"$0\r\n\r\n", b""),
         (b"$-1\r\n", None),
         (b":12\r\n", 12),
-        (b"-TRYAGAIN no leader\r\n", Refusal("fail", "TRYAGAIN no leader")),
-        (b"-INDEFINITE who knows\r\n", Refusal("info", "INDEFINITE who knows")),
+        (b"-TRYAGAIN no leader\r\n", ErrorReply("fail", "TRYAGAIN no leader")),
+        (b"-INDEFINITE who knows\r\n", ErrorReply("info", "INDEFINITE who knows")),
         (b"-NOAUTH Authentication required.\r\n",
-         Refusal("fatal", "NOAUTH Authentication required.")),
+         ErrorReply("fatal", "NOAUTH Authentication required.")),
     ],
 )  # fmt: skip
 def test_a_reply_is_parsed_wherever_it_is_split(reply: bytes, expected: Answer) -> None:
@@ -71,7 +71,7 @@ def test_an_invalid_reply_is_rejected(reply: bytes) -> None:
 
 
 def test_metrics_cover_the_measured_interval_and_sum_its_gaps() -> None:
-    answers = Answers()
+    answers = Latencies()
     for end_ms in (5, 10, 20, 30, 1030, 1040, 9000):
         answers.add((end_ms - 5) * 1_000_000, end_ms * 1_000_000)
     figures = answers.figures(10_000_000, 1_040_000_000)
@@ -84,7 +84,7 @@ def test_metrics_cover_the_measured_interval_and_sum_its_gaps() -> None:
 # --- the loop -------------------------------------------------------------------------------------
 
 
-class Counting(Asker):
+class Counting(RequestSource):
     """Asks so many times."""
 
     def __init__(self, times: int) -> None:
@@ -92,39 +92,39 @@ class Counting(Asker):
         self.answers: list[Answer] = []
         self.losses: list[str] = []
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         if not self.left:
             return None
         self.left -= 1
         return wire.put(b"k", b"v")
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
-        assert asked_ns <= now_ns
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
+        assert started_ns <= now_ns
         self.answers.append(answer)
 
     def lost(self, why: str, now_ns: int) -> None:
         self.losses.append(why)
 
 
-async def loaded(servers: list[FakeRedis], askers: list[Counting], **options: Any) -> Load:
+async def loaded(servers: list[FakeRedis], sources: list[Counting], **options: Any) -> Load:
     """Let askers ask all that they have."""
     addresses = [("127.0.0.1", server.port) for server in servers]
-    load = Load(addresses, RespWire, askers, **options)
+    load = Load(addresses, RespWire, sources, **options)
     try:
         await load.connect()
         load.begin()
-        await load.during(10.0)
+        await load.run_for(10.0)
     finally:
         await load.close()
     return load
 
 
 def test_a_connection_has_one_request_outstanding_and_its_answers_are_its_own() -> None:
-    askers = [Counting(50) for _ in range(3)]
+    sources = [Counting(50) for _ in range(3)]
     with serving(FakeRedis()) as server:
-        run(lambda: loaded([server], askers))
+        run(lambda: loaded([server], sources))
         assert (server.ever, server.requests, server.outstanding_max) == (3, 150, 1)
-    assert all(asker.answers == [True] * 50 for asker in askers)
+    assert all(source.answers == [True] * 50 for source in sources)
 
 
 class Hangs(FakeRedis):
@@ -148,12 +148,12 @@ class Closes(Hangs):
 def test_a_lost_request_is_reported_and_the_connection_fails_over(
     kind: type[FakeRedis],
 ) -> None:
-    asker = Counting(5)
+    source = Counting(5)
     with serving(kind()) as first, serving(FakeRedis()) as second:
-        load = run(lambda: loaded([first, second], [asker], reconnect=True, timeout_s=0.2))
+        load = run(lambda: loaded([first, second], [source], reconnect=True, timeout_s=0.2))
         assert (first.requests, second.requests) == (3, 2)
-    assert asker.answers == [True] * 4
-    assert len(asker.losses) == load.lost == 1
+    assert source.answers == [True] * 4
+    assert len(source.losses) == load.lost == 1
 
 
 @pytest.mark.parametrize("kind", [Hangs, Closes])
@@ -177,11 +177,11 @@ class Full(FakeRedis):
 
 
 def test_the_load_survives_a_definite_error_but_not_a_fatal_one() -> None:
-    asker = Counting(4)
+    source = Counting(4)
     with serving(Busy()) as server:
-        run(lambda: loaded([server], [asker]))
-    assert [type(answer) for answer in asker.answers] == [Refusal, Refusal, bool, bool]
-    with serving(Full()) as server, pytest.raises(Refused, match="OOM command not allowed"):
+        run(lambda: loaded([server], [source]))
+    assert [type(answer) for answer in source.answers] == [ErrorReply, ErrorReply, bool, bool]
+    with serving(Full()) as server, pytest.raises(FatalReply, match="OOM command not allowed"):
         run(lambda: loaded([server], [Counting(1)]))
 
 

@@ -15,7 +15,7 @@ from concur.protocols.unreplicated import Unreplicated
 from concur.serve.ops import watchdog as lookout
 from concur.serve.ops.histogram import Durations
 from concur.serve.ops.watchdog import Lookout
-from tests.serve.standing import Standing, ask
+from tests.serve.standing import InMemoryServers, ask
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
@@ -40,10 +40,10 @@ def value(samples: Samples, name: str, **labels: str) -> float:
                          ids=lambda p: p.name)  # fmt: skip
 def test_metrics_say_what_a_node_did(tmp_path: Path, protocol: Any) -> None:
     async def main() -> None:
-        standing = Standing(protocol, tmp_path)
-        doors = [(await standing.open(at))[1] for at in range(len(standing.cluster.hosts))]
+        standing = InMemoryServers(protocol, tmp_path)
+        admins = [(await standing.open(at))[1] for at in range(len(standing.cluster.hosts))]
         await standing.put("x", 1)
-        nodes = [await scraped(address) for address in doors]
+        nodes = [await scraped(address) for address in admins]
         assert sum(value(n, "is_leader") for n in nodes) == 1
         leader = max(nodes, key=lambda n: value(n, "is_leader"))
         assert value(leader, "executed_commands") >= 1
@@ -78,7 +78,7 @@ def _who(samples: Samples) -> str:
 
 def test_a_scrape_sees_what_happened_since_the_last_one(tmp_path: Path) -> None:
     async def main() -> None:
-        standing = Standing(Unreplicated(), tmp_path)
+        standing = InMemoryServers(Unreplicated(), tmp_path)
         _, address = await standing.open()
         seen = []
         for number in range(3):
@@ -96,7 +96,7 @@ def test_another_leader_is_counted_and_logged(
     caplog.set_level(logging.INFO, "concur.serve.host")
 
     async def main() -> None:
-        standing = Standing(Raft(**QUICK), tmp_path)
+        standing = InMemoryServers(Raft(**QUICK), tmp_path)
         _, address = await standing.open()
         await standing.put("x", 1)
         node: Any = standing.cluster.hosts[0].places["r1"].node

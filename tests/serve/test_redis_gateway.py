@@ -723,7 +723,7 @@ def test_arbitrary_input_does_not_affect_other_clients(chunks: list[bytes]) -> N
     bad.hang_up()
     rig.run()
     assert rig.gateway.held == 0
-    assert rig.gateway.writes.pace.in_flight == rig.gateway.reads.pace.in_flight == 0
+    assert rig.gateway.writes.pacer.in_flight == rig.gateway.reads.pacer.in_flight == 0
 
 
 def test_a_disconnect_drops_the_unsent_commands(rig: Rig) -> None:

@@ -12,7 +12,7 @@ from concur.logs import Log
 from concur.values import Map, Set
 from concur.verify import System, explore
 from concur.verify.engine.behaviour import Behaviour, Step
-from concur.verify.engine.interning import Numbers, TooMany
+from concur.verify.engine.interning import InternTable, TooMany
 
 
 class Point(NamedTuple):
@@ -62,17 +62,17 @@ DIFFERENT: list[list[Any]] = [
 @pytest.mark.parametrize("values", DIFFERENT, ids=lambda values: repr(values[0]))
 def test_what_python_calls_equal_may_differ(values: list[Any]) -> None:
     for one, other in combinations(values, 2):
-        numbers = Numbers("values", 10)
+        numbers = InternTable("values", 10)
         assert numbers.number(one) != numbers.number(other)
         assert numbers.number(one) == 0
         assert numbers.number(other) == 1
-    numbers = Numbers("values", 10)
+    numbers = InternTable("values", 10)
     assert [numbers.number(value) for value in (*values, *values)] == [*range(len(values))] * 2
     assert list(map(type, numbers.values)) == list(map(type, values))
 
 
 def test_equal_values_are_one_whatever_object_holds_them() -> None:
-    numbers = Numbers("values", 10)
+    numbers = InternTable("values", 10)
     first = Box((Map({"a": 1}).put("b", 2), Set((3, 4)), Log((5,)).append(6), 1.5, Point(1, 2)))
     again = Box((Map({"b": 2, "a": 1}), Set((4, 3)), Log((5, 6)), 3 / 2, Point(1, 2)))
     assert numbers.number(first) == numbers.number(again) == 0
@@ -80,7 +80,7 @@ def test_equal_values_are_one_whatever_object_holds_them() -> None:
 
 
 def test_a_field_of_a_state_never_overflows() -> None:
-    numbers = Numbers("local states of r1", 2)
+    numbers = InternTable("local states of r1", 2)
     numbers.number("a")
     numbers.number("b")
     with pytest.raises(TooMany, match="more than 2 local states of r1"):

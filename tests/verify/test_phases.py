@@ -9,7 +9,7 @@ from concur.protocols.raft import Raft
 from concur.verify.budget import Budget
 from concur.verify.scenario import Scenario
 from concur.verify.walks.corpus import Corpus
-from concur.verify.walks.phases import Chapters
+from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
 from tests.mutants.raft import CALM
 from tests.verify.mutants_found import PUTS
@@ -23,7 +23,7 @@ def scenario() -> Scenario:
 
 def test_a_phase_is_a_path_from_a_visited_state(scenario: Scenario) -> None:
     system = scenario.system()
-    guide = Chapters(system)
+    guide = PhaseGuide(system)
     been = set(system.initial())
     for seed in range(60):
         path = list(guide.path(Stream(seed, "walk")))
@@ -36,7 +36,7 @@ def test_a_phase_is_a_path_from_a_visited_state(scenario: Scenario) -> None:
 
 def test_the_same_seed_gives_the_same_walks(scenario: Scenario) -> None:
     one, other = (
-        walk(system, Budget(), seed=5, walks_max=200, guide=Chapters(system))
+        walk(system, Budget(), seed=5, walks_max=200, guide=PhaseGuide(system))
         for system in (scenario.system(), scenario.system())
     )
     assert (one.unique_states, one.transitions, one.depth) == (
@@ -51,7 +51,7 @@ def test_each_subset_of_servers_is_made_reachable(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr("concur.verify.walks.phases.RANDOM_ONE_IN", 1 << 30)
     system = Scenario(protocol=Raft(**CALM), commands=0, timeouts_max="election@r1=1").system()
     (first,) = system.initial()
-    guide = Chapters(system)
+    guide = PhaseGuide(system)
     ends = [list(guide.path(Stream(seed, "walk")))[-1] for seed in range(4)]
     heard = [
         [at for at in range(3) if system.local(e, at) != system.local(first, at)] for e in ends
@@ -61,7 +61,7 @@ def test_each_subset_of_servers_is_made_reachable(monkeypatch: pytest.MonkeyPatc
 
 def test_only_novel_end_states_are_expanded_and_each_once(scenario: Scenario) -> None:
     system = scenario.system()
-    guide = Chapters(system)
+    guide = PhaseGuide(system)
     met = {state for seed in range(1000) for state in guide.path(Stream(seed, "walk"))}
     corpus = Corpus(system, guide.servers, guide.outside)
     degrees = {state: corpus.add(state) for state in sorted(met)}
@@ -73,4 +73,4 @@ def test_only_novel_end_states_are_expanded_and_each_once(scenario: Scenario) ->
 
 def test_a_model_in_which_nothing_happens_ends_with_the_time() -> None:
     still = Scenario(protocol=Raft(**CALM), commands=0, timeouts_max=0).system()
-    assert walk(still, Budget(seconds=0.05), guide=Chapters(still)).stopped_by == "seconds"
+    assert walk(still, Budget(seconds=0.05), guide=PhaseGuide(still)).stopped_by == "seconds"

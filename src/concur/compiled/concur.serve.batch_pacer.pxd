@@ -14,7 +14,7 @@ cdef class Pacer:
 @cython.final
 cdef class Lane:
     cdef readonly object waiting
-    cdef readonly Pacer pace
+    cdef readonly Pacer pacer
     cdef object _demand
 
     cpdef join(self, client)

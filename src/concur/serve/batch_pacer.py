@@ -46,7 +46,7 @@ PASS_MAX = IN_FLIGHT_MAX - 2
 
 
 class Pacer:
-    """Calls `send` when a batch is due. If commands are waiting, `send` must call `left`."""
+    """Calls `send` when a batch is due. If commands are waiting, `send` must call `track`."""
 
     def __init__(self, send: Callable[[], None], soon: Soon, later: Later, limit: int) -> None:
         """Allow `limit` batches in flight. `soon` and `later` schedule callbacks."""
@@ -61,7 +61,7 @@ class Pacer:
         self.awaited = 0
         """Number of clients that the next batch is waiting for, or 0 if it is not lingering."""
 
-    def wanted(self) -> None:
+    def request_batch(self) -> None:
         """Request a batch: at the end of this iteration of the loop, or as soon as permitted."""
         if self.awaited:
             return
@@ -91,16 +91,16 @@ class Pacer:
 
     def stop_lingering(self) -> None:
         self.awaited = 0
-        self.wanted()
+        self.request_batch()
 
     @property
     def in_flight(self) -> int:
         return len(self._in_flight)
 
-    def left(self, done: Done) -> Done:
+    def track(self, done: Done) -> Done:
         """Record a batch as in flight, and return the callback for its outcome.
 
-        The callback calls `done`, which must call `wanted` if more commands are waiting.
+        The callback calls `done`, which must call `request_batch` if more commands are waiting.
         """
         number = self._number = self._number + 1
         self.awaited = 0
@@ -126,26 +126,26 @@ class Pacer:
         if number == self._number and self._in_flight and self._has_room():
             self._send()
         else:  # the commands that started this timer were sent, but newer ones may be waiting
-            self.wanted()
+            self.request_batch()
 
 
 class Lane(Generic[W]):
     """A queue of clients waiting for one kind of batch (reads or writes), and its pacer."""
 
-    __slots__ = ("_demand", "pace", "waiting")
+    __slots__ = ("_demand", "pacer", "waiting")
 
     def __init__(self, send: Callable[[], None], soon: Soon, later: Later, limit: int) -> None:
         self.waiting: deque[W] = deque()
-        self.pace = Pacer(send, soon, later, limit)
+        self.pacer = Pacer(send, soon, later, limit)
         self._demand: deque[int] = deque(maxlen=WINDOW)
 
     def join(self, client: W) -> None:
         self.waiting.append(client)
         count = len(self.waiting)
-        if count == self.pace.awaited:
-            self.pace.stop_lingering()
+        if count == self.pacer.awaited:
+            self.pacer.stop_lingering()
         elif count == 1:  # otherwise a batch has already been requested
-            self.pace.wanted()
+            self.pacer.request_batch()
 
     def expect(self, count: int) -> None:
         """Note that `count` clients are about to get replies, and linger if they are a group."""
@@ -153,4 +153,4 @@ class Lane(Generic[W]):
         if count >= GROUP_MIN and count >= len(self.waiting):
             peak = max(self._demand)
             if self._demand.count(peak) >= REACHED_MIN:
-                self.pace.linger(peak, self.waiting)
+                self.pacer.linger(peak, self.waiting)

@@ -69,7 +69,7 @@ LINKS_S_MAX = 1.0
 """How long `connect` waits for links to all nodes if the protocol has no `retry_s`."""
 LINK_S = 0.02
 """How long a local read waits for a link that is down before it tries the next node."""
-LOCALLY = "/local"
+DIRECT_SUFFIX = "/local"
 """Suffix of the group name on frames that bypass the protocol: local reads and node discovery."""
 LINEARIZABLE, LOCAL = "linearizable", "local"
 
@@ -443,10 +443,10 @@ class AsyncClient:
             ticks = any(request.timed for request in batch)
             if ticks:
                 bodies.insert(0, tick(self._now_ms()))
-            done = lane.pace.left(partial(self._on_outcome, lane, batch, int(ticks)))
+            done = lane.pacer.track(partial(self._on_outcome, lane, batch, int(ticks)))
             self._host.invoke(self._id, Batch.join(bodies), done)
         if lane.waiting:
-            lane.pace.wanted()
+            lane.pacer.request_batch()
 
     def _on_outcome(
         self, lane: Lane[Request], batch: list[Request], ticks: int, outcome: Outcome
@@ -471,7 +471,7 @@ class AsyncClient:
                 if not request.future.done():
                     request.future.set_exception(error(message))
         if lane.waiting:
-            lane.pace.wanted()
+            lane.pacer.request_batch()
 
     # --- local reads ------------------------------------------------------------------------------
 
@@ -508,7 +508,7 @@ class AsyncClient:
             return value
 
     def _send_direct(self, to: str, message: Message) -> bool:
-        group = self.description.group + LOCALLY
+        group = self.description.group + DIRECT_SUFFIX
         sent = self._transport.send(group, self._id, to, "", encode(message))
         self._transport.flush()
         return sent
@@ -518,7 +518,7 @@ class AsyncClient:
     def _receive(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
     ) -> None:
-        if group.endswith(LOCALLY):
+        if group.endswith(DIRECT_SUFFIX):
             answer = LOCAL_CODEC.decode(message)  # type: ignore[arg-type]
             if type(answer) is Nodes:
                 self._add_nodes(answer)

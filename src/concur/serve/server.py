@@ -18,7 +18,14 @@ from concur.machines.keyspace import Keyspace, due
 from concur.messages import Codec, Message, encode
 from concur.node import Config, Node
 from concur.parts.membership import Order, TransferLeadership
-from concur.serve.client import LOCAL_CODEC, LOCALLY, LocalRead, LocalResult, Nodes, WhoIsThere
+from concur.serve.client import (
+    DIRECT_SUFFIX,
+    LOCAL_CODEC,
+    LocalRead,
+    LocalResult,
+    Nodes,
+    WhoIsThere,
+)
 from concur.serve.config import NodeConfig, universe
 from concur.serve.host import Host
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
@@ -29,7 +36,7 @@ from concur.serve.ops.admin import Admin
 from concur.serve.peers import ROUTE, Peers
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits as GatewayLimits
-from concur.serve.redis.server import LOOK_S, RedisServer
+from concur.serve.redis.server import POLL_S, RedisServer
 from concur.serve.storage.identity import ADVICE
 from concur.serve.storage.store import SET_ASIDE, Damaged, Identity, Missing, Store
 from concur.serve.system.fd_limits import files_max, gateway_share, peers_share
@@ -331,7 +338,7 @@ class Server:
         if heir:
             done = self.order(Order(leader=heir))
             while not done.done() and self._reaches(heir):  # it may be about to stop as well
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
 
     def _reaches(self, id: str) -> bool:
         return any(link.id == id and link.state == "up" for link in self.transport.links)
@@ -368,7 +375,7 @@ class Server:
         if server is not None:
             server.host.receive(source, target, path, server.codec.decode(message))  # type: ignore[arg-type]
             return
-        server = self.groups.get(group.removesuffix(LOCALLY))
+        server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
         if server is not None:
             server._read_locally(source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
         else:  # of a node that was told of a new group before this one was
@@ -387,7 +394,7 @@ class Server:
             self._answer_locally(source, LocalResult(asked.number, result, now_ms))
 
     def _answer_locally(self, to: str, answer: Message) -> None:
-        group = self.config.group + LOCALLY
+        group = self.config.group + DIRECT_SUFFIX
         self.transport.send(group, self.config.node, to, "", encode(answer))
         self.transport.flush()
 

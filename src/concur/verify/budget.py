@@ -69,7 +69,9 @@ class Progress(NamedTuple):
 
 
 class Meter:
-    """Enforces a budget. Call `exceeded` when the number of expanded states reaches `ask_at`."""
+    """Enforces a budget. Call `exceeded` when the number of expanded states reaches
+    `next_check`.
+    """
 
     def __init__(
         self, budget: Budget, progress: Callable[[Progress], None] | None, phase: str = ""
@@ -77,7 +79,7 @@ class Meter:
         self.budget = budget
         self.phase = phase
         self.begin = perf_counter()
-        self.ask_at = 1
+        self.next_check = 1
         self.states_max = sys.maxsize if budget.states is None else budget.states
         self._progress = progress
         self._checked_at = self._reported_at = self.begin
@@ -95,7 +97,7 @@ class Meter:
     def exceeded(
         self, expanded: int, states: int, transitions: int, queue: int, depth: int
     ) -> StoppedBy:
-        """Return the exceeded limit, or "". Also update `ask_at` and report progress."""
+        """Return the exceeded limit, or "". Also update `next_check` and report progress."""
         if states > self.states_max:
             return "states"
         now = perf_counter()
@@ -105,7 +107,7 @@ class Meter:
         elif took > CHECK_EVERY_S:
             self._step = max(1, int(self._step * CHECK_EVERY_S / took))
         self._checked_at = now
-        self.ask_at = expanded + self._step
+        self.next_check = expanded + self._step
         if self.budget.seconds is not None and now - self.begin >= self.budget.seconds:
             return "seconds"
         if self.budget.bytes is not None and memory_bytes() >= self.budget.bytes:

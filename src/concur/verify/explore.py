@@ -158,7 +158,7 @@ class _Search(Generic[S]):
         successors = self.successors()
         broken, pending = self.model.broken if self.has_invariants else None, self.pending
         meter = self.meter
-        ask_at, states_max = meter.ask_at, meter.states_max
+        next_check, states_max = meter.next_check, meter.states_max
         transitions = expanded = depth = 0
         layer: list[S] = []
         following: list[S] = []
@@ -197,14 +197,14 @@ class _Search(Generic[S]):
                     if not after:
                         self.check_deadlock(state, path)
                     expanded += 1
-                    if expanded >= ask_at or len(seen) > states_max:
+                    if expanded >= next_check or len(seen) > states_max:
                         self.transitions = transitions
                         queue = len(seen) - expanded
                         exceeded = meter.exceeded(expanded, len(seen), transitions, queue, depth)
                         if exceeded == "memory" and self.fingerprints and type(state) is int:
                             return Checkpoint(seen, ends, expanded)
                         self.stop_if(exceeded)
-                        ask_at = meter.ask_at
+                        next_check = meter.next_check
                 layer = following
                 depth += 1
             return None
@@ -238,7 +238,7 @@ class _Search(Generic[S]):
                     self.depth = max(self.depth, len(path) - 1)
                     stack.append(iter(successors(new)))
                     ends = True
-                    if len(seen) >= meter.ask_at or len(seen) > meter.states_max:
+                    if len(seen) >= meter.next_check or len(seen) > meter.states_max:
                         states, depth = len(seen), len(path) - 1
                         self.stop_if(meter.exceeded(states, states, transitions, len(path), depth))
                     break
@@ -297,7 +297,7 @@ class _Search(Generic[S]):
                     stack.append(iter(successors(new)))
                     ends = True
                     self.expanded += 1
-                    if self.expanded >= meter.ask_at or len(distances) > meter.states_max:
+                    if self.expanded >= meter.next_check or len(distances) > meter.states_max:
                         states = len(distances)
                         counts = self.expanded, states, self.transitions
                         self.stop_if(meter.exceeded(*counts, len(path), limit))

@@ -40,7 +40,7 @@ from concur.verify.reductions.saturation import explore_saturating, saturable
 from concur.verify.reductions.symmetry import Symmetry
 from concur.verify.scenario import Scenario
 from concur.verify.walks.campaign import walk_many
-from concur.verify.walks.phases import Chapters
+from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.priorities import DEPTH, walk_by_priorities
 from concur.verify.walks.walk import walk
 
@@ -299,7 +299,7 @@ def _search(
             within,
             seed=seed,
             walks_max=most,
-            guide=Chapters(system),
+            guide=PhaseGuide(system),
             progress=progress,
         )
 

@@ -11,7 +11,7 @@ from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
 from concur.histories.polynomial import DECIDERS
-from concur.histories.polynomial.register import zones
+from concur.histories.polynomial.register import decide_register
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
@@ -60,12 +60,12 @@ def compared(name: str, seeds: range) -> Counter[str]:
             yield history(name, seed)
 
     machine, _ = CASES[name]
-    return agree(zones, machine, histories(), lambda found: brute_force(found, machine))
+    return agree(decide_register, machine, histories(), lambda found: brute_force(found, machine))
 
 
 def test_register_decider_is_registered() -> None:
-    assert zones in DECIDERS[Register].values()
-    assert zones in DECIDERS[KeyValue].values()
+    assert decide_register in DECIDERS[Register].values()
+    assert decide_register in DECIDERS[KeyValue].values()
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -109,7 +109,7 @@ def test_bad_read_in_a_long_valid_history_is_found() -> None:
         chance = Stream(seed, "planted")
         clean = long_history(chance)
         found = object_of(history_of(clean), specification)
-        decision = zones(*found, specification)
+        decision = decide_register(*found, specification)
         assert decision is not None
         assert not decision.anomaly
         check_order(*found, specification, decision.order())
@@ -118,7 +118,7 @@ def test_bad_read_in_a_long_valid_history_is_found() -> None:
         gone = [c.result for c in clean if c.f == "read" and c.end < clean[bad].call - 300]
         corrupted = clean.copy()
         corrupted[bad] = replace(clean[bad], result=chance.choice(gone))
-        decision = zones(*object_of(history_of(corrupted), specification), specification)
+        decision = decide_register(*object_of(history_of(corrupted), specification), specification)
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -127,7 +127,10 @@ def test_register_decider_declines_ambiguous_histories() -> None:
     specification = Register()
 
     def declined(*calls: Call) -> bool:
-        return zones(*object_of(history_of(list(calls)), specification), specification) is None
+        return (
+            decide_register(*object_of(history_of(list(calls)), specification), specification)
+            is None
+        )
 
     writes = [Call(i, "write", None, 1, 0, 10) for i in range(2)]
     read = Call(3, "read", None, None, 20, 30, result=1)
@@ -145,7 +148,7 @@ def test_two_values_that_each_precede_the_other_are_explained() -> None:
         Call(0, "write", None, 2, 20, 30),
         Call(1, "read", None, None, 40, 50, result=1),
     ]
-    decision = zones(*object_of(history_of(calls), specification), specification)
+    decision = decide_register(*object_of(history_of(calls), specification), specification)
     assert decision is not None
     assert decision.anomaly == [
         "1 came before 2, because the first of these returned before the second was called:",

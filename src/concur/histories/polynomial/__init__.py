@@ -26,7 +26,7 @@ from concur.histories.polynomial.lock import decide_lock
 from concur.histories.polynomial.overwritten import overwritten
 from concur.histories.polynomial.priority_queue import decide_priority_queue
 from concur.histories.polynomial.queue import decide_queue
-from concur.histories.polynomial.register import zones
+from concur.histories.polynomial.register import decide_register
 from concur.histories.polynomial.set import decide_set
 from concur.histories.polynomial.stack import decide_stack
 from concur.machines.counter import Counter
@@ -38,7 +38,7 @@ from concur.machines.register import Register
 __all__ = ["DECIDERS", "Decider", "Decision"]
 
 _REGISTER: dict[str, Decider] = {
-    "zones": zones,
+    "zones": decide_register,
     "blocks": decide_cas_register,
     "overwritten": overwritten,
 }

@@ -45,7 +45,7 @@ class Cluster:
         self.returned_first = write  # position of the operation that returned first
 
 
-def zones(
+def decide_register(
     operations: Sequence[Operation],
     positions: Sequence[int],
     timeline: Timeline,

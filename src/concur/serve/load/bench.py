@@ -20,11 +20,11 @@ import msgspec
 
 from concur.errors import BadInput, ConcurError, between, whole
 from concur.histories import History, Verdict, check
-from concur.serve.load.drive import Asker, Load, Unreachable
-from concur.serve.load.measurements import Answers
+from concur.serve.load.drive import Load, RequestSource, Unreachable
+from concur.serve.load.measurements import Latencies
 from concur.serve.load.resp import RespWire, command
-from concur.serve.load.target import Target, name_of, who
-from concur.serve.load.wire import Answer, Refusal, Wire
+from concur.serve.load.target import Target, name_of, server_info
+from concur.serve.load.wire import Answer, ErrorReply, Wire
 
 CONNECTIONS_MAX = 20_000
 SECONDS_MAX = 86_400.0
@@ -104,7 +104,7 @@ class _Run:
         self.names = [f"{prefix}:{number}" for number in range(plan.keys)]
         self.keys = [name.encode() for name in self.names]
         self.history = History("kv")
-        self.answers = Answers()
+        self.answers = Latencies()
         self.values = count()
         self.processes = count()
         self.unanswered = 0
@@ -121,7 +121,7 @@ class _Run:
         return number
 
 
-class _Mix(Asker):
+class _Mix(RequestSource):
     """One connection's random reads and writes of random keys."""
 
     def __init__(self, run: _Run, index: int) -> None:
@@ -140,7 +140,7 @@ class _Mix(Asker):
         self.reading = self.random() < self.reads
         return True
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         if not self.choose():
             return None
         run, at = self.run, self.at
@@ -152,8 +152,8 @@ class _Mix(Asker):
             return wire.get(run.keys[at])
         return wire.put(run.keys[at], run.value(number))
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
-        if isinstance(answer, Refusal):
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
+        if isinstance(answer, ErrorReply):
             if answer.kind == "info":
                 self.lost(answer.text, now_ns)
             else:
@@ -167,7 +167,7 @@ class _Mix(Asker):
         elif not self.reading and answer is not True:
             raise CorruptValue(f"a write returned {answer!r}")
         self.end("ok", result, now_ns, None)
-        self.run.answers.add(asked_ns, now_ns)
+        self.run.answers.add(started_ns, now_ns)
 
     def lost(self, why: str, now_ns: int) -> None:
         self.run.unanswered += 1
@@ -194,13 +194,13 @@ class _ReadBack(_Mix):
         return True
 
 
-class _Delete(Asker):
+class _Delete(RequestSource):
     """Deletes the keys of a run."""
 
     def __init__(self, keys: Sequence[bytes]) -> None:
         self.left = list(keys)
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         some, self.left = self.left[:DELETED_AT_ONCE], self.left[DELETED_AT_ONCE:]
         return command(b"DEL", *some) if some else None
 
@@ -237,16 +237,16 @@ async def _server_info(plan: Plan) -> dict[str, str]:
     """Return the INFO fields of the first reachable target."""
     for target in plan.targets[:-1]:
         with suppress(Unreachable):
-            return await who(target, plan.tls)
-    return await who(plan.targets[-1], plan.tls)
+            return await server_info(target, plan.tls)
+    return await server_info(plan.targets[-1], plan.tls)
 
 
-def _load(plan: Plan, askers: Sequence[Asker]) -> Load:
+def _load(plan: Plan, sources: Sequence[RequestSource]) -> Load:
     first = plan.targets[0]
     return Load(
         [each.address for each in plan.targets],
         lambda: RespWire(first.password, first.user),
-        askers,
+        sources,
         reconnect=True,
         timeout_s=plan.timeout_s,
         tls=plan.tls,
@@ -269,7 +269,7 @@ async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
                     used, used_from = time.process_time(), now
                 progress((now - began) / 1e9, len(run.answers))
                 next_check = begin if now < begin else end
-                await load.during(min(STEP_S, (next_check - now) / 1e9))
+                await load.run_for(min(STEP_S, (next_check - now) / 1e9))
         except asyncio.CancelledError:
             complete = False
             task = asyncio.current_task()
@@ -278,7 +278,7 @@ async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
         now = time.perf_counter_ns()
         used = time.process_time() - used
         load.stop()
-        await load.ended()
+        await load.drain()
         figures = run.answers.figures(min(begin, now), min(end, now))
         figures["generator_cores"] = used * 1e9 / max(now - used_from, 1)
         figures["measured_s"] = max(min(end, now) - begin, 0) / 1e9
@@ -298,14 +298,14 @@ async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
             await _run_to_completion(plan, [_Delete(run.keys)])
 
 
-async def _run_to_completion(plan: Plan, askers: Sequence[Asker]) -> None:
+async def _run_to_completion(plan: Plan, sources: Sequence[RequestSource]) -> None:
     """Run finite request sources until they are exhausted or time out."""
-    load = _load(plan, askers)
+    load = _load(plan, sources)
     try:
         await load.connect()
         load.begin()
-        await load.during(plan.timeout_s + plan.keys / 1000)
+        await load.run_for(plan.timeout_s + plan.keys / 1000)
         load.stop()
-        await load.ended()
+        await load.drain()
     finally:
         await load.close()

@@ -1,7 +1,7 @@
 """Drive a closed-loop load: each connection sends a request, awaits the reply, and sends the next.
 
 The generator must not become the bottleneck, so a reply costs one callback, one clock reading and
-one write, with no task, future or queue. Each connection's `Asker` produces its
+one write, with no task, future or queue. Each connection's `RequestSource` produces its
 requests and consumes the replies.
 """
 
@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 
 from concur.errors import ConcurError
-from concur.serve.load.wire import MORE, Answer, Garbled, Refusal, Wire
+from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, Wire
 
 Address = tuple[str, int]
 
@@ -31,22 +31,22 @@ class Unreachable(ConcurError):
     """A server cannot be reached or does not reply."""
 
 
-class Refused(ConcurError):
+class FatalReply(ConcurError):
     """A server returned an error that a retry cannot fix."""
 
 
-class Asker(ABC):
+class RequestSource(ABC):
     """Produces one connection's requests, one at a time, and consumes the replies.
 
     Raising a ConcurError for a reply ends the whole load.
     """
 
     @abstractmethod
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         """Return the next request, or None if there are no more."""
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
-        """Handle the reply, which may be a definite or indefinite `Refusal`."""
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
+        """Handle the reply, which may be a definite or indefinite `ErrorReply`."""
 
     def lost(self, why: str, now_ns: int) -> None:
         """Handle a request whose outcome is unknown because of a disconnect or a timeout."""
@@ -55,16 +55,16 @@ class Asker(ABC):
 class _Connection(asyncio.Protocol):
     """One connection of a load, which reconnects when it breaks."""
 
-    def __init__(self, load: "Load", index: int, asker: Asker) -> None:
+    def __init__(self, load: "Load", index: int, source: RequestSource) -> None:
         self.load = load
         self.index = index
-        self.asker = asker
+        self.source = source
         self.attempts = 0
         self.address: Address = load.addresses[index % len(load.addresses)]
         self.wire: Wire
         self.transport: asyncio.Transport | None = None
         self.ready: asyncio.Future[None] | None = None
-        self.asked_ns = -1
+        self.started_ns = -1
         """When the outstanding request was sent, or -1 if there is none."""
         self.done = False
 
@@ -75,50 +75,50 @@ class _Connection(asyncio.Protocol):
             answer = self.wire.receive(data)
             if answer is MORE:
                 return
-            sent_ns = self.asked_ns
+            sent_ns = self.started_ns
             if sent_ns < 0:
                 self._on_unsolicited(answer)
                 return
             now = time.perf_counter_ns()
-            self.asked_ns = -1
-            if answer.__class__ is Refusal:
+            self.started_ns = -1
+            if answer.__class__ is ErrorReply:
                 self._on_error_reply(answer, sent_ns, now)
                 return
-            self.asker.answered(answer, sent_ns, now)
-            request = None if self.load.stopping else self.asker.ask(self.wire, now)
+            self.source.on_reply(answer, sent_ns, now)
+            request = None if self.load.stopping else self.source.next_request(self.wire, now)
         except ConcurError as error:
             self._fail(error)
             return
         if request is None:
             self._finish()
             return
-        self.asked_ns = now
+        self.started_ns = now
         self.transport.write(request)  # type: ignore[union-attr]
 
     # --- start-up and errors ----------------------------------------------------------------------
 
     def begin(self) -> None:
         """Send the next request, if there is one and none is outstanding."""
-        if self.done or self.transport is None or self.asked_ns >= 0:
+        if self.done or self.transport is None or self.started_ns >= 0:
             return
         now = time.perf_counter_ns()
-        request = None if self.load.stopping else self.asker.ask(self.wire, now)
+        request = None if self.load.stopping else self.source.next_request(self.wire, now)
         if request is None:
             self._finish()
             return
-        self.asked_ns = now
+        self.started_ns = now
         self.transport.write(request)
 
-    def _on_error_reply(self, refusal: Refusal, sent_ns: int, now: int) -> None:
-        self.asker.answered(refusal, sent_ns, now)
+    def _on_error_reply(self, refusal: ErrorReply, sent_ns: int, now: int) -> None:
+        self.source.on_reply(refusal, sent_ns, now)
         if refusal.kind == "fatal":
-            raise Refused(f"the server replied {refusal.text!r}")
+            raise FatalReply(f"the server replied {refusal.text!r}")
         self.load.loop.call_later(BACK_OFF_S, self.begin)
 
     def _on_unsolicited(self, answer: Answer) -> None:
         """Handle a reply without a request: either the reply to the greeting, or an error."""
-        if isinstance(answer, Refusal):
-            raise Refused(f"the server replied {answer.text!r}")
+        if isinstance(answer, ErrorReply):
+            raise FatalReply(f"the server replied {answer.text!r}")
         if self.ready is None or self.ready.done():
             raise Garbled(f"the server sent {answer!r} without a request")
         self.ready.set_result(None)
@@ -188,9 +188,9 @@ class _Connection(asyncio.Protocol):
         if not load.reconnect:
             load.fail(f"{self._where()}: {why}", Unreachable)
             return
-        if self.asked_ns >= 0:
-            self.asked_ns = -1
-            self.asker.lost(why, time.perf_counter_ns())
+        if self.started_ns >= 0:
+            self.started_ns = -1
+            self.source.lost(why, time.perf_counter_ns())
         load.lost += 1
         load.spawn(self._reconnect())
 
@@ -233,13 +233,13 @@ class Load:
         self,
         addresses: Sequence[Address],
         wire: Callable[[], Wire],
-        askers: Sequence[Asker],
+        sources: Sequence[RequestSource],
         *,
         reconnect: bool = False,
         timeout_s: float = TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Assign connections to `addresses` round-robin, one for each of `askers`.
+        """Assign connections to `addresses` round-robin, one for each of `sources`.
 
         With `reconnect`, a connection that breaks or waits longer than `timeout_s` moves to the
         next address. Without it, either event ends the load.
@@ -253,7 +253,7 @@ class Load:
         self.stopping = self.closed = False
         self.lost = 0
         """Number of connections that broke."""
-        self._connections = [_Connection(self, i, asker) for i, asker in enumerate(askers)]
+        self._connections = [_Connection(self, i, source) for i, source in enumerate(sources)]
         self._left = len(self._connections)
         self._over: asyncio.Future[None] = self.loop.create_future()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -283,7 +283,7 @@ class Load:
         except ConcurError as error:
             self.fail(str(error), type(error))
 
-    async def during(self, seconds: float) -> None:
+    async def run_for(self, seconds: float) -> None:
         """Run for `seconds`, or until no requests are left. Raises any error that ended the
         load.
         """
@@ -294,15 +294,15 @@ class Load:
         """Stop sending new requests."""
         self.stopping = True
 
-    async def ended(self) -> None:
-        """Wait up to `timeout_s` for outstanding requests. Raises like `during`."""
+    async def drain(self) -> None:
+        """Wait up to `timeout_s` for outstanding requests. Raises like `run_for`."""
         await asyncio.wait([self._over], timeout=self.timeout_s + TIMEOUT_CHECK_S)
         self._raise()
         now = time.perf_counter_ns()
         for connection in self._connections:
-            if connection.asked_ns >= 0:
-                connection.asked_ns = -1
-                connection.asker.lost("no answer in time", now)
+            if connection.started_ns >= 0:
+                connection.started_ns = -1
+                connection.source.lost("no answer in time", now)
 
     async def close(self) -> None:
         self.closed = self.stopping = True
@@ -349,10 +349,10 @@ class Load:
         self._timer = self.loop.call_later(TIMEOUT_CHECK_S, self._check_timeouts)
         before = time.perf_counter_ns() - int(self.timeout_s * 1e9)
         for connection in self._connections:
-            if 0 <= connection.asked_ns < before:
+            if 0 <= connection.started_ns < before:
                 if not self.reconnect:
                     self.fail(f"no answer in {self.timeout_s:g} s", Unreachable)
                     return
-                connection.asked_ns = -1
-                connection.asker.lost("no answer in time", time.perf_counter_ns())
+                connection.started_ns = -1
+                connection.source.lost("no answer in time", time.perf_counter_ns())
                 connection.abort()

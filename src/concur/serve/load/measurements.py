@@ -7,7 +7,7 @@ OUTAGE_NS = 500_000_000
 """A period without replies counts as unavailability from this length on, as in the simulator."""
 
 
-class Answers:
+class Latencies:
     """Completion times and latencies, in two arrays that are cheap to append to during a run."""
 
     def __init__(self) -> None:
@@ -17,9 +17,9 @@ class Answers:
     def __len__(self) -> int:
         return len(self.ends_ns)
 
-    def add(self, asked_ns: int, now_ns: int) -> None:
+    def add(self, started_ns: int, now_ns: int) -> None:
         self.ends_ns.append(now_ns)
-        self.took_ns.append(now_ns - asked_ns)
+        self.took_ns.append(now_ns - started_ns)
 
     def figures(self, from_ns: int, to_ns: int) -> dict[str, Any]:
         """Return the metrics of the requests that completed between `from_ns` and `to_ns`."""

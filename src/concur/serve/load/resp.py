@@ -1,6 +1,6 @@
 """The client side of the Redis protocol (RESP2), as far as the load generator needs it."""
 
-from concur.serve.load.wire import MORE, Answer, Garbled, More, Refusal, Wire
+from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, More, Wire
 
 OK = b"+OK\r\n"
 DEFINITE = frozenset(
@@ -81,12 +81,12 @@ def command(*words: bytes) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
 
 
-def refusal(text: str) -> Refusal:
+def refusal(text: str) -> ErrorReply:
     """Classify an error reply by its code."""
     word = text.partition(" ")[0]
     if word in DEFINITE:
-        return Refusal("fail", text)
-    return Refusal("info" if word in INDEFINITE else "fatal", text)
+        return ErrorReply("fail", text)
+    return ErrorReply("info" if word in INDEFINITE else "fatal", text)
 
 
 def _number(text: bytes, data: bytes) -> int:

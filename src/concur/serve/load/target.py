@@ -7,7 +7,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 import msgspec
 
 from concur.errors import BadInput
-from concur.serve.load.drive import CONNECT_S_MAX, Address, Asker, Load, Unreachable
+from concur.serve.load.drive import CONNECT_S_MAX, Address, Load, RequestSource, Unreachable
 from concur.serve.load.resp import RespWire, command
 from concur.serve.load.wire import Answer, Wire
 from concur.serve.net.tls import verifying_context
@@ -52,35 +52,35 @@ def tls_for(targets: Sequence[Target], authority: str = "") -> ssl.SSLContext | 
     return verifying_context(authority or None, "--ca")
 
 
-class _Once(Asker):
+class _Once(RequestSource):
     """Sends a single request and keeps its reply."""
 
     def __init__(self, request: bytes) -> None:
         self.request: bytes | None = request
         self.answer: Answer = None
 
-    def ask(self, wire: Wire, now_ns: int) -> bytes | None:
+    def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         request, self.request = self.request, None
         return request
 
-    def answered(self, answer: Answer, asked_ns: int, now_ns: int) -> None:
+    def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
         self.answer = answer
 
 
-async def who(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
+async def server_info(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
     """Return the fields of a server's INFO reply. Raises Unreachable, Refused or Garbled."""
-    asker = _Once(command(b"INFO"))
+    source = _Once(command(b"INFO"))
     load = Load(
-        [at.address], lambda: RespWire(at.password, at.user), [asker],
+        [at.address], lambda: RespWire(at.password, at.user), [source],
         timeout_s=CONNECT_S_MAX, tls=tls,
     )  # fmt: skip
     try:
         await load.connect()
         load.begin()
-        await load.during(CONNECT_S_MAX)
+        await load.run_for(CONNECT_S_MAX)
     finally:
         await load.close()
-    reply = asker.answer
+    reply = source.answer
     if reply is None:
         raise Unreachable(f"{at.url}: no answer to INFO, expected a Redis server")
     if not isinstance(reply, bytes):

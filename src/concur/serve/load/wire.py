@@ -18,7 +18,7 @@ class Garbled(ConcurError):
     """The server sent data that is not valid in this protocol."""
 
 
-class Refusal(msgspec.Struct, frozen=True):
+class ErrorReply(msgspec.Struct, frozen=True):
     """An error reply.
 
     `kind` is "fail" if the request was not executed and may be retried, "info" if its outcome is
@@ -37,7 +37,7 @@ class More(enum.Enum):
 
 MORE = More.MORE
 
-Answer = bytes | int | None | Refusal
+Answer = bytes | int | None | ErrorReply
 """For a get, the value, or None if the key is absent. For a put, True."""
 
 

@@ -127,9 +127,9 @@ class Readiness:
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         tell: Done = done.set_result
         if self.server.redis is not None:  # they share a session, in which few may pass a late one
-            pace = self.server.redis.gateway.writes.pace
-            tell = pace.left(tell)
-            pace.wanted()  # none of those who wait leave with it
-            done.add_done_callback(lambda _: pace.wanted())
+            pacer = self.server.redis.gateway.writes.pacer
+            tell = pacer.track(tell)
+            pacer.request_batch()  # none of those who wait leave with it
+            done.add_done_callback(lambda _: pacer.request_batch())
         self.server.host.invoke(self.server.client, NO_COMMAND, tell)
         return done

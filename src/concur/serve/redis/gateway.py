@@ -147,7 +147,7 @@ class Gateway:
         """Schedule a `Tick` command if a key is due to expire. Call this about every 100 ms."""
         if not self._tick and self._due(self.clock_ms()):
             self._tick = True
-            self.writes.pace.wanted()
+            self.writes.pacer.request_batch()
 
     def _send_writes(self) -> None:
         batch = self._fill_batch(self.writes)
@@ -188,10 +188,10 @@ class Gateway:
         if batch.bodies:
             self.counters["batches"] += 1
             self.counters["commands"] += len(batch.bodies)
-            done = lane.pace.left(partial(self._framed_on_outcome, lane, batch))
+            done = lane.pacer.track(partial(self._framed_on_outcome, lane, batch))
             self._invoke(Batch.join(batch.bodies), done)
         if lane.waiting:
-            lane.pace.wanted()
+            lane.pacer.request_batch()
 
     # --- outcomes --------------------------------------------------------------------------------
 
@@ -205,7 +205,7 @@ class Gateway:
         else:
             self._fail(batch, _failure_reply(outcome, batch.writes))
         if lane.waiting or (self._tick and lane is self.writes):
-            lane.pace.wanted()
+            lane.pacer.request_batch()
 
     def _deliver(self, batch: PendingBatch, result: bytes) -> None:
         try:

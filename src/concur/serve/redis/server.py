@@ -9,7 +9,7 @@ from concur.serve.redis.gateway import Gateway
 TICK_S = 0.1
 """Interval between expiry checks. A key may expire this late, plus the latency of a command."""
 
-LOOK_S = 0.01
+POLL_S = 0.01
 """Polling interval while waiting for connections to close."""
 
 BACKLOG = 4096
@@ -75,7 +75,7 @@ class RedisServer:
         for connection in list(self.gateway.connections.values()):
             connection.finish()
         while self.gateway.connections:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def close(self) -> None:
         """Stop listening and abort all connections."""

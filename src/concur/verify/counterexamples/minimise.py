@@ -34,7 +34,7 @@ from concur.verify.model import Model
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.operators import OperatorHost
 from concur.verify.scenario import FAULTS, Scenario
-from concur.verify.walks.phases import Chapters
+from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
 
 C = TypeVar("C", bound=Counterexample)
@@ -290,7 +290,7 @@ def _sought(told: C, scenario: Scenario, events_max: int, end: float, seed: int)
                 Budget(states=WALK_STATES_MAX),
                 seed=seed,
                 walks_max=WALKS,
-                guide=Chapters(system),
+                guide=PhaseGuide(system),
             )
         else:
             found = explore(model, "breadth-first", Budget(states=SEARCH_STATES_MAX))

@@ -136,7 +136,7 @@ class Retrace:
         self, state: int, place: int, question: int, name: str, outcome: str
     ) -> int | None:
         system, packing = self.system, self.system.packing
-        local = (state >> packing.places[place]) & LOCAL_MASK
+        local = (state >> packing.shifts[place]) & LOCAL_MASK
         budget = (state & packing.budget_mask) << LOCAL_BITS
         answers = self._free.get((question, local)) or self._answers.get((question, local | budget))
         if answers is None:

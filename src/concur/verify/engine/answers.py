@@ -11,7 +11,7 @@ from typing import Any
 
 from concur.errors import BadInput, ConcurError
 from concur.verify.engine.behaviour import Behaviour, Step
-from concur.verify.engine.interning import Numbers, TooMany
+from concur.verify.engine.interning import InternTable, TooMany
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing
 
 Envelope = tuple[int, int, Any]
@@ -28,7 +28,7 @@ class Impure(ConcurError):
     """A behaviour returned different results for the same arguments."""
 
 
-class Answers:
+class TransitionCache:
     """The cached transitions of `behaviours`, and the intern tables of the values in them.
 
     For every `recheck_every` new results (0: never), one earlier result is recomputed. Impure is
@@ -49,14 +49,14 @@ class Answers:
         self.stays = stays
         self.recheck_every = recheck_every
         most = 1 << LOCAL_BITS
-        self.locals = [Numbers(f"local states of {b.name}", most) for b in behaviours]
-        self.envelopes = Numbers("envelopes", 1 << 62)
-        self.events = Numbers("kinds of visible events", most)
+        self.locals = [InternTable(f"local states of {b.name}", most) for b in behaviours]
+        self.envelopes = InternTable("envelopes", 1 << 62)
+        self.events = InternTable("kinds of visible events", most)
         self.events.number(None)  # number 0 means no events
         self.deliveries: list[tuple[int, DeltaCache]] = []
         """By network bit: the shift of the target's state number, and the cached results."""
         self.movers: list[tuple[int, int, DeltaCache]] = [
-            (actor, packing.places[actor], {})
+            (actor, packing.shifts[actor], {})
             for actor, behaviour in enumerate(behaviours)
             if type(behaviour).moves is not Behaviour.moves
         ]
@@ -142,7 +142,7 @@ class Answers:
             if not is_effective and (trigger < 0 or not self.keep_ineffective):
                 continue
             more, kept = self.encode_copies(self.count(actor, step.sends, {}))
-            delta = (change << packing.places[actor]) + more - consumed - price
+            delta = (change << packing.shifts[actor]) + more - consumed - price
             emitted = self.events.number((actor, step.events)) if step.events else 0
             result.append((name, step, (delta, emitted, kept)))
             if change:
@@ -188,7 +188,7 @@ class Answers:
             self.marks[target] |= 1 << len(self.behaviours) + number * width
             cache: DeltaCache = {}
             # Only the lowest bit of a counter is looked up; the other entries are padding.
-            deliveries += [(self.packing.places[target], cache)] * width
+            deliveries += [(self.packing.shifts[target], cache)] * width
 
     def encode_copies(self, copies: dict[int, int]) -> tuple[int, int]:
         """Return the value to add for `copies`, and the bits to set for persistent envelopes."""

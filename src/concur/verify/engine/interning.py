@@ -57,7 +57,7 @@ def same(one: Any, other: Any) -> bool:
     return True  # a Log compares encodings, which include types; other classes define ==
 
 
-class Numbers:
+class InternTable:
     """An intern table that numbers values from 0, in order of first appearance.
 
     Raises TooMany beyond `most` values; `what` names the values in that error.

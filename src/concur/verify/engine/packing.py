@@ -38,7 +38,7 @@ class Packing:
                 shift += most.bit_length()
         self.budget_mask = (1 << shift) - 1
         self.full_budget = sum(self.bounds[bound] << at for bound, (at, _) in self.fields.items())
-        self.places = tuple(shift + LOCAL_BITS * actor for actor in range(actors))
+        self.shifts = tuple(shift + LOCAL_BITS * actor for actor in range(actors))
         """The shift of each actor's state number."""
         self.observer = shift + LOCAL_BITS * actors
         self.bounds_width = shift

@@ -33,9 +33,9 @@ from itertools import product
 from typing import Any, ClassVar, Literal, NamedTuple
 
 from concur.errors import BadInput
-from concur.verify.engine.answers import Answers, Envelope, Stays
+from concur.verify.engine.answers import Envelope, Stays, TransitionCache
 from concur.verify.engine.behaviour import Behaviour, Observer, Step, Unobserved
-from concur.verify.engine.interning import Numbers
+from concur.verify.engine.interning import InternTable
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing, bits
 from concur.verify.model import Model
 
@@ -163,13 +163,12 @@ class System(Model[int]):
         self._is_done = done
         copies_max = None if network == "duplicating" else envelopes_max
         self.packing = self.layout(len(self.behaviours), self.bounds, copies_max)
-        self.answers = Answers(
+        self.answers = TransitionCache(
             self.behaviours, self.packing, keep_ineffective, recheck_every, stays
         )
-        self._packing = self.packing
         self._locals = self.answers.locals
         self._envelopes = self.answers.envelopes
-        self._observed = Numbers("values of the observer", 1 << LOCAL_BITS)
+        self._observed = InternTable("values of the observer", 1 << LOCAL_BITS)
         self._verdicts: list[tuple[str, str] | None] = []
         self.any_broken = False
         self.folds: dict[int, int] = {}
@@ -194,7 +193,7 @@ class System(Model[int]):
                 answers.count(actor, step.sends, copies)
                 for event in step.events:
                     observed = self.observer.after(observed, actor, event)
-                state += self._locals[actor].number(step.state) << packing.places[actor]
+                state += self._locals[actor].number(step.state) << packing.shifts[actor]
             else:
                 state += budget + (self._observe(observed) << packing.observer)
                 more, kept = answers.encode_copies(copies)
@@ -342,7 +341,7 @@ class System(Model[int]):
         return Parts(
             tuple(
                 numbers[(state >> shift) & LOCAL_MASK]
-                for numbers, shift in zip(self._locals, packing.places, strict=True)
+                for numbers, shift in zip(self._locals, packing.shifts, strict=True)
             ),
             tuple((self._envelopes[number], copies) for number, copies in self._network(state)),
             self.observed(state),
@@ -351,7 +350,7 @@ class System(Model[int]):
 
     def local(self, state: int, place: int) -> Any:
         """Return the local state of the actor with index `place`."""
-        return self._locals[place].values[(state >> self.packing.places[place]) & LOCAL_MASK]
+        return self._locals[place].values[(state >> self.packing.shifts[place]) & LOCAL_MASK]
 
     def observed(self, state: int) -> Any:
         """Return the observer's value in `state`."""
@@ -367,7 +366,7 @@ class System(Model[int]):
         questions += [(~actor, (actor, actor, None)) for actor, _, _ in answers.movers]
         found: list[tuple[Action, int]] = []
         for trigger, (source, actor, message) in questions:
-            key = (state >> packing.places[actor]) & LOCAL_MASK
+            key = (state >> packing.shifts[actor]) & LOCAL_MASK
             key |= (state & packing.budget_mask) << LOCAL_BITS
             kind: Literal["receive", "move"] = "receive" if trigger >= 0 else "move"
             for name, step, (delta, emitted, kept) in answers.ask(trigger, key):

@@ -138,7 +138,7 @@ def continue_with_fingerprints(search: "_Search[Any]", checkpoint: Checkpoint) -
                     if not after:
                         search.check_deadlock(expanding, path)
                     expanded += 1
-                    if expanded >= meter.ask_at or len(table) > meter.states_max:
+                    if expanded >= meter.next_check or len(table) > meter.states_max:
                         states = len(table)
                         queue = states - expanded
                         search.stop_if(meter.exceeded(expanded, states, transitions, queue, depth))

@@ -29,7 +29,7 @@ from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines import Machine
 from concur.values import Map, Set
-from concur.verify.engine.interning import Numbers
+from concur.verify.engine.interning import InternTable
 from concur.verify.engine.packing import LOCAL_MASK
 from concur.verify.engine.system import System
 from concur.verify.model import Model
@@ -92,8 +92,8 @@ class SystemFingerprints:
         self._budget_mask = packing.budget_mask
         self._budget_bits = packing.budget_mask.bit_length()
         self._budgets: dict[int, int] = {}
-        actors = zip(packing.places, system._locals, strict=True)
-        self._fields: list[tuple[int, Numbers, list[int], bytes]] = [
+        actors = zip(packing.shifts, system._locals, strict=True)
+        self._fields: list[tuple[int, InternTable, list[int], bytes]] = [
             (shift, numbers, [], b"place %d" % actor)
             for actor, (shift, numbers) in enumerate(actors)
         ]
@@ -174,7 +174,7 @@ class SystemFingerprints:
             known = self._budgets[budget] = digest(b"left", left)
         return known
 
-    def _digest(self, field: tuple[int, Numbers, list[int], bytes]) -> None:
+    def _digest(self, field: tuple[int, InternTable, list[int], bytes]) -> None:
         _, numbers, digests, what = field
         digests += [digest(what, value) for value in numbers.values[len(digests) :]]
 

@@ -34,7 +34,7 @@ def owner_of(model: Model[Any], fields: Fields, processes: int) -> Callable[[Any
         of = fingerprints(model).of
         return lambda state: of(state) % processes
     packing = model.packing
-    shifts = (*packing.places, packing.observer)
+    shifts = (*packing.shifts, packing.observer)
     numbers = (*model._locals, model._observed)
     shares: list[list[int]] = [[] for _ in fields]
 

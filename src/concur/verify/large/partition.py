@@ -185,7 +185,7 @@ class Partition:
                 end = Found(self.fingerprints.of(state), index, *DEADLOCK)
                 self.deadlock_found = _least(self.deadlock_found, end)
             self.steps += 1
-            if self.stop or self.steps >= self.meter.ask_at:
+            if self.stop or self.steps >= self.meter.next_check:
                 self._check_budget(first + len(self.layer) - index + len(following))
         self.layer = []
         for peer, box in enumerate(boxes):
@@ -203,7 +203,7 @@ class Partition:
                 if state not in seen:
                     self._add(state, before)
             self.steps += len(states)
-            if self.stop or self.steps >= self.meter.ask_at:
+            if self.stop or self.steps >= self.meter.next_check:
                 self._check_budget(len(self.following))
 
     def halted(self) -> None:

@@ -106,13 +106,13 @@ class SystemExchange(Exchange):
             return
         system, packing = self._system, self._system.packing
         if peer not in self._tables:
-            self._tables[peer] = [[] for _ in range(len(packing.places) + 1)]
+            self._tables[peer] = [[] for _ in range(len(packing.shifts) + 1)]
             self._chunks[peer] = []
             for table in self._tables[peer]:
                 self._field(peer, LOCAL_BITS, table, counts=False)
         tables = self._tables[peer]
         for table, numbers, values, shift in zip(
-            tables, system._locals, definitions.locals, packing.places, strict=False
+            tables, system._locals, definitions.locals, packing.shifts, strict=False
         ):
             table += [numbers.number(value) << shift for value in values]
         tables[-1] += [system._observe(value) << packing.observer for value in definitions.observed]

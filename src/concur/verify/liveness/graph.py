@@ -96,7 +96,7 @@ class Graph(Generic[S]):
                 self.initial.append(number)
         at = 0
         while at < len(self.states):
-            if at >= meter.ask_at or len(self.states) > meter.states_max:
+            if at >= meter.next_check or len(self.states) > meter.states_max:
                 queue, depth = len(self.states) - at, self.depths[at]
                 stop = meter.exceeded(at, len(self.states), len(self.targets), queue, depth)
                 if stop:

@@ -58,7 +58,7 @@ from concur.verify.nodes.host import Host, HostState
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.step import time_matters
 from concur.verify.scenario import Scenario
-from concur.verify.walks.phases import Chapters
+from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
 
 RINGS_MAX = 2000
@@ -138,7 +138,7 @@ def responds(
             judged,
             budget,
             seed=seed,
-            guide=Chapters(judged.system),
+            guide=PhaseGuide(judged.system),
             progress=progress,
         )
     else:

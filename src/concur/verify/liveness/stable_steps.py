@@ -13,7 +13,7 @@ import msgspec
 
 from concur.effects import CancelTimer, Complete, Deliver, Effect, Invoke, Ok, SetTimer, Timer
 from concur.verify.engine.behaviour import Step
-from concur.verify.engine.interning import Numbers
+from concur.verify.engine.interning import InternTable
 from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.host import Host, HostState, TimerKey
 from concur.verify.nodes.step import Fact, Packet, Seated, Stage, Wrong
@@ -69,8 +69,8 @@ class Numbering:
 
     def __init__(self, hosts: Sequence[Host]) -> None:
         self.hosts = hosts
-        self.cores = [Numbers(f"later states of {host.name}", NUMBERS_MAX) for host in hosts]
-        self.mail = Numbers("later envelopes", NUMBERS_MAX)
+        self.cores = [InternTable(f"later states of {host.name}", NUMBERS_MAX) for host in hosts]
+        self.mail = InternTable("later envelopes", NUMBERS_MAX)
         self.locals: list[list[Local]] = [[] for _ in hosts]
         self._known: list[dict[Local, int]] = [{} for _ in hosts]
         self._later: list[dict[tuple[int, int], int]] = [{} for _ in hosts]

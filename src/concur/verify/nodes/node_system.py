@@ -61,9 +61,9 @@ class NodeSystem(System):
 
     def refilled(self, state: int) -> int:
         """The state with all bounds as at the beginning; but time has passed."""
-        full, mask = self._packing.full_budget, self._packing.budget_mask
-        if TIME in self._packing.fields:
-            shift, rest = self._packing.fields[TIME]
+        full, mask = self.packing.full_budget, self.packing.budget_mask
+        if TIME in self.packing.fields:
+            shift, rest = self.packing.fields[TIME]
             full, mask = full & ~(rest << shift), mask & ~(rest << shift)
         return state & ~mask | full
 
@@ -73,7 +73,7 @@ class NodeSystem(System):
 
     def situation(self, state: int) -> tuple[int, ...]:
         """The numbers of all local states."""
-        return tuple((state >> shift) & LOCAL_MASK for shift in self._packing.places)
+        return tuple((state >> shift) & LOCAL_MASK for shift in self.packing.shifts)
 
     def successors(self, state: int) -> list[int]:
         if self.observed(state).over:
@@ -96,7 +96,7 @@ class NodeSystem(System):
 
     def _lose_copies(self, states: list[int]) -> list[int]:
         """A counter that has reached its guard bit goes back to the most that it may hold."""
-        packing = self._packing
+        packing = self.packing
         guard = packing.guard << packing.network
         for at, state in enumerate(states):
             over = state & guard

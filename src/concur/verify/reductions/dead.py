@@ -13,7 +13,7 @@ is reachable, by steps that were all explored, from the one in which it was remo
 
 from collections.abc import Callable
 
-from concur.verify.engine.answers import Answers
+from concur.verify.engine.answers import TransitionCache
 from concur.verify.engine.interning import same
 
 Masks = list[list[int]]
@@ -30,7 +30,9 @@ class DeadMessages:
     `learn` raises OutOfTime as soon as `out_of_time` returns True.
     """
 
-    def __init__(self, answers: Answers, out_of_time: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self, answers: TransitionCache, out_of_time: Callable[[], bool] = lambda: False
+    ) -> None:
         self.answers = answers
         self.out_of_time = out_of_time
         self._idle: list[dict[int, int]] = [{} for _ in answers.behaviours]

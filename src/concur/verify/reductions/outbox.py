@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from concur.verify.engine.behaviour import Step
-from concur.verify.engine.interning import Numbers
+from concur.verify.engine.interning import InternTable
 from concur.verify.engine.packing import bits
 from concur.verify.engine.system import Parts, System
 
@@ -65,7 +65,7 @@ class Outboxes:
         """By actor: maps a superseded value to its replacement (see `widened`)."""
         self.replaced = 0
         """The number of values superseded since the last restart."""
-        self._messages = Numbers("messages", 1 << 62)
+        self._messages = InternTable("messages", 1 << 62)
         self._numbers: list[dict[Value, int]] = [{} for _ in range(actors)]
         self._steps: dict[StepKey, list[LocalStep]] = {}
         self._sample: StepKey | None = None
@@ -140,7 +140,9 @@ class Outboxes:
         return list(found)
 
     def _steps_of(self, key: StepKey) -> list[LocalStep]:
-        """Return the cached steps. Like `Answers`, occasionally recompute some to check purity."""
+        """Return the cached steps. Like `TransitionCache`, occasionally recompute some to check
+        purity.
+        """
         steps = self._steps.get(key)
         if steps is None:
             steps = self._steps[key] = self._ask(*key)

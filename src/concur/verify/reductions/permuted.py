@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput, ConcurError
-from concur.verify.engine.answers import Answers
+from concur.verify.engine.answers import TransitionCache
 from concur.verify.engine.behaviour import Behaviour
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
@@ -128,7 +128,7 @@ class Images:
 
     # --- validation -------------------------------------------------------------------------------
 
-    def _intercept(self, answers: Answers) -> None:
+    def _intercept(self, answers: TransitionCache) -> None:
         """Intercept newly computed transitions in order to check a sample of them."""
         plain = answers.answer
 

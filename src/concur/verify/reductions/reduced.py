@@ -331,7 +331,7 @@ class Search:
                 for new in system.mishaps(state):
                     self.transitions += 1
                     visit(trimmed(new), 0, state)
-                if self.expanded >= meter.ask_at or len(parents) > meter.states_max:
+                if self.expanded >= meter.next_check or len(parents) > meter.states_max:
                     queue = len(waiting)
                     stopped_by = meter.exceeded(
                         self.expanded, len(parents), self.transitions, queue, self.depth
@@ -349,7 +349,7 @@ class Search:
     def to_clear(self, state: int) -> int:
         """Return a mask of the counters of messages that are dead in these local states."""
         clear = 0
-        for shift, masks in zip(self.system.packing.places, self.masks, strict=True):
+        for shift, masks in zip(self.system.packing.shifts, self.masks, strict=True):
             number = state >> shift & LOCAL_MASK
             if number < len(masks):
                 clear |= masks[number]

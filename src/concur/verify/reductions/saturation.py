@@ -251,7 +251,7 @@ class Saturation:
 
     def _check_budget(self) -> None:
         self.steps += 1
-        if self.steps >= self.meter.ask_at:
+        if self.steps >= self.meter.next_check:
             made = len(self.sets.nodes) + sum(map(len, self.outboxes.values))
             stopped_by = self.meter.exceeded(self.steps, made, self.steps, 0, 0)
             if stopped_by:

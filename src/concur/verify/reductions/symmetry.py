@@ -96,10 +96,10 @@ class Symmetry(Images):
         found = set()
         for perm in range(self.order):
             image = state & packing.budget_mask
-            for actor, shift in enumerate(packing.places):
+            for actor, shift in enumerate(packing.shifts):
                 number = (state >> shift) & LOCAL_MASK
                 to = self._targets[perm][actor]
-                image |= self._local(perm, actor, number) << packing.places[to]
+                image |= self._local(perm, actor, number) << packing.shifts[to]
             number = (state >> packing.observer) & LOCAL_MASK
             image |= self._history(perm, number) << packing.observer
             found.add(image | self._network_image(perm, state >> self._shift) << self._shift)
@@ -145,11 +145,11 @@ class Symmetry(Images):
         packing = self.system.packing
         perms: Iterable[int] = range(self.order)
         image = low & packing.budget_mask
-        for at, shift in enumerate(packing.places):
+        for at, shift in enumerate(packing.shifts):
             best, leading = -1, []
             for perm in perms:
                 actor = self._sources[perm][at]
-                number = (low >> packing.places[actor]) & LOCAL_MASK
+                number = (low >> packing.shifts[actor]) & LOCAL_MASK
                 known = self._locals[perm][actor].get(number)
                 if known is None:
                     known = self._local(perm, actor, number)

@@ -23,7 +23,7 @@ from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.parallel import PROCESSES_MAX, Make, follow
 from concur.verify.model import Model
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.walks.phases import Chapters
+from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
 
 WALKS_EACH = 200_000
@@ -36,7 +36,7 @@ Walker = Callable[[Model[Any], Budget, int, int], Exploration]
 
 def walk_from(model: Model[Any], budget: Budget, seed: int, walks: int) -> Exploration:
     """Run walks with the best guide that is available for `model`."""
-    guide = Chapters(model) if isinstance(model, NodeSystem) else None
+    guide = PhaseGuide(model) if isinstance(model, NodeSystem) else None
     return walk(model, budget, seed=seed, walks_max=walks, guide=guide)
 
 

@@ -134,7 +134,7 @@ class Corpus:
         return found
 
     def _sketch(self, state: int, actor: int) -> Sketch:
-        key = actor, state >> self.system.packing.places[actor] & LOCAL_MASK
+        key = actor, state >> self.system.packing.shifts[actor] & LOCAL_MASK
         if key not in self._sketches:
             host: HostState = self.system.local(state, actor)
             fields = [value for seat in host.seats if seat.node for value in seat.node[0]]

@@ -58,7 +58,7 @@ class PendingPhase(NamedTuple):
     isolated: int
 
 
-class Chapters:
+class PhaseGuide:
     """A guide for `concur.verify.walks.walk` that runs `system` phase by phase.
 
     All walks share the guide's corpus, so each path is determined by the system and the sequence of
@@ -232,7 +232,7 @@ class Chapters:
 
     def _busy(self, before: int, after: int, waiting: list[int]) -> list[int]:
         """Return the move trigger of the server that stepped, if it has work not yet `waiting`."""
-        changed, shifts = before ^ after, self._packing.places
+        changed, shifts = before ^ after, self._packing.shifts
         for actor in self.servers:
             if changed >> shifts[actor] & LOCAL_MASK:
                 return [~actor] if ~actor not in waiting and self._has_work(after, actor) else []

@@ -194,7 +194,7 @@ class _Walker:
             self.depth = max(self.depth, depth)
             if self.visit(state):
                 break
-            if self.steps >= meter.ask_at or len(self.seen) > meter.states_max:
+            if self.steps >= meter.next_check or len(self.seen) > meter.states_max:
                 stopped_by = meter.exceeded(self.steps, len(self.seen), self.steps, 0, depth)
                 if stopped_by:
                     return stopped_by
@@ -226,7 +226,7 @@ class _Walker:
         system, packing = self.system, self.system.packing
         if actor not in system.answers.moves_of:
             return []
-        key = (state >> packing.places[actor]) & LOCAL_MASK
+        key = (state >> packing.shifts[actor]) & LOCAL_MASK
         key |= (state & packing.budget_mask) << LOCAL_BITS
         after = [new for new, _ in system.outcomes(state, ~actor)]
         names = self._names.get((actor, key))

@@ -156,7 +156,7 @@ class _Walker:
 
     def _exceeded(self, meter: Meter) -> StoppedBy:
         done, visited = self.steps + self.walks, len(self.before)  # a walk may have no steps
-        if done < meter.ask_at and visited <= meter.states_max:
+        if done < meter.next_check and visited <= meter.states_max:
             return ""
         return meter.exceeded(done, visited, self.steps, 0, self.depth)
 
