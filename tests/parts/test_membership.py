@@ -80,7 +80,7 @@ def test_an_order_reaches_the_leader(protocol: StubProtocol) -> None:
     made.invoke("o1", 1, order_body(members=("r1", "r2", "r5")))
     settle(made)
     assert made.outcomes["o1", 1] == Ok(b"")
-    chief = made.seats["r5"].node
+    chief = made.slots["r5"].node
     assert isinstance(chief, StubReplica)
     assert chief.members == ("r1", "r2", "r5")
 
@@ -105,10 +105,10 @@ def test_a_newer_order_takes_the_place_of_an_older_one() -> None:
 @pytest.mark.parametrize("incarnation", [1, (1 << 32) - 1])  # seconds, in a real cluster
 def test_numbers_of_orders_fit_into_a_message(incarnation: int) -> None:
     made = Cluster(StubProtocol(), replicas=3, spares=2)
-    made.seats["o1"].incarnation = incarnation - 1
+    made.slots["o1"].incarnation = incarnation - 1
     made.start()
     made.invoke("o1", 1, order_body(members=("r1", "r2")))
-    (letter,) = made.letters
+    (letter,) = made.in_flight
     assert isinstance(letter.message, ChangeMembers)
     assert decode(encode(letter.message), ChangeMembers) == letter.message
     settle(made)

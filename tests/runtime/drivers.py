@@ -33,10 +33,10 @@ class Manual(Driver):
         self.cluster.start()
 
     def node(self, id):
-        return self.cluster.seats[id].node
+        return self.cluster.slots[id].node
 
     def deliver(self, message):
-        self.cluster.step(self.cluster.seats["r1"], Deliver("r2", message))
+        self.cluster.step(self.cluster.slots["r1"], Deliver("r2", message))
 
     def restart(self, wiped):
         self.cluster.crash("r1", wiped=wiped)

@@ -24,7 +24,7 @@ from concur.effects import Change, Effect, Event, Persist, SaveSnapshot, Snapsho
 from concur.errors import BadInput
 from concur.machines import Adaptor
 from concur.machines.kv import KeyValue
-from concur.manual.cluster import Cluster, Seat
+from concur.manual.cluster import Cluster, NodeSlot
 from concur.node import Node
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.serve.storage import disk as disks
@@ -369,13 +369,13 @@ def test_the_records_of_a_replica_add_up_to_its_fields(protocol: Protocol, tmp_p
     assert replicated is not None
 
     def open_for(id: str, **how: Any) -> None:
-        kinds = {id: cluster.seats[id].role.node}
+        kinds = {id: cluster.slots[id].role.node}
         identity = Identity("c", id, protocol.name, "kv")
         stores[id] = Store.open(
             tmp_path / id, identity, kinds, replicated, segment_bytes_max=4096, **how
         )
 
-    def note(cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], _: Any) -> None:
+    def note(cluster: Cluster, seat: NodeSlot, event: Event, effects: list[Effect], _: Any) -> None:
         for effect in effects if seat.id in stores else ():
             if type(effect) is Persist:
                 stores[seat.id].append(seat.id, effect)
@@ -401,7 +401,7 @@ def test_the_records_of_a_replica_add_up_to_its_fields(protocol: Protocol, tmp_p
             stores[id].close()
             open_for(id)
             assert stores[id].kind == "restart"
-            seat = cluster.seats[id]
+            seat = cluster.slots[id]
             found = stores[id].images[id]
             assert found.keys() == seat.image.keys()
             for key, value in seat.image.items():

@@ -143,12 +143,12 @@ def test_children_come_back_from_the_journal_of_their_host() -> None:
     walk = Walk(protocol, 3, machine_name="counter")
     walk.run(300, faults=False)
     cluster = walk.cluster
-    held = {r: cluster.seats[r].image for r in ("r1", "r2", "r3")}
+    held = {r: cluster.slots[r].image for r in ("r1", "r2", "r3")}
     for replica in held:
         cluster.crash(replica)
     for replica, image in held.items():
         cluster.restart(replica)
-        node = cluster.seats[replica].node
+        node = cluster.slots[replica].node
         assert isinstance(node, Replica)
         loglet = node.child(node.active)
         assert loglet.log == image[node.active, "log"]  # type: ignore[attr-defined]

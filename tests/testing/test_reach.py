@@ -59,8 +59,8 @@ def test_counting_changes_nothing() -> None:
     counted, plain = (Walk(MultiPaxos(), 5, reach=reach) for reach in (Reach(), None))
     for walk in (counted, plain):
         walk.run(300)
-    for id, seat in plain.cluster.seats.items():
-        other = counted.cluster.seats[id].node
+    for id, seat in plain.cluster.slots.items():
+        other = counted.cluster.slots[id].node
         assert (seat.node is None) == (other is None)
         assert seat.node is None or seat.node.state() == other.state()  # type: ignore[union-attr]
     assert counted.cluster.steps == plain.cluster.steps

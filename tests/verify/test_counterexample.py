@@ -238,7 +238,7 @@ def test_real_nodes_are_in_the_same_states_after_each_event(name: str) -> None:
     cluster = story.replayed(half)
     scene = story.moments()[half]
     nodes = [seat for host in scene.parts.locals for seat in host.seats]
-    for seat, state in zip(cluster.seats.values(), nodes, strict=True):
+    for seat, state in zip(cluster.slots.values(), nodes, strict=True):
         assert (seat.node is None) == (state.node is None)
         if seat.node is not None:
             assert seat.node.snapshot() == state.node
@@ -247,7 +247,7 @@ def test_real_nodes_are_in_the_same_states_after_each_event(name: str) -> None:
 def test_a_difference_is_noticed() -> None:
     story = small(LEADERS)
     cluster = story.replayed()
-    node = cluster.seats["r1"].node
+    node = cluster.slots["r1"].node
     assert node is not None
     node.term = 7  # type: ignore[attr-defined]
     (difference,) = cluster.differences(story.moments()[-1])

@@ -12,6 +12,7 @@ rang late, and uptime, on which leases depend, never lies.
 
 from collections import Counter
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Any
 
 from concur._internal.rng import Stream
@@ -66,7 +67,7 @@ class Violated(AssertionError):
         self.property = property
 
 
-class Letter:
+class InFlight:
     """A message on its way, numbered in the order of sending. `source` and `to` are addresses."""
 
     __slots__ = ("message", "number", "source", "stream", "to")
@@ -79,7 +80,7 @@ class Letter:
         self.stream = stream
 
 
-class Seat:
+class NodeSlot:
     """Where a node sits: its disk, its timers, and the inputs of its steps, which are taped."""
 
     def __init__(self, cluster: "Cluster", id: str, role: Role, host: str, seed: int) -> None:
@@ -137,18 +138,20 @@ class Seat:
         return int(self._note(self._choices.below(options)))
 
     def peek(self, node: str, address: Any) -> Any:
-        memory = self.cluster.seats[node]
+        memory = self.cluster.slots[node]
         if memory.host != self.host or memory.node is None:
             raise RuntimeError(f"{self.id} cannot read {node} directly: it is on another host")
         return self._note(memory.node.cells.get(address))  # type: ignore[attr-defined]
 
 
-Watcher = Callable[["Cluster", Seat, Event, list[Effect], Any], None]
+Seat, Letter = NodeSlot, InFlight  # released names
+
+Watcher = Callable[["Cluster", NodeSlot, Event, list[Effect], Any], None]
 """Called after each step with the state before it (`Node.snapshot`)."""
 
 
 class Cluster:
-    """All nodes of a protocol. `letters` are on their way; `outcomes` are by (client, op)."""
+    """All nodes of a protocol. `in_flight` are on their way; `outcomes` are by (client, op)."""
 
     def __init__(
         self,
@@ -169,7 +172,7 @@ class Cluster:
         self.machine = machine
         self.now = 0
         self.steps = 0
-        self.letters: list[Letter] = []
+        self.in_flight: list[InFlight] = []
         self.sent = 0
         self.count: Counter[str] = Counter()
         self.outcomes: dict[tuple[str, int], Outcome] = {}
@@ -178,36 +181,41 @@ class Cluster:
         self.lost: set[str] = set()
         self.blocked: set[tuple[str, str]] = set()
         self.watchers = watchers
-        self.on_effect: Callable[[Seat, Effect], None] | None = None
+        self.on_effect: Callable[[NodeSlot, Effect], None] | None = None
         self.on_complete: Callable[[str, int, Outcome], None] | None = None
         self._properties = checked_properties(protocol, properties)
         self._folds = [p.initial() for p in self._properties]
-        self._local: list[tuple[Seat, Event]] = []
+        self._local: list[tuple[NodeSlot, Event]] = []
         self._busy = False
         roles = self.protocol.roles()
         self.config = Config.of(roles, replicas, clients, spares)
-        self.seats = {
-            id: Seat(self, id, role, host, seed) for id, role, host in placement(self.config, roles)
+        self.slots = {
+            id: NodeSlot(self, id, role, host, seed)
+            for id, role, host in placement(self.config, roles)
         }
+
+    # Released names of `slots` and `in_flight`.
+    seats = property(attrgetter("slots"), lambda self, value: setattr(self, "slots", value))
+    letters = property(attrgetter("in_flight"), lambda self, new: setattr(self, "in_flight", new))
 
     # --- life ----------------------------------------------------------------------------------
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(seat.host for seat in self.seats.values()))
+        return tuple(dict.fromkeys(slot.host for slot in self.slots.values()))
 
     @property
     def servers(self) -> tuple[str, ...]:
         """The hosts of everything but clients."""
-        kinds = [s for s in self.seats.values() if s.role.place != "client"]
-        return tuple(dict.fromkeys(seat.host for seat in kinds))
+        kinds = [s for s in self.slots.values() if s.role.place != "client"]
+        return tuple(dict.fromkeys(slot.host for slot in kinds))
 
     @property
     def clients(self) -> tuple[str, ...]:
         """Those who ask for commands; an operator is none of them."""
-        seats = self.seats.values()
+        slots = self.slots.values()
         return tuple(
-            s.id for s in seats if s.role.place == "client" and s.role.name != OPERATOR.name
+            s.id for s in slots if s.role.place == "client" and s.role.name != OPERATOR.name
         )
 
     @property
@@ -218,8 +226,8 @@ class Cluster:
     def is_up(self, host: str) -> bool:
         return any(s.node is not None for s in self.on(host))
 
-    def on(self, host: str) -> list[Seat]:
-        return [seat for seat in self.seats.values() if seat.host == host]
+    def on(self, host: str) -> list[NodeSlot]:
+        return [slot for slot in self.slots.values() if slot.host == host]
 
     def start(self) -> None:
         """Every node begins, as a new one."""
@@ -229,10 +237,10 @@ class Cluster:
     def crash(self, host: str, *, wiped: bool = False) -> None:
         """Volatile state is gone, with `wiped` the disk too. Streams break; datagrams live on."""
         self.count["crashes"] += 1
-        for seat in self.on(host):
-            seat.node, seat.timers, seat.turn_open = None, {}, False
+        for slot in self.on(host):
+            slot.node, slot.timers, slot.turn_open = None, {}, False
             if wiped:
-                seat.wipe()
+                slot.wipe()
         if loses_state(self.protocol.tags, wiped=wiped) and host in self.config.universe:
             self.lost.add(host)
         self._break_streams(host, up=False)
@@ -243,19 +251,19 @@ class Cluster:
         By default `Start.kind` follows from the disk, as in every driver: a node that has
         persisted nothing starts as "new" or "wiped" again.
         """
-        for seat in self.on(host):
+        for slot in self.on(host):
             if kind == "wiped":
-                seat.wipe()
-            seat.create(seat.incarnation + 1)
-        for seat in self.on(host):
+                slot.wipe()
+            slot.create(slot.incarnation + 1)
+        for slot in self.on(host):
             implied = start_kind(
-                seat.began,
+                slot.began,
                 durable=self.protocol.tags.durable,
-                has_records=bool(seat.image),
-                has_snapshot=bool(seat.saved),
+                has_records=bool(slot.image),
+                has_snapshot=bool(slot.saved),
             )
             its_kind = implied if kind == "restart" else kind
-            self.step(seat, Start(its_kind, seat.incarnation, seat.saved.get("")))
+            self.step(slot, Start(its_kind, slot.incarnation, slot.saved.get("")))
         if kind != "new":
             self.count["restarts"] += 1
             self._break_streams(host, up=True)
@@ -268,68 +276,68 @@ class Cluster:
     def break_stream(self, host: str, other: str, *, up: bool) -> None:
         """Lose what is under way between two hosts on streams, and tell both ends."""
         ends = {host, other}
-        self.letters = [
-            letter
-            for letter in self.letters
-            if not (letter.stream and {self._host(letter.source), self._host(letter.to)} == ends)
+        self.in_flight = [
+            packet
+            for packet in self.in_flight
+            if not (packet.stream and {self._host(packet.source), self._host(packet.to)} == ends)
         ]
         for here, there in ((host, other), (other, host)):
-            for seat in self.on(here):
-                if seat.node is not None and seat.role.links == "stream":
+            for slot in self.on(here):
+                if slot.node is not None and slot.role.links == "stream":
                     for peer in self.on(there):
-                        self.step(seat, LinkUp(peer.id) if up else LinkDown(peer.id))
+                        self.step(slot, LinkUp(peer.id) if up else LinkDown(peer.id))
 
     # --- letters -------------------------------------------------------------------------------
 
     def _host(self, address: str) -> str:
-        seat = self.seats.get(address.partition("/")[0])
-        return seat.host if seat is not None else ""
+        slot = self.slots.get(address.partition("/")[0])
+        return slot.host if slot is not None else ""
 
-    def may_deliver(self, letter: Letter) -> bool:
+    def may_deliver(self, packet: InFlight) -> bool:
         """On a stream nothing overtakes; through a cut nothing passes."""
-        if (self._host(letter.source), self._host(letter.to)) in self.blocked:
+        if (self._host(packet.source), self._host(packet.to)) in self.blocked:
             return False
-        return not letter.stream or letter is next(
+        return not packet.stream or packet is next(
             one
-            for one in self.letters
-            if one.stream and one.source == letter.source and one.to == letter.to
+            for one in self.in_flight
+            if one.stream and one.source == packet.source and one.to == packet.to
         )
 
-    def deliver(self, letter: Letter, *, end_turn: bool = True, keep: bool = False) -> None:
+    def deliver(self, packet: InFlight, *, end_turn: bool = True, keep: bool = False) -> None:
         """Hand a letter to its node; with `keep` a copy stays under way."""
         if not keep:
-            self.letters.remove(letter)
-        name, _, path = letter.to.partition("/")
-        seat = self.seats.get(name)
-        if seat is None or seat.node is None:
+            self.in_flight.remove(packet)
+        name, _, path = packet.to.partition("/")
+        slot = self.slots.get(name)
+        if slot is None or slot.node is None:
             self.count["dropped: host down"] += 1
             return
-        self.step(seat, Deliver(letter.source, letter.message, path), end_turn=end_turn)
+        self.step(slot, Deliver(packet.source, packet.message, path), end_turn=end_turn)
 
-    def drop(self, letter: Letter) -> None:
-        self.letters.remove(letter)
+    def drop(self, packet: InFlight) -> None:
+        self.in_flight.remove(packet)
         self.count["dropped"] += 1
 
     def invoke(self, client: str, op: int, body: bytes) -> None:
         """A client application asks for `body`."""
         self.asked[client, op] = body
-        self.step(self.seats[client], Invoke(op, body))
+        self.step(self.slots[client], Invoke(op, body))
 
-    def fire(self, seat: Seat, key: Key) -> None:
+    def fire(self, slot: NodeSlot, key: Key) -> None:
         """Let a timer ring, now or when it is due."""
-        self.now = max(self.now, seat.timers.pop(key))
-        self.step(seat, Timer(key[1], key[0]))
+        self.now = max(self.now, slot.timers.pop(key))
+        self.step(slot, Timer(key[1], key[0]))
 
-    def end_turn(self, seat: Seat) -> None:
-        if seat.turn_open and seat.node is not None:
-            seat.turn_open = False
-            if seat.node.needs_turn_end():
-                self._step(seat, TurnEnd())
+    def end_turn(self, slot: NodeSlot) -> None:
+        if slot.turn_open and slot.node is not None:
+            slot.turn_open = False
+            if slot.node.needs_turn_end():
+                self._step(slot, TurnEnd())
             self._settle_locally()
 
     # --- steps ---------------------------------------------------------------------------------
 
-    def step(self, seat: Seat, event: Event, *, end_turn: bool = True) -> None:
+    def step(self, seat: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
         """One event, what it sets off on its host, and the end of the turn unless it is put off."""
         self._step(seat, event)
         if seat.node is not None and seat.node.wants_turn_end:
@@ -346,137 +354,137 @@ class Cluster:
             for _ in range(LOCAL_MAX):
                 if not self._local:
                     return
-                seat, event = self._local.pop(0)
-                if seat.node is not None:
-                    self._step(seat, event)
-                    if seat.node.wants_turn_end:
-                        seat.turn_open = True
+                slot, event = self._local.pop(0)
+                if slot.node is not None:
+                    self._step(slot, event)
+                    if slot.node.wants_turn_end:
+                        slot.turn_open = True
             raise AssertionError(f"more than {LOCAL_MAX} messages inside a host after one event")
         finally:
             self._busy = False
 
-    def _step(self, seat: Seat, event: Event) -> None:
-        node = seat.node
+    def _step(self, slot: NodeSlot, event: Event) -> None:
+        node = slot.node
         if node is None:
             return
         self.steps += 1
-        seat.tape = []
+        slot.tape = []
         before = node.snapshot() if self.watchers else None
         try:
-            effects = node.step(event, seat)
+            effects = node.step(event, slot)
         except Exception as error:
             reason = f"{type(error).__name__}: {error} in {event}"
-            raise Violated("no_step_raises", reason, seat.id) from error
+            raise Violated("no_step_raises", reason, slot.id) from error
         for effect in effects:
-            self._carry_out(seat, effect)
+            self._carry_out(slot, effect)
         for watch in self.watchers:
-            watch(self, seat, event, effects, before)
+            watch(self, slot, event, effects, before)
         for name in node.broken_invariants():
-            raise Violated(name, f"broken by {event}", seat.id)
+            raise Violated(name, f"broken by {event}", slot.id)
 
-    def _carry_out(self, seat: Seat, effect: Effect) -> None:
+    def _carry_out(self, slot: NodeSlot, effect: Effect) -> None:
         if self.on_effect is not None:
-            self.on_effect(seat, effect)
+            self.on_effect(slot, effect)
         if isinstance(effect, Send):
-            self._post(seat, effect.path, effect.to, effect.message)
+            self._post(slot, effect.path, effect.to, effect.message)
         elif isinstance(effect, Multicast):
-            for to in recipients(self.config, seat.id, effect):
-                self._post(seat, effect.path, to, effect.message)
+            for to in recipients(self.config, slot.id, effect):
+                self._post(slot, effect.path, to, effect.message)
         elif isinstance(effect, Persist):
-            apply_record(seat.image, seat.saved, effect)
-            seat.records += 1
+            apply_record(slot.image, slot.saved, effect)
+            slot.records += 1
         elif isinstance(effect, SetTimer):
             due = self.now + max(effect.after_ns, 0)
-            seat.timers[effect.path, effect.name] = due
+            slot.timers[effect.path, effect.name] = due
         elif isinstance(effect, CancelTimer):
-            seat.timers.pop((effect.path, effect.name), None)
+            slot.timers.pop((effect.path, effect.name), None)
         elif isinstance(effect, SaveSnapshot):
             path, snapshot = effect.path, effect.snapshot
-            seat.saved[path] = snapshot
+            slot.saved[path] = snapshot
             self.count["snapshots"] += 1
-            self._local.append((seat, SnapshotSaved(snapshot.index, path)))
+            self._local.append((slot, SnapshotSaved(snapshot.index, path)))
         else:
-            self._observe(seat, effect)
+            self._observe(slot, effect)
 
-    def _post(self, seat: Seat, path: str, to: str, message: Message) -> None:
+    def _post(self, slot: NodeSlot, path: str, to: str, message: Message) -> None:
         name, _, below = to.partition("/")
-        source = address(seat.id, path)
-        target = self.seats.get(name)
-        if target is not None and target.host == seat.host:
+        source = address(slot.id, path)
+        target = self.slots.get(name)
+        if target is not None and target.host == slot.host:
             self._local.append((target, Deliver(source, message, below)))
             return
         self.sent += 1
-        stream = seat.role.links == "stream"
+        stream = slot.role.links == "stream"
         if stream and (target is None or target.node is None):
             return  # a connection that is broken takes nothing
-        if stream and (seat.host, target.host) in self.blocked:  # type: ignore[union-attr]
+        if stream and (slot.host, target.host) in self.blocked:  # type: ignore[union-attr]
             return
-        self.letters.append(Letter(self.sent, source, to, message, stream))
+        self.in_flight.append(InFlight(self.sent, source, to, message, stream))
 
-    def _observe(self, seat: Seat, effect: Decide | Observe | Complete) -> None:
+    def _observe(self, slot: NodeSlot, effect: Decide | Observe | Complete) -> None:
         if type(effect) is Complete:
-            key = (seat.id, effect.op)
+            key = (slot.id, effect.op)
             if key not in self.asked:
                 raise Violated(
-                    "every_operation_ends_exactly_once", f"{effect.op} was never asked", seat.id
+                    "every_operation_ends_exactly_once", f"{effect.op} was never asked", slot.id
                 )
             if key in self.outcomes:
                 raise Violated(
-                    "every_operation_ends_exactly_once", f"{effect.op} ended again", seat.id
+                    "every_operation_ends_exactly_once", f"{effect.op} ended again", slot.id
                 )
             self.outcomes[key] = effect.outcome
             if self.on_complete is not None:
-                self.on_complete(seat.id, effect.op, effect.outcome)
+                self.on_complete(slot.id, effect.op, effect.outcome)
             return
         if type(effect) is Decide:
-            self.decided.append((seat.id, effect))
+            self.decided.append((slot.id, effect))
         elif type(effect) is Observe:
             self.count[effect.name] += 1
             if effect.name == RECOVERED:
-                self.lost.discard(seat.host)
+                self.lost.discard(slot.host)
         for i, known in enumerate(self._properties):
             if type(effect) not in known.watches:
                 continue
             try:
-                self._folds[i] = known.after(self._folds[i], seat.id, effect)  # type: ignore[arg-type]
+                self._folds[i] = known.after(self._folds[i], slot.id, effect)  # type: ignore[arg-type]
             except Broken as broken:
-                raise Violated(known.name, str(broken), seat.id) from None
+                raise Violated(known.name, str(broken), slot.id) from None
 
     # --- going on ------------------------------------------------------------------------------
 
     def settle(self, steps_max: int = 10_000) -> bool:
         """Deliver everything, first in first out, letting no timer ring. False if it never ends."""
         for _ in range(steps_max):
-            for seat in self.seats.values():
-                self.end_turn(seat)
-            letter = next((one for one in self.letters if self.may_deliver(one)), None)
-            if letter is None:
+            for slot in self.slots.values():
+                self.end_turn(slot)
+            packet = next((one for one in self.in_flight if self.may_deliver(one)), None)
+            if packet is None:
                 return True
-            self.deliver(letter)
+            self.deliver(packet)
         return False
 
-    def next_timer(self) -> tuple[Seat, Key] | None:
+    def next_timer(self) -> tuple[NodeSlot, Key] | None:
         """The timer that is due first."""
         armed = [
-            (due, seat.id, str(key), seat, key)
-            for seat in self.seats.values()
-            for key, due in seat.timers.items()
+            (due, slot.id, str(key), slot, key)
+            for slot in self.slots.values()
+            for key, due in slot.timers.items()
         ]
         if not armed:
             return None
-        *_, seat, key = min(armed, key=lambda timer: timer[:3])
-        return seat, key
+        *_, slot, key = min(armed, key=lambda timer: timer[:3])
+        return slot, key
 
     def advance(self, end: int | None = None) -> bool:
         """The next thing in order: a letter if there is one, else the timer that is due first.
 
         False if there is neither, or nothing is due up to the time `end`.
         """
-        for seat in self.seats.values():
-            self.end_turn(seat)
-        letter = next((one for one in self.letters if self.may_deliver(one)), None)
-        if letter is not None:
-            self.deliver(letter)
+        for slot in self.slots.values():
+            self.end_turn(slot)
+        packet = next((one for one in self.in_flight if self.may_deliver(one)), None)
+        if packet is not None:
+            self.deliver(packet)
             return True
         timer = self.next_timer()
         if timer is None or (end is not None and timer[0].timers[timer[1]] > end):

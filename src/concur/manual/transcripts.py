@@ -52,7 +52,7 @@ from concur.base import Protocol, parse_parameter, parse_value
 from concur.effects import Complete, Decide, Effect, Event, TurnEnd
 from concur.errors import BadInput
 from concur.machines import machine
-from concur.manual.cluster import Cluster, Key, Letter, Seat, Violated
+from concur.manual.cluster import Cluster, InFlight, Key, NodeSlot, Violated
 from concur.manual.reach import Reach
 from concur.manual.render import Renderer
 from concur.messages import encode
@@ -194,23 +194,23 @@ class Transcript:
         self._running.invoke(operator, self._ops, body)
 
     def _do_deliver(self, *selector: str) -> None:
-        for letter in self._chosen(selector):
-            if letter in self._running.letters:  # a crash on the way takes streams along
-                self._running.deliver(letter)
+        for packet in self._chosen(selector):
+            if packet in self._running.in_flight:  # a crash on the way takes streams along
+                self._running.deliver(packet)
 
     def _do_drop(self, *selector: str) -> None:
-        for letter in self._chosen(selector):
-            self._running.drop(letter)
-            self._print_letter("lost", letter)
+        for packet in self._chosen(selector):
+            self._running.drop(packet)
+            self._print_letter("lost", packet)
 
     def _do_duplicate(self, *selector: str) -> None:
         cluster = self._running
-        for letter in self._chosen(selector):
+        for packet in self._chosen(selector):
             cluster.sent += 1
-            cluster.letters.append(
-                Letter(cluster.sent, letter.source, letter.to, letter.message, letter.stream)
+            cluster.in_flight.append(
+                InFlight(cluster.sent, packet.source, packet.to, packet.message, packet.stream)
             )
-            self._print_letter("doubled", letter)
+            self._print_letter("doubled", packet)
 
     def _do_stabilize(self) -> None:
         if not self._running.settle(STEPS_MAX):
@@ -227,12 +227,12 @@ class Transcript:
         cluster.now = max(cluster.now, end)
 
     def _do_timer(self, node: str, *name: str) -> None:
-        seat = self._seat(node)
-        for key in seat.timers:
+        slot = self._seat(node)
+        for key in slot.timers:
             if self._renderer.timer(*key).replace(":", "").split() == list(name):
-                self._running.fire(seat, key)
+                self._running.fire(slot, key)
                 return
-        armed = ", ".join(self._renderer.timer(*key) for key in seat.timers) or "none"
+        armed = ", ".join(self._renderer.timer(*key) for key in slot.timers) or "none"
         raise BadInput(f"timer {node} {' '.join(name)}: not armed; armed are: {armed}")
 
     def _do_crash(self, host: str) -> None:
@@ -271,16 +271,16 @@ class Transcript:
                 self._lines.append(f"{field}{kept} = {self._renderer.value(value)}")
 
     def _do_pending(self, *selector: str) -> None:
-        for letter in self._chosen(selector or ("all",)):
-            self._print_letter("under way", letter)
+        for packet in self._chosen(selector or ("all",)):
+            self._print_letter("under way", packet)
 
     def _do_timers(self, node: str = "") -> None:
         cluster = self._running
-        seats = [self._seat(node)] if node else list(cluster.seats.values())
-        for seat in seats:
-            for key, due in sorted(seat.timers.items(), key=lambda item: (item[1], str(item[0]))):
+        slots = [self._seat(node)] if node else list(cluster.slots.values())
+        for slot in slots:
+            for key, due in sorted(slot.timers.items(), key=lambda item: (item[1], str(item[0]))):
                 wait = (due - cluster.now) / 1e6
-                self._lines.append(f"{seat.id}: {self._timer(key)} in {wait:g} ms")
+                self._lines.append(f"{slot.id}: {self._timer(key)} in {wait:g} ms")
 
     # --- below ------------------------------------------------------------------------------------
 
@@ -289,20 +289,20 @@ class Transcript:
         assert self.cluster is not None
         return self.cluster
 
-    def _seat(self, name: str) -> Seat:
-        seats = self._running.seats
-        if name not in seats:
-            raise BadInput(f"no node {name!r}, expected one of {', '.join(seats)}")
-        return seats[name]
+    def _seat(self, name: str) -> NodeSlot:
+        slots = self._running.slots
+        if name not in slots:
+            raise BadInput(f"no node {name!r}, expected one of {', '.join(slots)}")
+        return slots[name]
 
     def _timer(self, key: Key) -> str:
         return self._renderer.timer(*key)
 
-    def _print_letter(self, how: str, letter: Letter) -> None:
-        text = self._renderer.value(letter.message)
-        self._lines.append(f"{how}: {letter.source} -> {letter.to} {text}")
+    def _print_letter(self, how: str, packet: InFlight) -> None:
+        text = self._renderer.value(packet.message)
+        self._lines.append(f"{how}: {packet.source} -> {packet.to} {text}")
 
-    def _chosen(self, selector: tuple[str, ...]) -> list[Letter]:
+    def _chosen(self, selector: tuple[str, ...]) -> list[InFlight]:
         kind = selector[-1] if selector and selector[-1][:1].isupper() else ""
         rest = selector[:-1] if kind else selector
         source = to = ""
@@ -316,24 +316,24 @@ class Transcript:
                 "perhaps the name of a message"
             )
         found = [
-            letter
-            for letter in self._running.letters
-            if (not source or letter.source == source)
-            and (not to or letter.to == to)
-            and (not kind or type(letter.message).__name__ == kind)
+            packet
+            for packet in self._running.in_flight
+            if (not source or packet.source == source)
+            and (not to or packet.to == to)
+            and (not kind or type(packet.message).__name__ == kind)
         ]
         return found
 
     def _watch(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
         lines = [line for effect in effects for line in self._renderer.effect(effect)]
         if self._quiet:
             told = [e for e in effects if isinstance(e, Decide | Complete)]
             lines = [line for effect in told for line in self._renderer.effect(effect)]
-            self._lines += [f"{seat.id} {line}" for line in lines]
+            self._lines += [f"{slot.id} {line}" for line in lines]
         elif lines or type(event) is not TurnEnd:
-            self._lines.append(self._renderer.event(seat.id, event))
+            self._lines.append(self._renderer.event(slot.id, event))
             self._lines += [f"  {line}" for line in lines]
 
 

@@ -15,7 +15,7 @@ from concur.effects import Decide, Definite, Deliver, Effect, Indefinite, Ok, Ou
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, machine
-from concur.manual.cluster import Cluster, Letter, Seat, Violated, Watcher
+from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
 from concur.manual.reach import Reach
 from concur.messages import Command
 from concur.node import SECOND
@@ -104,7 +104,7 @@ class Walk:
             if self._snapshots.chance(SNAPSHOT_CHANCE):
                 self._take_snapshot()
             draw = dice.below(1000)
-            if len(cluster.letters) > OUTSTANDING_MAX:
+            if len(cluster.in_flight) > OUTSTANDING_MAX:
                 draw %= 600
             if draw < 600:
                 self._deliver()
@@ -124,37 +124,37 @@ class Walk:
             elif draw < 1000:
                 self._restart()
 
-    def _letters(self) -> list[Letter]:
+    def _letters(self) -> list[InFlight]:
         found = []
-        for letter in self.cluster.letters:
-            if self.cluster.may_deliver(letter):
-                found.append(letter)
+        for packet in self.cluster.in_flight:
+            if self.cluster.may_deliver(packet):
+                found.append(packet)
                 if len(found) > 3 * NEAR:
                     break
         return found
 
-    def _pick(self) -> Letter | None:
-        letters = self._letters()
-        if not letters:
+    def _pick(self) -> InFlight | None:
+        in_flight = self._letters()
+        if not in_flight:
             return None
         if "reordering" not in self.tags.tolerates:
-            seen = {(one.source, one.to): one for one in reversed(letters)}
-            letters = list(seen.values())
-        near = letters[:NEAR] if self.dice.chance(0.9) else letters
+            seen = {(one.source, one.to): one for one in reversed(in_flight)}
+            in_flight = list(seen.values())
+        near = in_flight[:NEAR] if self.dice.chance(0.9) else in_flight
         return self.dice.choice(near)
 
     def _deliver(self, *, keep: bool = False) -> None:
-        letter = self._pick()
-        if letter is None:
+        packet = self._pick()
+        if packet is None:
             self._fire()
             return
         turn = self.dice.chance(0.6)  # else what comes next shares its turn
-        self.cluster.deliver(letter, end_turn=turn, keep=keep and not letter.stream)
+        self.cluster.deliver(packet, end_turn=turn, keep=keep and not packet.stream)
 
     def _drop(self) -> None:
-        letter = self._pick()
-        if letter is not None and not letter.stream:
-            self.cluster.drop(letter)
+        packet = self._pick()
+        if packet is not None and not packet.stream:
+            self.cluster.drop(packet)
 
     def _fire(self) -> None:
         """Mostly the timer that is due first; sometimes any."""
@@ -162,7 +162,7 @@ class Walk:
         if self.dice.chance(0.7):
             timer = cluster.next_timer()
         else:
-            armed = [(s, key) for s in cluster.seats.values() for key in s.timers]
+            armed = [(s, key) for s in cluster.slots.values() for key in s.timers]
             timer = self.dice.choice(armed) if armed else None
         if timer is not None:
             cluster.fire(*timer)
@@ -187,9 +187,9 @@ class Walk:
 
     def _take_snapshot(self) -> None:
         """As the process of a replica does when somebody asks it to."""
-        seat = self.cluster.seats[self._snapshots.choice(self.cluster.config.universe)]
-        if seat.node is not None and seat.node.has_handler(TakeSnapshot):
-            self.cluster.step(seat, Deliver(seat.id, TakeSnapshot()))
+        slot = self.cluster.slots[self._snapshots.choice(self.cluster.config.universe)]
+        if slot.node is not None and slot.node.has_handler(TakeSnapshot):
+            self.cluster.step(slot, Deliver(slot.id, TakeSnapshot()))
 
     def _restart(self) -> None:
         if self.down:
@@ -317,13 +317,13 @@ class Walk:
             self._processes[client] = self._next_process
             self._next_process += 1
 
-    def _look(self, seat: Seat, effect: Effect) -> None:
+    def _look(self, slot: NodeSlot, effect: Effect) -> None:
         """Validity: only what clients asked for is decided."""
         if type(effect) is Decide:
             command: Command = effect.command
             asked = command.body in self._bodies or not command.body
             if not asked:
-                raise Violated("only_what_clients_asked_is_decided", f"{command}", seat.id)
+                raise Violated("only_what_clients_asked_is_decided", f"{command}", slot.id)
 
     def judge(self) -> Verdict:
         """Whether what clients saw is linearizable; for protocols that run a log."""

@@ -9,7 +9,7 @@ from typing import Any
 from concur.effects import Deliver, Ok
 from concur.machines import Register
 from concur.machines.register import Write
-from concur.manual.cluster import Cluster, Letter
+from concur.manual.cluster import Cluster, InFlight
 from concur.messages import Message
 from concur.node import SECOND
 from concur.parts.client import Request
@@ -31,7 +31,7 @@ class Story(Cluster):
             self.switch("r1", *followers)
 
     def node(self, name: str) -> Any:
-        return self.seats[name].node
+        return self.slots[name].node
 
     def phase(self, name: str) -> str:
         phase: str = self.node(name).phase
@@ -39,17 +39,17 @@ class Story(Cluster):
 
     def on_its_way(self, source: str, to: str, kind: type[Message]) -> bool:
         return any(
-            (letter.source, letter.to, type(letter.message)) == (source, to, kind)
-            for letter in self.letters
+            (packet.source, packet.to, type(packet.message)) == (source, to, kind)
+            for packet in self.in_flight
         )
 
     def ring(self, name: str, timer: str) -> None:
-        self.fire(self.seats[name], ("", timer))
+        self.fire(self.slots[name], ("", timer))
 
     def switch(self, *names: str) -> None:
         """Changes of a permission that these have begun are done."""
         for name in names:
-            if ("", "permission") in self.seats[name].timers:
+            if ("", "permission") in self.slots[name].timers:
                 self.ring(name, "permission")
 
     def talk(
@@ -60,17 +60,17 @@ class Story(Cluster):
     ) -> None:
         """Deliver what these have to say to each other, in order, until something holds."""
 
-        def is_next(letter: Letter) -> bool:
-            ends = {self.seats[letter.source].host, self.seats[letter.to].host}
-            on_time = ends <= set(hosts) and type(letter.message) is not late
-            return on_time and self.may_deliver(letter)
+        def is_next(packet: InFlight) -> bool:
+            ends = {self.slots[packet.source].host, self.slots[packet.to].host}
+            on_time = ends <= set(hosts) and type(packet.message) is not late
+            return on_time and self.may_deliver(packet)
 
         while until is None or not until():
-            letter = next(filter(is_next, self.letters), None)
-            if letter is None:
+            packet = next(filter(is_next, self.in_flight), None)
+            if packet is None:
                 assert until is None, "they have nothing more to say"
                 return
-            self.deliver(letter)
+            self.deliver(packet)
 
     def write(self, client: str, op: int, *hosts: str) -> None:
         """A client asks r1 and gets its answer, with the help of these."""
@@ -85,7 +85,7 @@ class Story(Cluster):
 
     def propose(self, name: str, *followers: str) -> None:
         """A request reaches this one, which may think that it leads."""
-        self.step(self.seats[name], Deliver("c2", Request(opening("c2", 1))))
+        self.step(self.slots[name], Deliver("c2", Request(opening("c2", 1))))
         self.talk(name, *followers)
 
     def end_well(self) -> None:

@@ -58,10 +58,10 @@ def replay_story(
 
 def _state(cluster: "Stepped", name: str) -> dict[str, Any] | None:
     """The fields of a node; None while it is down."""
-    if name not in cluster.seats:
-        known = ", ".join(cluster.seats)
+    if name not in cluster.slots:
+        known = ", ".join(cluster.slots)
         raise BadInput(f"--show {name}: no such node, expected one of {known}")
-    node = cluster.seats[name].node
+    node = cluster.slots[name].node
     return None if node is None else node.state()
 
 

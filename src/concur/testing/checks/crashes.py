@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from concur.effects import Effect, Event, Persist
-from concur.manual.cluster import Cluster, Seat, Violated
+from concur.manual.cluster import Cluster, NodeSlot, Violated
 from concur.testing.checks.subject import Subject
 from concur.testing.walk import FINISH_STEPS, Walk
 
@@ -31,7 +31,7 @@ class Crash:
         self.host, self.after, self.said, self.away = host, after, said, away
         self.ahead = ahead
         self.due = self.done = False
-        self.letters = 0  # the last ones of the host, which do not get out
+        self.in_flight = 0  # the last ones of the host, which do not get out
         self.image: dict[tuple[str, str], Any] = {}
         """What is on its disk without the record, once the crash is due."""
 
@@ -49,18 +49,18 @@ class Crash:
         )
 
     def watch(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
-        if self.due or seat.id != self.host:
+        if self.due or slot.id != self.host:
             return
         record = _record_at(effects)
-        if seat.records == self.after and record >= 0:
+        if slot.records == self.after and record >= 0:
             self.due = True
             lost = effects[record:] if self.ahead else () if self.said else effects
-            sent = sum(one.source.partition("/")[0] == self.host for one in cluster.letters)
-            self.letters = min(sent, sum(hasattr(effect, "message") for effect in lost))
+            sent = sum(one.source.partition("/")[0] == self.host for one in cluster.in_flight)
+            self.in_flight = min(sent, sum(hasattr(effect, "message") for effect in lost))
         else:
-            self.image = dict(seat.image)
+            self.image = dict(slot.image)
 
 
 def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
@@ -98,15 +98,15 @@ def _points(subject: Subject) -> Iterator[Crash]:
     ahead: set[tuple[str, int]] = set()
 
     def watch(
-        cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
         if any(hasattr(effect, "message") for effect in effects[: max(_record_at(effects), 0)]):
-            ahead.add((seat.id, seat.records))
+            ahead.add((slot.id, slot.records))
 
     walk.cluster.watchers = (watch,)
     _run(walk, None)
     for host in walk.cluster.servers:
-        records = sum(seat.records for seat in walk.cluster.on(host) if seat.id == host)
+        records = sum(slot.records for slot in walk.cluster.on(host) if slot.id == host)
         for after in range(1, min(records, subject.times(RECORDS_MAX)) + 1):
             for said in (True, False):
                 for away in (0, AWAY_STEPS):
@@ -123,13 +123,13 @@ def _run(walk: Walk, crash: Crash | None) -> None:
     for _ in range(FINISH_STEPS):
         if crash is not None and crash.due and not crash.done:
             crash.done = True
-            if crash.letters:
-                own = [x for x in cluster.letters if x.source.partition("/")[0] == crash.host]
-                for letter in own[-crash.letters :]:
-                    cluster.drop(letter)
+            if crash.in_flight:
+                own = [x for x in cluster.in_flight if x.source.partition("/")[0] == crash.host]
+                for packet in own[-crash.in_flight :]:
+                    cluster.drop(packet)
             cluster.crash(crash.host)
             if crash.ahead:
-                cluster.seats[crash.host].image = crash.image
+                cluster.slots[crash.host].image = crash.image
             back_at = cluster.steps + crash.away
         if 0 <= back_at <= cluster.steps:
             back_at = -1

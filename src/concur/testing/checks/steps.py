@@ -12,7 +12,7 @@ import msgspec
 from concur.effects import Effect, Event, Multicast, Persist, Send
 from concur.logs import Log
 from concur.machines import Machine
-from concur.manual.cluster import Cluster, Seat
+from concur.manual.cluster import Cluster, NodeSlot
 from concur.messages import Codec, Message, check_value, encode
 from concur.node import Config, Node
 from concur.values import Map, Set
@@ -69,18 +69,18 @@ class Laboratory:
         self.findings.setdefault(check, f"{what}\n  -> {fix}")
 
     def watch(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
-        node = seat.node
+        node = slot.node
         assert node is not None
         self.steps += 1
-        where = f"{type(node).__name__} {seat.id} in {_short(event)}"
+        where = f"{type(node).__name__} {slot.id} in {_short(event)}"
         self._values(node, where)
-        self._messages(cluster, seat, event, effects, where)
-        self._journal_of(seat, node, where)
+        self._messages(cluster, slot, event, effects, where)
+        self._journal_of(slot, node, where)
         if self.steps % self.every == 0:
-            self._repeat(seat, node, event, effects, before, where)
-            self._edits(cluster, seat, node, where)
+            self._repeat(slot, node, event, effects, before, where)
+            self._edits(cluster, slot, node, where)
 
     # --- what a node holds (2, 3) --------------------------------------------------------------
 
@@ -107,9 +107,9 @@ class Laboratory:
                     "must survive a crash",
                 )
 
-    def _edits(self, cluster: Cluster, seat: Seat, node: Node[Any], where: str) -> None:
+    def _edits(self, cluster: Cluster, slot: NodeSlot, node: Node[Any], where: str) -> None:
         """Values that were held after the step before, looked at again."""
-        key = (id(cluster), seat.id)
+        key = (id(cluster), slot.id)
         held = self._held.get(key)
         if held is not None:
             values, then = held
@@ -128,7 +128,7 @@ class Laboratory:
 
     def _repeat(
         self,
-        seat: Seat,
+        slot: NodeSlot,
         node: Node[Any],
         event: Event,
         effects: list[Effect],
@@ -158,7 +158,7 @@ class Laboratory:
             "kept elsewhere (a global, a cache, an undeclared attribute), no clock, no dice."
         )
         try:
-            again = twin.step(event, Replayed(seat.tape))
+            again = twin.step(event, Replayed(slot.tape))
         except Exception as wrong:
             self.found(check, f"{where}: done again, the step raised {wrong!r}", advice)
             return
@@ -180,9 +180,9 @@ class Laboratory:
 
     # --- the journal (4) -----------------------------------------------------------------------
 
-    def _journal_of(self, seat: Seat, node: Node[Any], where: str) -> None:
+    def _journal_of(self, slot: NodeSlot, node: Node[Any], where: str) -> None:
         """The cluster patches the seat's image with every record; it must be the fields' values."""
-        image = seat.image
+        image = slot.image
         for key, value in node.persisted().items():
             saved = image.get(key, _MISSING)
             if saved is _MISSING:
@@ -201,7 +201,7 @@ class Laboratory:
     # --- messages (2, 17) ----------------------------------------------------------------------
 
     def _messages(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], where: str
+        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], where: str
     ) -> None:
         for effect in effects:
             kind = type(effect)
@@ -219,7 +219,7 @@ class Laboratory:
                         )
         message = getattr(event, "message", None)
         if isinstance(message, Message):
-            node = seat.node
+            node = slot.node
             at = node.descendant_at(event.path) if node is not None else None  # type: ignore[union-attr]
             if at is not None and not at.has_handler(type(message)):
                 self.found(

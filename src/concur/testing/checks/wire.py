@@ -28,7 +28,7 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.logs import Log
-from concur.manual.cluster import Cluster, Seat, Violated
+from concur.manual.cluster import Cluster, NodeSlot, Violated
 from concur.messages import Codec, Message, check_value, encode
 from concur.node import Node
 from concur.testing.checks.steps import same
@@ -136,21 +136,21 @@ class _Strangers:
         self.cancelled: set[tuple[str, TimerName]] = set()
 
     def watch(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
         for effect in effects:
             if isinstance(effect, Send | Multicast):
                 self.heard[type(effect.message)] = effect.message
         if self.dice.chance(1 / STRANGERS_EVERY):
-            twin, self.cancelled = self._twin(seat), set()
+            twin, self.cancelled = self._twin(slot), set()
             for number, message in enumerate(self._messages()):
-                self._say(twin, seat, Deliver(STRANGER, message), number)
-            for path, name in seat.timers:
+                self._say(twin, slot, Deliver(STRANGER, message), number)
+            for path, name in slot.timers:
                 if (path, name) not in self.cancelled:
-                    self._say(twin, seat, Timer(name, path), number + 1)
+                    self._say(twin, slot, Timer(name, path), number + 1)
 
-    def _twin(self, seat: Seat) -> Node[Any]:
-        node = seat.node
+    def _twin(self, slot: NodeSlot) -> Node[Any]:
+        node = slot.node
         assert node is not None
         twin = type(node)(node.id, node.params, node.config, node.machine)
         twin.restore(node.snapshot())
@@ -188,15 +188,15 @@ class _Strangers:
         fields = {n: getattr(value, n) for n in kind.__struct_fields__}
         return kind(**(fields | {name: odd}))
 
-    def _say(self, node: Node[Any], seat: Seat, event: Deliver | Timer, number: int) -> None:
+    def _say(self, node: Node[Any], slot: NodeSlot, event: Deliver | Timer, number: int) -> None:
         what = type(event.message) if isinstance(event, Deliver) else None
         unknown = what is not None and not node.has_handler(what)
         before = node.snapshot() if unknown else None
         try:
             with _Patience(STEP_LINES_MAX):
-                effects = node.step(event, seat)
+                effects = node.step(event, slot)
                 if node.wants_turn_end and not unknown:
-                    effects += node.step(TurnEnd(), seat)
+                    effects += node.step(TurnEnd(), slot)
         except Exception as error:
             self._fail(node, event, number, f"raises {type(error).__name__}: {error}")
         for effect in effects:

@@ -20,7 +20,7 @@ from concur.effects import (
     TurnEnd,
 )
 from concur.errors import BadInput
-from concur.manual.cluster import Cluster, Letter, Seat, Violated, Watcher
+from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
 from concur.manual.render import Renderer
 from concur.messages import encode
 from concur.verify.nodes.clients import ClientHost
@@ -41,7 +41,7 @@ Disks = dict[str, tuple[dict[tuple[str, str], Any], dict[str, Snapshot]]]
 RAISED = "no_step_raises"
 
 
-class SteppedSeat(Seat):
+class SteppedSlot(NodeSlot):
     """A seat whose inputs are those that the model checker gave."""
 
     clock: int = 0
@@ -104,15 +104,15 @@ class Stepped(Cluster):
         self.records: list[tuple[Disks, int]] = []
         self.command = ""
         self.failed = ""
-        self.seats = {
-            id: SteppedSeat(self, id, seat.role, seat.host, 0)
+        self.slots = {
+            id: SteppedSlot(self, id, seat.role, seat.host, 0)
             for host in self.hosts_
-            for id, seat in ((id, self.seats[id]) for id, _ in host.seats)
+            for id, seat in ((id, self.slots[id]) for id, _ in host.seats)
         }
 
     # --- what a cluster does otherwise ------------------------------------------------------------
 
-    def step(self, seat: Seat, event: Event, *, end_turn: bool = True) -> None:
+    def step(self, seat: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
         try:
             self._step(seat, event)
         except Violated as wrong:
@@ -127,16 +127,16 @@ class Stepped(Cluster):
         else:
             self._step(seat, TurnEnd())
 
-    def _carry_out(self, seat: Seat, effect: Effect) -> None:
+    def _carry_out(self, seat: NodeSlot, effect: Effect) -> None:
         if type(effect) is SaveSnapshot:
             self.saving.setdefault(seat.id, []).append((effect.path, effect.snapshot))
             return
         if type(effect) is Persist:
-            self.records.append((self._disks(seat.host), len(self.letters)))
+            self.records.append((self._disks(seat.host), len(self.in_flight)))
         super()._carry_out(seat, effect)
 
     def _disks(self, host: str) -> Disks:
-        seats = [seat for seat in self.seats.values() if seat.host == host]
+        seats = [seat for seat in self.slots.values() if seat.host == host]
         return {seat.id: (dict(seat.image), dict(seat.saved)) for seat in seats}
 
     # --- the events of a story --------------------------------------------------------------------
@@ -156,8 +156,8 @@ class Stepped(Cluster):
         read = (words.removeprefix(SAYS) for words in outcomes if words.startswith(SAYS))
         self.readings = [int(said) for said in read]
         for (id, _), seat in zip(host.seats, after.seats, strict=True):
-            stepped = self.seats[id]
-            assert isinstance(stepped, SteppedSeat)
+            stepped = self.slots[id]
+            assert isinstance(stepped, SteppedSlot)
             stepped.clock = seat.uptime
         disks = self._disks(host.name)
         self.records.clear()
@@ -174,11 +174,11 @@ class Stepped(Cluster):
         behind = [int(words.removeprefix(AHEAD)) for words in outcomes if words.startswith(AHEAD)]
         if behind:
             disks, letters = self.records[behind[0] - 1]
-            del self.letters[letters:]
+            del self.in_flight[letters:]
         if behind or UNWRITTEN in action.step.label:
             self._stop(host, wiped=False)
             for id, (image, saved) in disks.items():
-                self.seats[id].image, self.seats[id].saved = image, saved
+                self.slots[id].image, self.slots[id].saved = image, saved
             self.command += f", and crash {host.name} before it is written"
 
     def _letter(self, kind: str, packet: Packet) -> None:
@@ -193,14 +193,14 @@ class Stepped(Cluster):
         else:
             self.command = f"duplicate {what}"
             self.sent += 1
-            self.letters.append(
-                Letter(self.sent, letter.source, letter.to, letter.message, letter.stream)
+            self.in_flight.append(
+                InFlight(self.sent, letter.source, letter.to, letter.message, letter.stream)
             )
 
-    def letter(self, packet: Packet) -> Letter:
+    def letter(self, packet: Packet) -> InFlight:
         """The letter with that message which was sent first."""
         ends = packet.source, packet.to
-        for letter in self.letters:
+        for letter in self.in_flight:
             if (letter.source, letter.to) == ends and letter.message == packet.message:
                 return letter
         raise BadInput(f"{packet}: no such message is under way")
@@ -231,7 +231,7 @@ class Stepped(Cluster):
 
     def _at_a_seat(self, host: Host, name: str, before: HostState, after: HostState) -> None:
         for at, (id, _) in enumerate(host.seats):
-            seat, was, now = self.seats[id], before.seats[at], after.seats[at]
+            seat, was, now = self.slots[id], before.seats[at], after.seats[at]
             for key in seat.timers:
                 if name == f"{id} timer {_words(key)}":
                     self.command = f"timer {id} {self.renderer.timer(*key)}"
@@ -268,17 +268,17 @@ class Stepped(Cluster):
     def _restart(self, host: Host, after: HostState) -> None:
         """As `Cluster.restart`, but each node begins as the model says."""
         for id, _ in host.seats:
-            self.seats[id].create(after.incarnation)
+            self.slots[id].create(after.incarnation)
         for (id, _), state in zip(host.seats, after.seats, strict=True):
-            seat = self.seats[id]
+            seat = self.slots[id]
             self.step(seat, Start(state.began, after.incarnation, seat.saved.get("")))
 
     def _snapshot(self, id: str) -> tuple[Any, ...] | None:
-        node = self.seats[id].node
+        node = self.slots[id].node
         return None if node is None else node.snapshot()
 
     def _restore(self, id: str, snapshot: tuple[Any, ...] | None) -> None:
-        node = self.seats[id].node
+        node = self.slots[id].node
         if node is not None and snapshot is not None:
             node.restore(snapshot)
 
@@ -289,7 +289,7 @@ class Stepped(Cluster):
         found: list[str] = []
         for host, state in zip(self.hosts_, scene.parts.locals, strict=True):
             for (id, _), seat in zip(host.seats, state.seats, strict=True):
-                found += _differences(self.seats[id], seat)
+                found += _differences(self.slots[id], seat)
             here = [(seat.id, event) for seat, event in self._local if seat.host == host.name]
             waiting = [(host.seats[at][0], event) for at, event in state.inbox]
             if here != waiting:
@@ -298,14 +298,14 @@ class Stepped(Cluster):
             ends = packet.source, packet.to
             count = sum(
                 (letter.source, letter.to) == ends and letter.message == packet.message
-                for letter in self.letters
+                for letter in self.in_flight
             )
             if count < copies:  # of very many copies, a cluster keeps more
                 found.append(f"{packet}: {count} under way, expected {copies}")
         return found
 
 
-def _differences(seat: Seat, expected: SeatState) -> list[str]:
+def _differences(seat: NodeSlot, expected: SeatState) -> list[str]:
     node = seat.node
     if node is None or expected.node is None:
         same = (node is None) == (expected.node is None)

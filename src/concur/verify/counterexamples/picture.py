@@ -24,7 +24,7 @@ from concur.effects import (
     Timer,
 )
 from concur.errors import BadInput
-from concur.manual.cluster import Cluster, Seat
+from concur.manual.cluster import Cluster, NodeSlot
 from concur.manual.render import Renderer
 from concur.plot.diagram import BROKEN, draw
 from concur.plot.recorder import (
@@ -69,14 +69,14 @@ class Sketch:
     def event(self, cluster: Stepped, scene: "Scene") -> None:
         """What became of letters and hosts in the event that has just happened."""
         action = scene.action
-        gone = set(self._flying) - {letter.number for letter in cluster.letters}
+        gone = set(self._flying) - {letter.number for letter in cluster.in_flight}
         for number in sorted(gone):
             arrow = self._flying.pop(number)
             arrow.arrived_ns, arrow.late = self.at, False
             if action is not None and action.kind == "lose":
                 arrow.lost = "lost on the way"
         doubled = action is not None and action.kind == "duplicate"
-        for letter in cluster.letters:
+        for letter in cluster.in_flight:
             if letter.number not in self._flying:
                 source, target = letter.source.partition("/")[0], letter.to.partition("/")[0]
                 arrow = Arrow(
@@ -85,7 +85,7 @@ class Sketch:
                 )  # fmt: skip
                 self._flying[letter.number] = arrow
                 self.arrows.append(arrow)
-        for seat in cluster.seats.values():
+        for seat in cluster.slots.values():
             if seat.node is None and seat.id not in self.down:
                 self._stops(seat.id, action.name if action is not None else "")
             elif seat.node is not None and seat.node.replica_status().follows:
@@ -94,7 +94,7 @@ class Sketch:
             self._mark("seen", cluster.hosts_[action.place].name, "time passes", "waits")
 
     def watch(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, seat: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
         if self.events < 0:
             self.events = 0
@@ -180,7 +180,7 @@ class Sketch:
         return DiagramData(
             nodes=(
                 *((id, id) for id in asking if id in known),
-                *((id, id) for id in cluster.seats if id not in asking),
+                *((id, id) for id in cluster.slots if id not in asking),
             ),
             from_ns=0,
             to_ns=self.at + EVENT_NS,

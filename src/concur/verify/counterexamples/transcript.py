@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from concur.effects import Effect, Event, Persist, TurnEnd
 from concur.histories import check, explain
-from concur.manual.cluster import Cluster, Seat
+from concur.manual.cluster import Cluster, NodeSlot
 from concur.manual.render import Renderer
 from concur.manual.transcripts import RULE
 from concur.node import Node
@@ -37,7 +37,7 @@ class Teller:
         self.lines: list[str] = []
 
     def watch(
-        self, cluster: Cluster, seat: Seat, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, seat: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
         lines = [line for effect in effects for line in self.renderer.effect(effect)]
         if seat.node is not None:
@@ -72,7 +72,7 @@ def transcript(story: "Counterexample") -> str:
     blocks, cluster = told(story)
     parts = ["\n".join(f"# {line}" for line in headline(story)), *blocks]
     last = [f"# {line}".rstrip() for line in ending(story)]
-    never = len(cluster.letters)
+    never = len(cluster.in_flight)
     if never:
         last.append(f"# {never} more message{'s'[: never != 1]} sent, which had not arrived then.")
     return "\n\n".join([*parts, "\n".join(last)]) + "\n"
