@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 import concur.histories as histories
 from concur.cli import app
 from concur.cli import check as verb
-from concur.cli.check.modes import Question
+from concur.cli.check.modes import Mode
 from concur.histories import History, read_history, write_history
 from concur.histories.formats import reading
 from tests.cli.helpers import concur, concur_json, refused
@@ -189,7 +189,7 @@ def test_ctrl_c_gives_status_130(as_json: bool, monkeypatch: pytest.MonkeyPatch)
         raise KeyboardInterrupt
 
     write_history(history(19), "h.jsonl")
-    monkeypatch.setattr(Question, "decide", interrupted)
+    monkeypatch.setattr(Mode, "decide", interrupted)
     arguments = ("check", "h.jsonl", "--model", "kv", "--write", "h.edn")
     done = concur(*arguments, *(["--json"] if as_json else []))
     assert done.exit_code == 130
@@ -206,7 +206,7 @@ def test_ctrl_c_while_it_is_explained_keeps_the_verdict(monkeypatch: pytest.Monk
         raise KeyboardInterrupt
 
     write_history(history(3), "h.jsonl")
-    monkeypatch.setattr(Question, "explain", interrupted)
+    monkeypatch.setattr(Mode, "explain", interrupted)
     done = concur("check", "h.jsonl", "--model", "kv")
     assert done.exit_code == 130
     assert done.stderr == "concur: stopped before it was explained\n"

@@ -15,11 +15,11 @@ from concur.histories.explanation import (
     Explanation,
     explain,
     explanation,
+    phrases,
     questions,
     reduction,
     stuck,
 )
-from concur.histories.explanation import phrases as words
 from concur.histories.explanation.questions import forgotten
 from concur.histories.explanation.reduction import Reduced, Reduction
 from concur.histories.identity import identity
@@ -151,13 +151,13 @@ Met = tuple[str, str]  # state and outcome, in words
 
 
 def all_met(
-    ops: list[Operation], plain: Plain, watched: Operation | None, untold: list[Operation]
+    ops: list[Operation], plain: Plain, watched: Operation | None, masked: list[Operation]
 ) -> set[Met | None]:
     """In all orders: what the watched one meets there and is told if nobody asks what it was told,
     nor what the untold ones were. Nothing if there is no order, None for each without a watched
     one."""
     ops = [op for op in ops if happened(plain, op)]
-    asked = [op is not watched and not any(op is one for one in untold) for op in ops]
+    asked = [op is not watched and not any(op is one for one in masked) for op in ops]
     before = [[a for a, one in enumerate(ops) if precedes(one, other)] for other in ops]
     found: set[Met | None] = set()
     seen: set[Any] = set()
@@ -204,14 +204,14 @@ def in_words(plain: Plain, state: Any, op: Operation) -> str:
     if op.key is not None:
         bound = dict(state)
         state = bound.get(repr(op.key), bound.get(op.key, initial))
-    return "empty" if state == () else words.value(state)
+    return "empty" if state == () else phrases.value(state)
 
 
 def answer(op: Operation, result: Any) -> str:
     if result is Impossible:
         return "refused"
     told = msgspec.structs.replace(op, type="ok", result=result, error=None)
-    return words.label(told, key=False, most=60)
+    return phrases.label(told, key=False, most=60)
 
 
 def until(history: History, plain: Plain, culprit: Operation, key: Any) -> list[Operation]:
@@ -257,18 +257,18 @@ def test_what_only_matters_for_having_ended_may_have_been_told_anything(
 ) -> None:
     """As when too many operations are essential otherwise, but of all histories."""
 
-    def few(self: Reduction, kept: list[int]) -> Reduced | None:
+    def try_ended(self: Reduction, kept: list[int]) -> Reduced | None:
         returns, scope = self.timeline.returns, self.scope
         if self.ended:
             return None
         end = max(returns[p] for p in kept)
         done = sorted((p for p in scope if returns[p] <= end), key=returns.__getitem__)
-        found = self.of_ended(done)
+        found = self.reduce_ended(done)
         if found is None:
             self.enter(scope)
         return found
 
-    monkeypatch.setattr(Reduction, "few", few)
+    monkeypatch.setattr(Reduction, "try_ended", try_ended)
     kind, plain = PLAIN[name]
     machine = model(kind, **dict(plain.arguments))
     seen = 0
@@ -293,14 +293,14 @@ def test_what_only_matters_for_having_ended_may_have_been_told_anything(
 
 def ended(history: History, machine: Specification, plain: Plain, kept: set[int]) -> bool:
     """Whether there is an order, if nobody knows what any but the kept operations were told."""
-    left, untold = [], []
+    left, masked = [], []
     refused = [op.type == "fail" for op in admitted(history, machine).operations()]
     for number, op in enumerate(history.operations()):
         if number in kept or not refused[number]:
             left.append(op)
         if number not in kept:
-            untold.append(op)
-    return bool(all_met(left, plain, None, untold))
+            masked.append(op)
+    return bool(all_met(left, plain, None, masked))
 
 
 def test_every_model_is_explained() -> None:
@@ -647,14 +647,14 @@ def test_states_and_outcomes_are_in_the_words_of_the_reader(
     found = explain(history_of([first, second]), model(name))
     (culprit,) = (one for one in found.shown if one.culprit)
     assert len(found.states) == len(found.outcomes) == 1
-    was = words.label(culprit.op, key=False, most=60)
+    was = phrases.label(culprit.op, key=False, most=60)
     assert said == (
         f"{found.subject} is {found.states[0]}: `{found.outcomes[0]}`, but it was `{was}`"
     )
 
 
 def test_keys_that_python_takes_for_equal_are_two() -> None:
-    assert words.distinct([1, True, (1,), [1], 1]) == [1, True, [1]]
+    assert phrases.distinct([1, True, (1,), [1], 1]) == [1, True, [1]]
     calls = [
         ok(0, "write", 1, 1, 0, 10, 1),
         ok(0, "write", 1, 1, 11, 12, True),
@@ -670,7 +670,9 @@ def test_any_key_is_explained(key: Any) -> None:
     calls = [replace(call, key=key) for call in STALE]
     found = explain(history_of(calls), model("register"))
     assert len(found.essential) == 3
-    assert found.subject == ("the register" if key is None else f"the register {words.value(key)}")
+    assert found.subject == (
+        "the register" if key is None else f"the register {phrases.value(key)}"
+    )
     assert found.timeline()
     ElementTree.fromstring(found.svg())
 

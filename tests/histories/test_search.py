@@ -40,7 +40,7 @@ def test_a_search_that_remembers_nothing_open_goes_the_same_way(
     expected = [outcome(seed) for seed in range(60)]
     assert {bool(result[0]) for result in expected} == {True, False}
     for most in (0, 30):
-        monkeypatch.setattr(search, "HELD_MAX", most)
+        monkeypatch.setattr(search, "CACHED_MAX", most)
         assert [outcome(seed) for seed in range(60)] == expected
 
 
@@ -56,13 +56,13 @@ def test_time_is_out_before_anything_is_laid_out() -> None:
     commands = [machine.command(op.f, op.key, op.value) for op in operations]
     everything = list(range(len(operations)))
     found = Search(machine, operations, everything, commands, strict(operations), False)
-    assert found._held == 0
+    assert found._cached == 0
     with pytest.raises(OutOfBudget, match="time"):
         found.run(10**9, 0.0)
 
 
 def test_memory_is_a_budget_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(search, "REMEMBERED_MAX", 5)
+    monkeypatch.setattr(search, "CONFIGS_MAX", 5)
     calls = [Call(i, "add", None, 3**i, 0, 100) for i in range(8)]
     calls.append(Call(9, "read", None, None, 0, 100, result=2))
     verdict = check(history_of(calls), "counter")

@@ -84,20 +84,20 @@ def turns(pairs: int, keys: int = 1) -> Iterator[Event]:
 
 def test_memory_holds_only_what_is_open(monkeypatch: pytest.MonkeyPatch) -> None:
     most = 0
-    take = streaming._Stream.take
+    on_event = streaming._Stream.on_event
 
     def watched(self: Any, event: Event, index: int) -> None:
         nonlocal most
-        take(self, event, index)
+        on_event(self, event, index)
         most = max(most, self.kept)
 
-    monkeypatch.setattr(streaming._Stream, "take", watched)
+    monkeypatch.setattr(streaming._Stream, "on_event", watched)
     found = check_stream(turns(20_000), machine("kv"), piece_min=100)
     assert found.valid is True
     assert found.operations == 40_000
     assert found.algorithm == "frontier"
     assert most <= 102
-    monkeypatch.setattr(streaming, "KEPT_MAX", 500)
+    monkeypatch.setattr(streaming, "BUFFERED_MAX", 500)
     found = check_stream(turns(5_000, keys=1_000), machine("kv"))
     assert found.valid is True
     assert most <= 1002, "objects too small for a cut are swept up when there are many"
@@ -251,7 +251,7 @@ def test_what_it_decides_of_any_model_is_right(name: str, monkeypatch: pytest.Mo
     found = model(kind, **dict(plain.arguments))
     answers = set()
     for seed in range(7000, 7100):
-        monkeypatch.setattr(ends, "LEAST_MAX", 16 if seed % 2 else 1)
+        monkeypatch.setattr(ends, "MINIMAL_SETS_MAX", 16 if seed % 2 else 1)
         history = small_history(name, plain, seed)
         right = valid(history, plain)
         for events in (list(history.events()), sorted(history.events(), key=lambda e: e.time)):
@@ -297,7 +297,7 @@ def test_what_can_be_used_in_another_s_place_is_rounded() -> None:
 def test_objects_that_are_as_they_were_at_first_are_forgotten(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(streaming, "KEPT_MAX", 100)
+    monkeypatch.setattr(streaming, "BUFFERED_MAX", 100)
     calls = []
     for n in range(1000):
         calls.append(Call(0, "put", f"k{n}", n, 40 * n, 40 * n + 1))
@@ -305,14 +305,14 @@ def test_objects_that_are_as_they_were_at_first_are_forgotten(
         calls.append(Call(n + 1, "get", f"k{n}", None, 40 * n + 20, 40 * n + 21, type="info"))
     stream = streaming._Stream(machine("kv"), 10.0, 1_000_000, 256)
     for index, event in enumerate(history_of(calls).events()):
-        stream.take(event, index)
+        stream.on_event(event, index)
     assert len(stream.objects) < 300
     assert len(stream.returned) <= 1
     assert stream.finish()[0] is True
 
 
 def test_a_budget_that_runs_out_leaves_it_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(streaming, "EASY_STEPS", 0)
+    monkeypatch.setattr(streaming, "STEPS_PER_OP", 0)
     found = check_stream(turns(300), machine("kv"), steps_max=50, piece_min=10)
     assert found.valid == "unknown"
     assert found.reason == "undecided: the search on 'k0' ran out of steps within its budget"

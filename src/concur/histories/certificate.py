@@ -59,32 +59,32 @@ def verify(history: History, machine: Specification, order: Sequence[int]) -> li
     `order` holds operation numbers. Raises BadInput if the machine does not define an operation.
     """
     operations = admitted(history, machine).operations()
-    faults = _faults(operations, machine, order)
-    return [fault for fault, _ in zip(faults, range(SHOWN_MAX), strict=False)]
+    defects = _defects(operations, machine, order)
+    return [defect for defect, _ in zip(defects, range(SHOWN_MAX), strict=False)]
 
 
-def _faults(
+def _defects(
     operations: Sequence[Operation], machine: Specification, order: Sequence[int]
 ) -> Iterator[str]:
-    there = set(order)
-    if any(not 0 <= number < len(operations) for number in there):
+    ordered = set(order)
+    if any(not 0 <= number < len(operations) for number in ordered):
         yield f"it has numbers beyond the {len(operations)} operations of the history"
         return
-    if len(there) < len(order):
+    if len(ordered) < len(order):
         yield "it has an operation twice"
         return
     relevant = Relevant(operations, machine)
     for number, op in zip(relevant.numbers, relevant.operations, strict=True):
-        if op.type != "info" and number not in there:
+        if op.type != "info" and number not in ordered:
             yield f"it lacks {describe(op)}"
-    for number in sorted(there.difference(relevant.numbers)):
+    for number in sorted(ordered.difference(relevant.numbers)):
         if operations[number].type == "fail":
             yield f"it has what did not happen: {describe(operations[number])}"
-    yield from _out_of_time(operations, order)
-    yield from _unexplained(operations, machine, relevant, order)
+    yield from _real_time_violations(operations, order)
+    yield from _outcome_mismatches(operations, machine, relevant, order)
 
 
-def _out_of_time(operations: Sequence[Operation], order: Sequence[int]) -> Iterator[str]:
+def _real_time_violations(operations: Sequence[Operation], order: Sequence[int]) -> Iterator[str]:
     """Describe operations that are ordered before one that must precede them.
 
     `a` must precede `b` if it returned strictly before `b` was called, or is an earlier operation
@@ -110,7 +110,7 @@ def _out_of_time(operations: Sequence[Operation], order: Sequence[int]) -> Itera
             first = op
 
 
-def _unexplained(
+def _outcome_mismatches(
     operations: Sequence[Operation],
     machine: Specification,
     relevant: Relevant,

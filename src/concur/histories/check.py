@@ -111,19 +111,19 @@ def check(
     core: Sequence[int] = ()
     order: Sequence[int] | None = None
     try:
-        known = admitted(history, machine)
-        if witness and not verify(known, machine, witness):
+        normalised = admitted(history, machine)
+        if witness and not verify(normalised, machine, witness):
             valid: Valid = True
-            reason, algorithm, steps = EXPLAINED, "witness", 0
+            reason, algorithm, steps = LINEARIZABLE, "witness", 0
             order = witness
         else:
-            checker = _Checker(known.operations(), machine, steps_max, started + budget_s)
+            checker = _Checker(normalised.operations(), machine, steps_max, started + budget_s)
             valid, reason = checker.decide()
             algorithm = "+".join(sorted(checker.algorithms, reverse=True)) or "none"
             steps = checker.steps
             if valid is False:
-                anomaly = checker.wrong.anomaly
-                core = [checker.numbers[position] for position in checker.wrong.core]
+                anomaly = checker.violation.anomaly
+                core = [checker.numbers[position] for position in checker.violation.core]
             elif valid is True and certificate:
                 order = checker.order()
     except StepFailed as failed:
@@ -141,7 +141,7 @@ def check(
     )
 
 
-EXPLAINED = "an order of all operations, within real time, explains every outcome"
+LINEARIZABLE = "an order of all operations, within real time, explains every outcome"
 
 Answer = tuple[Valid, str]  # valid, reason
 
@@ -155,7 +155,7 @@ class Object(NamedTuple):
 
 
 class _Checker:
-    """The check of one history. If it is not linearizable, `wrong` holds the evidence."""
+    """The check of one history. If it is not linearizable, `violation` holds the evidence."""
 
     def __init__(
         self,
@@ -169,7 +169,7 @@ class _Checker:
         self.steps_max = steps_max
         self.deadline = deadline
         self.algorithms: set[str] = set()
-        self.wrong = Decision()
+        self.violation = Decision()
         self.orders: list[Callable[[], list[int]]] = []  # one per object, on `timeline`
         relevant = Relevant(operations, machine)
         self.operations, self.commands = relevant.operations, relevant.commands
@@ -178,7 +178,7 @@ class _Checker:
         self.objects = self.split(relevant.keys)
 
     @cached_property
-    def tell_bools_apart(self) -> bool:
+    def distinguish_bools(self) -> bool:
         return holds_bool(getattr(self.machine, "start", None)) or any(
             holds_bool(op.value) or holds_bool(op.result) for op in self.operations
         )
@@ -206,11 +206,11 @@ class _Checker:
     def decide(self) -> Answer:
         if not self.operations:
             return True, "nothing in it can be wrong: no operation has an outcome"
-        answer = self.each()
+        answer = self.check_objects()
         if answer[0] is True or not self.timeline.entangled:
             return answer
         self.timeline = loose(self.operations)
-        answer = self.each()
+        answer = self.check_objects()
         if answer[0] is False:
             return answer
         if len(self.objects) == 1 and self.algorithms == {"search"}:
@@ -222,7 +222,7 @@ class _Checker:
             self.commands = [self.machine.command(op.f, op.key, op.value) for op in self.operations]
         return self.search(everything, 1)
 
-    def each(self) -> Answer:
+    def check_objects(self) -> Answer:
         """Check the objects one by one, and stop at the first invalid one.
 
         Undecided objects are retried with the budget that the others left over.
@@ -239,7 +239,7 @@ class _Checker:
                 if answer[0] == "unknown":
                     undecided.append((found, answer))
             if not undecided:
-                return True, EXPLAINED
+                return True, LINEARIZABLE
             more = (self.steps_max - self.steps) // len(undecided)
             if more <= share or perf_counter() > self.deadline:
                 return undecided[0][1]
@@ -263,7 +263,7 @@ class _Checker:
             found.positions,
             self.commands,
             self.timeline,
-            self.tell_bools_apart,
+            self.distinguish_bools,
             None if found.whole else self.lookahead(),
             None if found.whole else self.prospects(),
         )
@@ -294,10 +294,10 @@ class _Checker:
 
     def answer(self, found: Object, decision: Decision) -> Answer:
         if decision.anomaly:
-            self.wrong = decision
+            self.violation = decision
             return False, f"no order of the operations{_of(found)} explains every outcome"
         self.orders.append(decision.order)
-        return True, EXPLAINED
+        return True, LINEARIZABLE
 
 
 def _of(found: Object) -> str:

@@ -15,20 +15,20 @@ def phrase(value: Any) -> str:
 
 def describe(op: Operation) -> str:
     """Describe an operation in one line: process, call, outcome, times and event numbers."""
-    asked = ", ".join(phrase(v) for v in (op.key, op.value) if v is not None)
+    arguments = ", ".join(phrase(v) for v in (op.key, op.value) if v is not None)
     if op.type == "ok":
-        came = "ok" if op.result is None and op.value is not None else phrase(op.result)
+        outcome = "ok" if op.result is None and op.value is not None else phrase(op.result)
     elif op.type == "fail":
-        came = f"refused ({op.error})" if op.error else "refused"
+        outcome = f"refused ({op.error})" if op.error else "refused"
     else:
-        came = "unknown"
+        outcome = "unknown"
     events = f"event {op.index}"
     if op.return_index is not None:
         events = f"events {op.index}-{op.return_index}"
     span = f"from {_seconds(op.call_ns)} on"
     if op.return_ns is not None:
         span = f"{_seconds(op.call_ns)} to {_seconds(op.return_ns)}"
-    return f"process {op.process}: {op.f}({asked}) -> {came}, {span} ({events})"
+    return f"process {op.process}: {op.f}({arguments}) -> {outcome}, {span} ({events})"
 
 
 def _seconds(time_ns: int) -> str:

@@ -182,7 +182,7 @@ class Recorder:
                     op = stack.enter_context(begin(*args, **kwargs))
                     result = function(*args, **kwargs)
                     if inspect.isawaitable(result):
-                        return _ended(result, op, stack.pop_all())
+                        return _complete_when_awaited(result, op, stack.pop_all())
                     op.ok(result)
                 return result
 
@@ -231,7 +231,7 @@ class Recording:
         self._value = value
         self._fails = fails
         self._begun: tuple[list[int], int, int] | None = None
-        self._ended = False
+        self._completed = False
 
     def ok(self, result: Any = None) -> None:
         """Report that the operation happened and returned `result`.
@@ -265,7 +265,7 @@ class Recording:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if self._ended:
+        if self._completed:
             return
         if error is not None:
             why = f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX].removesuffix(": ")
@@ -282,14 +282,14 @@ class Recording:
     def _end(self, type: CompletionType, value: Any, error: str | None) -> None:
         if self._begun is None:
             raise RuntimeError("an operation begins with its `with` block")
-        if self._ended:
+        if self._completed:
             raise RuntimeError(f"{self._f}: its outcome was recorded already")
-        self._ended = True
+        self._completed = True
         free, process, op = self._begun
         self._recorder._end(free, process, op, type, value, error)
 
 
-async def _ended(result: Awaitable[Any], op: Recording, block: ExitStack) -> Any:
+async def _complete_when_awaited(result: Awaitable[Any], op: Recording, block: ExitStack) -> Any:
     """Await `result`, complete `op` with it, and exit the operation's `with` block."""
     with block:
         answer = await result

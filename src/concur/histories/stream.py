@@ -51,9 +51,9 @@ from concur.histories.linearizability.admission import Admitted, admitted_events
 from concur.histories.linearizability.end_states import (
     OutOfBudget,
     States,
-    TooMany,
+    TooManyConfigs,
+    Violation,
     Walk,
-    Wrong,
 )
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose
@@ -66,14 +66,14 @@ LATE_MAX = 4096
 """By how many events an event may be late. Threads that log their operations are never quite in
 time order. More disorder is an input error.
 """
-KEPT_MAX = 1_000_000
+BUFFERED_MAX = 1_000_000
 """With this many operations buffered in total, every quiescent object is compacted."""
 CONFIGS_MAX = 512
 """A piece is not compacted if it has more configurations than this, on the way or at its end."""
-LONG_AGO = -(1 << 63)
+TIME_MIN = -(1 << 63)
 """The earliest possible time."""
-EASY_S = 0.0001
-EASY_STEPS = 20
+BUDGET_PER_OP_S = 0.0001
+STEPS_PER_OP = 20
 """Added to the budgets for each operation read. A history with little concurrency needs less."""
 
 
@@ -125,11 +125,11 @@ def check_stream(
         return check(history_of(events), machine, budget_s, steps_max)
     stream = _Stream(machine, budget_s, steps_max, piece_min)
     for index, event in _by_time(admitted_events(events, machine)):
-        if stream.too_late:
+        if stream.gave_up:
             break
-        if stream.wrong is not None:
+        if stream.violation is not None:
             continue  # read on: the violation stands only if no earlier event arrives late
-        stream.take(event, index)
+        stream.on_event(event, index)
         if progress is not None and stream.count % 4096 == 0:
             progress(stream.count)
     valid, reason, anomaly = stream.finish()
@@ -149,29 +149,29 @@ def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
 
     The sort is stable, so it preserves the order within an instant and within a process.
     """
-    held: list[tuple[int, Event]] = []
-    latest = LONG_AGO
+    buffer: list[tuple[int, Event]] = []
+    latest = TIME_MIN
     for numbered in enumerate(events):
-        held.append(numbered)
+        buffer.append(numbered)
         if numbered[1].time < latest:
             raise BadInput(
                 f"history, event {numbered[0]}: at {numbered[1].time}, expected a time of "
                 f"at least {latest}, since what came before has been checked; sort events by time"
             )
-        if len(held) == 2 * LATE_MAX:
-            held.sort(key=_time)
-            yield from held[:LATE_MAX]
-            latest = held[LATE_MAX - 1][1].time
-            del held[:LATE_MAX]
-    held.sort(key=_time)
-    yield from held
+        if len(buffer) == 2 * LATE_MAX:
+            buffer.sort(key=_time)
+            yield from buffer[:LATE_MAX]
+            latest = buffer[LATE_MAX - 1][1].time
+            del buffer[:LATE_MAX]
+    buffer.sort(key=_time)
+    yield from buffer
 
 
 def _time(numbered: tuple[int, Event]) -> int:
     return numbered[1].time
 
 
-class _Kept:
+class _Buffered:
     """An operation in a piece.
 
     `called` (`returned`) is True if its process returned and called again in the instant of the
@@ -196,7 +196,7 @@ to reach it and cannot be used again.
 class _Open(NamedTuple):
     """An operation that has been invoked and has not completed."""
 
-    thing: "_Object"
+    obj: "_Object"
     event: Event
     number: int
     command: Any
@@ -219,19 +219,19 @@ class _Stream:
         self.open: dict[int, _Open] = {}
         self.objects: dict[Any, _Object] = {}
         self.alone = True  # there has never been more than one object
-        self.wrong: tuple[_Object, list[str]] | None = None
+        self.violation: tuple[_Object, list[str]] | None = None
         self.joined = False  # an operation touches all objects, so they are treated as one
         self.keyed = self.unkeyed = False  # whether commands with a key, and without one, were seen
         self.kept = 0
-        self.sweep_at = KEPT_MAX
+        self.sweep_at = BUFFERED_MAX
         self.seconds = 0.0
-        self.too_late = ""  # the reason, if the whole history is undecided
-        self.instant = LONG_AGO
-        self.returned: dict[int, _Kept | None] = {}  # by process, in this instant
+        self.gave_up = ""  # the reason, if the whole history is undecided
+        self.instant = TIME_MIN
+        self.returned: dict[int, _Buffered | None] = {}  # by process, in this instant
         self.chained: set[int] = set()  # processes that returned and called again in this instant
         self.entangled = False
 
-    def take(self, event: Event, index: int) -> None:
+    def on_event(self, event: Event, index: int) -> None:
         """Process event number `index`. Events arrive in time order."""
         process = event.process
         if event.time > self.instant:
@@ -245,24 +245,24 @@ class _Stream:
                 command = self.machine.command(event.f, event.key, event.value)
             except BadInput as error:
                 raise BadInput(f"history, event {index}: {error}") from None
-            thing = self.object(event, command)
-            if thing.open == 0 and len(thing.piece) >= thing.full and event.time > thing.quiet:
-                self.guard(thing, thing.cut)
+            obj = self.object(event, command)
+            if obj.open == 0 and len(obj.piece) >= obj.compact_at and event.time > obj.returned_ns:
+                self.attempt(obj, obj.compact)
             if self.kept >= self.sweep_at:
                 self.sweep(event.time)
-            thing.open += 1
-            self.open[process] = _Open(thing, event, index, command, chained)
+            obj.open += 1
+            self.open[process] = _Open(obj, event, index, command, chained)
             return
-        begun = self.open.pop(process)
-        begun.thing.open -= 1
+        call = self.open.pop(process)
+        call.obj.open -= 1
         if event.type == "info":
-            self.pending(begun)
+            self.add_pending(call)
             return
-        begun.thing.quiet = event.time
+        call.obj.returned_ns = event.time
         kept = None
         if not dropped(event):
-            kept = _Kept(_operation(begun, event, index), begun.command, begun.chained)
-            begun.thing.piece.append(kept)
+            kept = _Buffered(_operation(call, event, index), call.command, call.chained)
+            call.obj.piece.append(kept)
             self.kept += 1
         self.returned[process] = kept
 
@@ -293,44 +293,44 @@ class _Stream:
                 self.join()
                 key = None
         name = identity(key)
-        thing = self.objects.get(name)
-        if thing is None:
+        obj = self.objects.get(name)
+        if obj is None:
             self.alone = not self.objects and self.alone
-            thing = self.objects[name] = _Object(self, key)
-        return thing
+            obj = self.objects[name] = _Object(self, key)
+        return obj
 
     def sweep(self, now: int) -> None:
         """Compact every quiescent object, and drop those that are back in their initial state."""
-        for name, thing in list(self.objects.items()):
-            quiet = thing.open == 0 and thing.quiet < now
-            if quiet and len(thing.piece) > thing.tried and self.wrong is None:
-                self.guard(thing, thing.cut)
-                if thing.untouched():
+        for name, obj in list(self.objects.items()):
+            quiescent = obj.open == 0 and obj.returned_ns < now
+            if quiescent and len(obj.piece) > obj.failed_at and self.violation is None:
+                self.attempt(obj, obj.compact)
+                if obj.untouched():
                     del self.objects[name]
-        self.sweep_at = max(KEPT_MAX, 2 * self.kept)
+        self.sweep_at = max(BUFFERED_MAX, 2 * self.kept)
 
     def join(self) -> None:
         self.joined = True
-        things = list(self.objects.values())
-        if any(thing.was_cut for thing in things):
-            self.too_late = "undecided: an operation touches all objects; check the file at once"
+        objects = list(self.objects.values())
+        if any(obj.compacted for obj in objects):
+            self.gave_up = "undecided: an operation touches all objects; check the file at once"
         whole = _Object(self, None)
-        for thing in things:
-            whole.absorb(thing)
-        self.open = {p: found._replace(thing=whole) for p, found in self.open.items()}
+        for obj in objects:
+            whole.absorb(obj)
+        self.open = {p: found._replace(obj=whole) for p, found in self.open.items()}
         self.objects = {None: whole}
 
-    def pending(self, begun: _Open) -> None:
+    def add_pending(self, call: _Open) -> None:
         """Keep an operation without an outcome. It may take effect later, but is no longer open."""
-        if not self.machine.read_only(begun.command):
-            op = _operation(begun, None, None)
-            begun.thing.lost.append(_Kept(op, begun.command, begun.chained))
+        if not self.machine.read_only(call.command):
+            op = _operation(call, None, None)
+            call.obj.pending.append(_Buffered(op, call.command, call.chained))
 
     def seconds_left(self) -> float:
-        return self.budget_s + EASY_S * self.count - self.seconds
+        return self.budget_s + BUDGET_PER_OP_S * self.count - self.seconds
 
     def steps_left(self) -> int:
-        return self.steps_max + EASY_STEPS * self.count - self.steps
+        return self.steps_max + STEPS_PER_OP * self.count - self.steps
 
     def spender(self, deadline: float) -> Callable[[], None]:
         """Return the function that a walk calls at each step, which raises OutOfBudget."""
@@ -344,41 +344,39 @@ class _Stream:
 
         return spend
 
-    def guard(self, thing: "_Object", work: Callable[[], None]) -> None:
-        if thing.undecided:
-            thing.forget()
+    def attempt(self, obj: "_Object", work: Callable[[], None]) -> None:
+        if obj.undecided:
+            obj.forget()
             return
         try:
             work()
-        except Wrong as wrong:
-            self.wrong = thing, wrong.lines
+        except Violation as violation:
+            self.violation = obj, violation.lines
         except OutOfBudget as out:
-            thing.undecided = (
-                f"undecided: the search{_of(thing)} ran out of {out} within its budget"
-            )
-            thing.forget()
+            obj.undecided = f"undecided: the search{_of(obj)} ran out of {out} within its budget"
+            obj.forget()
 
     def finish(self) -> tuple[Valid, str, list[str]]:
-        if self.wrong is None:
-            for begun in self.open.values():
-                self.pending(begun)
-            for thing in sorted(self.objects.values(), key=lambda found: len(found.piece)):
-                self.guard(thing, thing.end)
-                if self.wrong is not None:
+        if self.violation is None:
+            for call in self.open.values():
+                self.add_pending(call)
+            for obj in sorted(self.objects.values(), key=lambda found: len(found.piece)):
+                self.attempt(obj, obj.finish)
+                if self.violation is not None:
                     break
-        if self.too_late:
-            return "unknown", self.too_late, []
-        if self.wrong is not None:
-            thing, lines = self.wrong
-            return False, f"no order of the operations{_of(thing)} explains every outcome", lines
-        for thing in self.objects.values():
-            if thing.undecided:
-                return "unknown", thing.undecided, []
-        for thing in self.objects.values():
-            if not (thing.sure or (thing.exact and self.alone)):
-                if thing.exact:
+        if self.gave_up:
+            return "unknown", self.gave_up, []
+        if self.violation is not None:
+            obj, lines = self.violation
+            return False, f"no order of the operations{_of(obj)} explains every outcome", lines
+        for obj in self.objects.values():
+            if obj.undecided:
+                return "unknown", obj.undecided, []
+        for obj in self.objects.values():
+            if not (obj.sure_ends or (obj.exact and self.alone)):
+                if obj.exact:
                     return "unknown", "undecided: several processes go on at equal times", []
-                many = f"{_of(thing)} that may have taken effect, and too many ways in which"
+                many = f"{_of(obj)} that may have taken effect, and too many ways in which"
                 return "unknown", f"undecided: too many operations{many}", []
         return True, "an order of all operations, within real time, explains every outcome", []
 
@@ -387,87 +385,89 @@ class _Object:
     """One object: its current piece, and the states in which its earlier pieces can have ended."""
 
     __slots__ = (
+        "compact_at",
+        "compacted",
         "ends",
         "exact",
-        "full",
+        "failed_at",
         "key",
-        "lost",
         "open",
+        "pending",
         "piece",
-        "quiet",
+        "returned_ns",
         "stream",
-        "sure",
-        "tried",
+        "sure_ends",
         "undecided",
-        "was_cut",
     )
 
     def __init__(self, stream: _Stream, key: Any) -> None:
         self.stream = stream
         self.key = key
         self.open = 0
-        self.quiet = LONG_AGO  # the time of the latest return
-        self.piece: list[_Kept] = []  # operations with an outcome
-        self.lost: list[_Kept] = []  # operations without one, which survive compaction
-        self.full = stream.piece_min  # the piece's length at which compaction is tried next
-        self.tried = 0  # its length at the last attempt, if that failed
+        self.returned_ns = TIME_MIN  # the time of the latest return
+        self.piece: list[_Buffered] = []  # operations with an outcome
+        self.pending: list[_Buffered] = []  # operations without one, which survive compaction
+        self.compact_at = stream.piece_min  # the piece's length at which compaction is tried next
+        self.failed_at = 0  # its length at the last attempt, if that failed
         self.undecided = ""
-        self.was_cut = False  # and the object has not returned to its initial state
-        self.ends = self.sure = stream.first
+        self.compacted = False  # and the object has not returned to its initial state
+        self.ends = self.sure_ends = stream.first
         self.exact = True  # `ends` is not an over-approximation
 
     def untouched(self) -> bool:
-        return not (self.was_cut or self.piece or self.lost or self.undecided)
+        return not (self.compacted or self.piece or self.pending or self.undecided)
 
     def absorb(self, other: "_Object") -> None:
         self.open += other.open
-        self.quiet = max(self.quiet, other.quiet)
+        self.returned_ns = max(self.returned_ns, other.returned_ns)
         self.piece += other.piece
-        self.lost += other.lost
+        self.pending += other.pending
 
     def forget(self) -> None:
         self.stream.kept -= len(self.piece)
         self.piece = []
-        self.was_cut = True
-        self.full, self.tried = self.stream.piece_min + len(self.lost), 0
+        self.compacted = True
+        self.compact_at, self.failed_at = self.stream.piece_min + len(self.pending), 0
 
-    def cut(self) -> None:
+    def compact(self) -> None:
         """Replace the piece by its possible end states, unless there are too many."""
         try:
             self.advance(CONFIGS_MAX)
-        except TooMany:
-            self.tried = len(self.piece)
-            self.full = 2 * self.tried
+        except TooManyConfigs:
+            self.failed_at = len(self.piece)
+            self.compact_at = 2 * self.failed_at
             return
-        spent = frozenset.intersection(*(used for _, used in self.ends + self.sure))
+        spent = frozenset.intersection(*(used for _, used in self.ends + self.sure_ends))
         if spent:  # used in every order; the other pending operations may still be used
-            same = self.sure is self.ends
-            self.lost = [one for one in self.lost if one.op.index not in spent]
+            same = self.sure_ends is self.ends
+            self.pending = [one for one in self.pending if one.op.index not in spent]
             self.ends = tuple((state, used - spent) for state, used in self.ends)
-            self.sure = self.ends if same else tuple((s, used - spent) for s, used in self.sure)
+            self.sure_ends = (
+                self.ends if same else tuple((s, used - spent) for s, used in self.sure_ends)
+            )
         self.forget()
-        if self.ends is self.sure and not self.lost and len(self.ends) == 1:
+        if self.ends is self.sure_ends and not self.pending and len(self.ends) == 1:
             name = self.stream.machine.snapshot
             if name(self.ends[0][0]) == name(self.stream.first[0][0]):
-                self.ends = self.sure = self.stream.first
-                self.was_cut = False
+                self.ends = self.sure_ends = self.stream.first
+                self.compacted = False
 
-    def end(self) -> None:
+    def finish(self) -> None:
         """Decide the last piece. An object that was never compacted goes to `check` as a whole."""
-        if self.was_cut:
+        if self.compacted:
             self.advance()
             return
-        kept = sorted(self.piece + self.lost, key=lambda one: one.op.index)
+        kept = sorted(self.piece + self.pending, key=lambda one: one.op.index)
         operations = [one.op for one in kept]
         if self.stream.entangled and self.check(_strict_history(kept)).valid is True:
             return
         verdict = self.check(Admitted.of(operations))
         if verdict.valid is False:
-            raise Wrong(list(verdict.anomaly))
+            raise Violation(list(verdict.anomaly))
         if verdict.valid == "unknown":
             self.undecided = verdict.reason
         elif self.stream.entangled:
-            self.sure = ()
+            self.sure_ends = ()
 
     def check(self, history: History) -> Verdict:
         """Run `check` within the remaining budgets."""
@@ -486,12 +486,12 @@ class _Object:
     def advance(self, configs_max: int | None = None) -> None:
         """Advance `ends` and `sure_ends` across the piece, both or neither.
 
-        Raises Wrong, OutOfBudget or TooMany.
+        Raises Violation, OutOfBudget or TooManyConfigs.
         """
         stream = self.stream
         stream.algorithms.add("frontier")
         started = perf_counter()
-        kept = sorted(self.piece + self.lost, key=lambda one: one.op.index)
+        kept = sorted(self.piece + self.pending, key=lambda one: one.op.index)
         order = loose([one.op for one in kept])
         try:
             pairs = [(one.op, one.command) for one in kept]
@@ -500,12 +500,14 @@ class _Object:
             walk = Walk(states, pairs, order, spend, configs_max, "up")
             ends = _after(walk, self.ends)
             strict = stream.entangled and any(one.called or one.returned for one in kept)
-            if walk.exact and not strict and self.sure is self.ends:
-                sure = ends
+            if walk.exact and not strict and self.sure_ends is self.ends:
+                sure_ends = ends
             else:
                 order = _strict(kept) if strict else order
-                sure = _surely(Walk(states, pairs, order, spend, configs_max, "down"), self.sure)
-            self.ends, self.sure, self.exact = ends, sure, self.exact and walk.exact
+                sure_ends = _after_or_none(
+                    Walk(states, pairs, order, spend, configs_max, "down"), self.sure_ends
+                )
+            self.ends, self.sure_ends, self.exact = ends, sure_ends, self.exact and walk.exact
         finally:
             stream.seconds += perf_counter() - started
 
@@ -515,15 +517,15 @@ def _after(walk: Walk, ends: Ends) -> Ends:
     return tuple((walk.states[name], used) for name, _, used in walk.ends(starts))
 
 
-def _surely(walk: Walk, ends: Ends) -> Ends:
+def _after_or_none(walk: Walk, ends: Ends) -> Ends:
     """Return the end states of the walk; none if there is no valid order."""
     try:
         return _after(walk, ends) if ends else ()
-    except Wrong:
+    except Violation:
         return ()
 
 
-def _strict(kept: list[_Kept]) -> Timeline:
+def _strict(kept: list[_Buffered]) -> Timeline:
     """Rank one object's events as `timeline.strict` would rank them among all objects.
 
     Within an instant, calls come first, then the events of processes that return and call again,
@@ -543,7 +545,7 @@ def _strict(kept: list[_Kept]) -> Timeline:
     return Timeline(calls, returns, {}, False)
 
 
-def _strict_history(kept: list[_Kept]) -> History:
+def _strict_history(kept: list[_Buffered]) -> History:
     """Return a history of these operations whose times are their strict ranks, all distinct."""
     ranks = _strict(kept)
     operations = []
@@ -554,25 +556,25 @@ def _strict_history(kept: list[_Kept]) -> History:
     return Admitted.of(operations)
 
 
-def _operation(begun: _Open, event: Event | None, index: int | None) -> Operation:
+def _operation(call: _Open, event: Event | None, index: int | None) -> Operation:
     """Build an operation. `event` is its completion, or None if it has no outcome."""
-    asked = begun.event
+    invoke = call.event
     kind = "info" if event is None else event.type
     assert kind != "invoke"
     return Operation(
-        process=asked.process,
-        f=asked.f,
-        key=asked.key,
-        value=asked.value,
+        process=invoke.process,
+        f=invoke.f,
+        key=invoke.key,
+        value=invoke.value,
         type=kind,
         result=None if event is None else event.value,
         error=None if event is None else event.error,
-        call_ns=asked.time,
+        call_ns=invoke.time,
         return_ns=None if event is None else event.time,
-        index=begun.number,
+        index=call.number,
         return_index=index,
     )
 
 
-def _of(thing: _Object) -> str:
-    return "" if thing.key is None else f" on {phrase(thing.key)}"
+def _of(obj: _Object) -> str:
+    return "" if obj.key is None else f" on {phrase(obj.key)}"

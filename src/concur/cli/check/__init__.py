@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from concur.cli.check.modes import LINEARIZABLE, Asked, Placed, Question, question
+from concur.cli.check.modes import LINEARIZABLE, AllModels, Mode, Options, choose_mode
 from concur.cli.options import OUTPUT, Json
 from concur.cli.terminal import Advance, progress
 from concur.errors import BadInput, between
@@ -184,8 +184,8 @@ def check(
     from concur.histories.formats import writer
 
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
-    asked = question(
-        Asked(
+    mode = choose_mode(
+        Options(
             model=model,
             checker=checker,
             consistency=consistency,
@@ -196,7 +196,7 @@ def check(
             budget_s=budget_s,
         )
     )
-    case = _Case(file, format, keyed, asked)
+    case = _Case(file, format, keyed, mode)
     with ExitStack() as stack:
         targets = {"certificate": certificate, "explanation": html, "history": write}
         taken = [] if file == "-" else [Path(file).resolve()]
@@ -241,11 +241,11 @@ def check(
 class _Case:
     """The check of one file: reads it, decides it and explains the verdict."""
 
-    def __init__(self, file: str, format: str, keyed: bool | None, question: Question) -> None:
+    def __init__(self, file: str, format: str, keyed: bool | None, mode: Mode) -> None:
         self.file = file
         self.format = format
         self.keyed = keyed
-        self.question = question
+        self.mode = mode
         self.source: Source | None = None
         self.valid_initial: str | None = None  # as JSON
         self.copy: HistoryWriter | None = None
@@ -270,10 +270,10 @@ class _Case:
             started = perf_counter()
             with progress("reading") as advance:
                 read = self.counted(source, events, advance)
-                history = history_of(fitting(read, HELD_EVENTS_MAX), self.question.model)
+                history = history_of(fitting(read, HELD_EVENTS_MAX), self.mode.model)
                 self.read_seconds = perf_counter() - started
                 more = next(read, None)
-                if more is not None and self.question.streams:
+                if more is not None and self.mode.streams:
                     return self.stream(history, chain((more,), read))
                 if more is not None:
                     raise BadInput(
@@ -286,7 +286,7 @@ class _Case:
             raise BadInput(plain(f"{source.name}: no operations{only}, expected at least one"))
         self.history = history
         with self.working(f"checking {len(history):,} operations"):
-            return self.question.decide(history)
+            return self.mode.decide(history)
 
     def counted(
         self, source: "Source", events: "Iterator[Event]", advance: Advance
@@ -339,9 +339,9 @@ class _Case:
         try:
             if verdict.valid is False:
                 with self.working("trying other initial values"):
-                    self.valid_initial = self.question.valid_initial(self.history, verdict)
+                    self.valid_initial = self.mode.valid_initial(self.history, verdict)
             with self.working("looking for the fewest operations that show it"):
-                return self.question.explain(self.history, verdict)
+                return self.mode.explain(self.history, verdict)
         except KeyboardInterrupt:
             self.interrupted = True
             print("concur: stopped before it was explained", file=sys.stderr)
@@ -355,10 +355,10 @@ class _Case:
             f"concur: more than {len(history):,} operations: checked while they are read",
             file=sys.stderr,
         )
-        machine, asked = self.question.machine, self.question.asked
+        machine, options = self.mode.machine, self.mode.options
         with self.working("checking while it is read"):
             events = chain(history.events(), rest)
-            verdict = check_stream(events, machine, asked.budget_s, asked.steps_max)
+            verdict = check_stream(events, machine, options.budget_s, options.steps_max)
         if self.copy is not None:
             for _ in rest:  # finish the copy, which includes the events after a violation
                 pass
@@ -382,8 +382,8 @@ def _headline(case: _Case, verdict: "Verdict") -> None:
     from concur.cli.terminal import out
     from concur.histories.formats import plain
 
-    if isinstance(case.question, Placed) and not case.interrupted:
-        for line in case.question.spectrum.table():
+    if isinstance(case.mode, AllModels) and not case.interrupted:
+        for line in case.mode.spectrum.table():
             out().print(plain(line), soft_wrap=True)
         return
     colours = {True: "bold green", False: "bold red", "unknown": "bold yellow"}
@@ -399,7 +399,7 @@ def _details(case: _Case, verdict: "Verdict", explanation: "Explanation | None")
     lines = list(map(plain, verdict.details()))
     if explanation is not None:
         lines = list(explanation.lines)
-        if isinstance(case.question, Placed):
+        if isinstance(case.mode, AllModels):
             lines = ["", f"{explanation.title}:", *lines]
         picture = explanation.timeline(console.width)
         lines += ["", *picture.splitlines(), ""] if picture else []
@@ -420,7 +420,7 @@ def _details(case: _Case, verdict: "Verdict", explanation: "Explanation | None")
         console.print(line, soft_wrap=True)
     how = "while they were read" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
     console.print(
-        f"{verdict.operations:,} operations ({case.format}) held against {case.question.model}: "
+        f"{verdict.operations:,} operations ({case.format}) held against {case.mode.model}: "
         f"{verdict.algorithm}, {verdict.seconds:.2f} s, {how}"
     )
 
@@ -428,10 +428,10 @@ def _details(case: _Case, verdict: "Verdict", explanation: "Explanation | None")
 def _print_json(case: _Case, verdict: "Verdict", explanation: "Explanation | None") -> None:
     from concur.cli.terminal import print_json
 
-    told: dict[str, object] = {
+    report: dict[str, object] = {
         "file": case.file,
         "format": case.format,
-        "model": case.question.model,
+        "model": case.mode.model,
         "consistency": verdict.consistency,
         "valid": verdict.valid,
         "reason": verdict.reason,
@@ -445,13 +445,13 @@ def _print_json(case: _Case, verdict: "Verdict", explanation: "Explanation | Non
         "valid_initial": case.valid_initial,
     }
     if case.source is not None:
-        told["nemesis_events"] = case.source.nemesis_events
-        told["file_order"] = case.source.file_order
-        told["process_names"] = case.source.process_names
+        report["nemesis_events"] = case.source.nemesis_events
+        report["file_order"] = case.source.file_order
+        report["process_names"] = case.source.process_names
     if explanation is not None:
-        told["explanation"] = {
+        report["explanation"] = {
             "lines": explanation.lines,
             "events": [one.op.index for one in explanation.shown],
             "complete": explanation.complete,
         }
-    print_json(told | ({} if case.interrupted else case.question.keys()))
+    print_json(report | ({} if case.interrupted else case.mode.keys()))

@@ -15,7 +15,7 @@ LINEARIZABLE = "linearizable"
 SPECTRUM = "spectrum"
 
 
-class Asked(NamedTuple):
+class Options(NamedTuple):
     """The command-line options that select and configure the mode."""
 
     model: str
@@ -35,25 +35,27 @@ class Asked(NamedTuple):
         return steps_within(self.budget_s)
 
 
-class Question:
+class Mode:
     """Check linearizability. This is the default mode and the base class of the others."""
 
     streams = True
     """Whether the mode can check a history while it is read."""
 
-    def __init__(self, asked: Asked, machine: "Specification") -> None:
-        self.asked = asked
+    def __init__(self, options: Options, machine: "Specification") -> None:
+        self.options = options
         self.machine = machine
         self.model = machine.name
 
     def decide(self, history: "History") -> "Verdict":
-        return self.judge(history, self.machine, self.asked.budget_s)
+        return self.check_against(history, self.machine, self.options.budget_s)
 
-    def judge(self, history: "History", machine: "Specification", budget_s: float) -> "Verdict":
+    def check_against(
+        self, history: "History", machine: "Specification", budget_s: float
+    ) -> "Verdict":
         """Return the verdict against any model, without side effects."""
         from concur.histories import check
 
-        return check(history, machine, budget_s, self.asked.steps_max)
+        return check(history, machine, budget_s, self.options.steps_max)
 
     def valid_initial(self, history: "History", verdict: "Verdict") -> str | None:
         """Return the JSON of an `--initial` that makes the history valid, if one is found."""
@@ -63,8 +65,8 @@ class Question:
         from concur.histories.initial import find_initial
         from concur.histories.models import UNSET
 
-        judge = partial(self.judge, history)
-        found = find_initial(history, self.machine, verdict, judge, self.asked.budget_s)
+        check_against = partial(self.check_against, history)
+        found = find_initial(history, self.machine, verdict, check_against, self.options.budget_s)
         return None if found is UNSET else json_text(found)
 
     def explain(self, history: "History", verdict: "Verdict") -> "Explanation | None":
@@ -73,14 +75,14 @@ class Question:
 
         if verdict.valid is not False:
             return None
-        return explain(history, self.machine, verdict, self.asked.budget_s)
+        return explain(history, self.machine, verdict, self.options.budget_s)
 
     def keys(self) -> dict[str, Any]:
         """Return the mode's additional keys for `--json`."""
         return {}
 
 
-class Certified(Question):
+class WriteCertificate(Mode):
     """`--certificate`: check linearizability, and write the linearization if there is one."""
 
     streams = False
@@ -89,9 +91,11 @@ class Certified(Question):
         from concur.histories import check
         from concur.histories.certificate import write_certificate
 
-        asked = self.asked
-        verdict = check(history, self.machine, asked.budget_s, asked.steps_max, certificate=True)
-        path = self.asked.certificate
+        options = self.options
+        verdict = check(
+            history, self.machine, options.budget_s, options.steps_max, certificate=True
+        )
+        path = self.options.certificate
         assert path is not None
         if verdict.certificate is not None:
             write_certificate(path, history, self.machine, verdict.certificate)
@@ -100,7 +104,7 @@ class Certified(Question):
         return verdict
 
 
-class Proof(Question):
+class VerifyCertificate(Mode):
     """`--verify-certificate`: verify a given linearization instead of searching for one."""
 
     streams = False
@@ -111,7 +115,7 @@ class Proof(Question):
         from concur.histories import Verdict
         from concur.histories.certificate import read_certificate, verify
 
-        path = self.asked.verify_certificate
+        path = self.options.verify_certificate
         assert path is not None
         order = read_certificate(path, history, self.machine)
         started = perf_counter()
@@ -128,19 +132,21 @@ class Proof(Question):
         )
 
 
-class Weaker(Question):
+class Weaker(Mode):
     """`--consistency NAME`: check one weaker consistency model."""
 
     streams = False
 
-    def judge(self, history: "History", machine: "Specification", budget_s: float) -> "Verdict":
+    def check_against(
+        self, history: "History", machine: "Specification", budget_s: float
+    ) -> "Verdict":
         from concur.histories.weaker import check_consistency
 
-        asked = self.asked
-        return check_consistency(history, machine, asked.consistency, budget_s, asked.steps_max)
+        options = self.options
+        return check_consistency(history, machine, options.consistency, budget_s, options.steps_max)
 
 
-class Placed(Question):
+class AllModels(Mode):
     """`--consistency spectrum`: check every consistency model."""
 
     streams = False
@@ -150,7 +156,9 @@ class Placed(Question):
         from concur.histories import Valid, Verdict
         from concur.histories.weaker import spectrum
 
-        self.spectrum = spectrum(history, self.machine, self.asked.budget_s, self.asked.steps_max)
+        self.spectrum = spectrum(
+            history, self.machine, self.options.budget_s, self.options.steps_max
+        )
         strongest, broken = self.spectrum[LINEARIZABLE], self.spectrum.first_broken
         statuses: dict[str, Valid] = {"holds": True, "broken": False}
         return Verdict(
@@ -179,20 +187,20 @@ class Placed(Question):
         return {"models": models}
 
 
-class Counted(Question):
+class JepsenChecker(Mode):
     """`--checker`: run one of Jepsen's checkers, which count anomalies."""
 
     streams = False
 
-    def __init__(self, asked: Asked) -> None:
+    def __init__(self, options: Options) -> None:
         from concur.histories.jepsen import CHECKERS
 
-        if asked.checker not in CHECKERS:
+        if options.checker not in CHECKERS:
             names = ", ".join(CHECKERS)
-            raise BadInput(f"--checker {asked.checker!r}: unknown, expected one of {names}")
-        self.asked = asked
-        self.model = asked.checker
-        self.check = CHECKERS[asked.checker]
+            raise BadInput(f"--checker {options.checker!r}: unknown, expected one of {names}")
+        self.options = options
+        self.model = options.checker
+        self.check = CHECKERS[options.checker]
         self.figures: dict[str, int] = {}
 
     def decide(self, history: "History") -> "Verdict":
@@ -210,41 +218,41 @@ class Counted(Question):
         return {"figures": self.figures}
 
 
-def question(asked: Asked) -> Question:
+def choose_mode(options: Options) -> Mode:
     """Return the mode that the options select. Raises BadInput if they conflict."""
     from concur.histories.models import DROPPED
     from concur.histories.models import model as named
     from concur.histories.weaker import parse
 
-    proof = "certificate" if asked.certificate is not None else "verify-certificate"
-    proving = asked.certificate is not None or asked.verify_certificate is not None
-    if asked.certificate is not None and asked.verify_certificate is not None:
+    proof = "certificate" if options.certificate is not None else "verify-certificate"
+    proving = options.certificate is not None or options.verify_certificate is not None
+    if options.certificate is not None and options.verify_certificate is not None:
         raise BadInput("--certificate: expected no --verify-certificate beside it")
-    if asked.checker:
+    if options.checker:
         for option, given in (
-            ("model", asked.model),
-            ("consistency", asked.consistency != LINEARIZABLE),
-            ("initial", asked.initial is not None),
-            ("failed-cas", asked.failed_cas != DROPPED),
+            ("model", options.model),
+            ("consistency", options.consistency != LINEARIZABLE),
+            ("initial", options.initial is not None),
+            ("failed-cas", options.failed_cas != DROPPED),
             (proof, proving),
         ):
             if given:
                 raise BadInput(f"--{option}: expected none with --checker")
-        return Counted(asked)
-    if not asked.model:
+        return JepsenChecker(options)
+    if not options.model:
         raise BadInput("--model: missing, expected what the operations should be those of")
-    machine = named(asked.model, initial=_initial(asked.initial), failed_cas=asked.failed_cas)
-    if proving and asked.consistency != LINEARIZABLE:
-        raise BadInput(f"--{proof}: expected none with --consistency {asked.consistency}")
-    if asked.verify_certificate is not None:
-        return Proof(asked, machine)
-    if asked.certificate is not None:
-        return Certified(asked, machine)
-    if asked.consistency == SPECTRUM:
-        return Placed(asked, machine)
-    if parse(asked.consistency).name == LINEARIZABLE:
-        return Question(asked, machine)
-    return Weaker(asked, machine)
+    machine = named(options.model, initial=_initial(options.initial), failed_cas=options.failed_cas)
+    if proving and options.consistency != LINEARIZABLE:
+        raise BadInput(f"--{proof}: expected none with --consistency {options.consistency}")
+    if options.verify_certificate is not None:
+        return VerifyCertificate(options, machine)
+    if options.certificate is not None:
+        return WriteCertificate(options, machine)
+    if options.consistency == SPECTRUM:
+        return AllModels(options, machine)
+    if parse(options.consistency).name == LINEARIZABLE:
+        return Mode(options, machine)
+    return Weaker(options, machine)
 
 
 def _initial(text: str | None) -> Any:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
 
-from concur.histories.explanation import phrases as words
+from concur.histories.explanation import phrases
 from concur.histories.formats.base import plain
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ def draw(found: "Explanation", width: int) -> str:
     shown = chosen(found)
     if not shown:
         return ""
-    several = len(words.distinct(one.op.key for one in shown)) > 1
+    several = len(phrases.distinct(one.op.key for one in shown)) > 1
     labels = {one.number: _label(one, key=several) for one in shown}
     rooms = {number: float(cell_len(label) + 5) for number, label in labels.items()}
     layout = Layout(shown, rooms, 1.0)
@@ -108,7 +108,7 @@ def draw(found: "Explanation", width: int) -> str:
 
 
 def _label(one: "Shown", *, key: bool) -> str:
-    return plain(f"{one.number}: {words.label(one.op, key=key)}")
+    return plain(f"{one.number}: {phrases.label(one.op, key=key)}")
 
 
 def _row(some: "list[Shown]", labels: dict[int, str], layout: Layout, columns: int) -> list[str]:
@@ -125,8 +125,8 @@ def _row(some: "list[Shown]", labels: dict[int, str], layout: Layout, columns: i
             line = "╌"
         cells[begin : end + 1] = [left, *(line * (end - begin - 1)), right]
         text: list[str] = []
-        for letter in f" {labels[one.number]} ".replace(" ", UNBROKEN):
-            text += [letter, *[""] * (cell_len(letter) - 1)]
+        for char in f" {labels[one.number]} ".replace(" ", UNBROKEN):
+            text += [char, *[""] * (cell_len(char) - 1)]
         cells[begin + 2 : begin + 2 + len(text)] = text
         cut = layout.cut
         if cut is not None and begin + 2 + len(text) <= cut < end:
@@ -168,5 +168,5 @@ def foot(found: "Explanation") -> tuple[str, str]:
     there = "there is an order" if found.whole and found.others else alone
     meets = ""
     if found.states:
-        meets = f" would meet {found.subject} as {words.listed(found.states, 'or')} and"
+        meets = f" would meet {found.subject} as {phrases.listed(found.states, 'or')} and"
     return f"up to here {there};", f"{culprit}{meets} has no place"

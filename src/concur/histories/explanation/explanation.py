@@ -9,7 +9,7 @@ import msgspec
 from concur._internal.plural import counted
 from concur.histories.check import STEPS_MAX, check
 from concur.histories.explain import PHRASE_CHARS_MAX, describe
-from concur.histories.explanation import phrases as words
+from concur.histories.explanation import phrases
 from concur.histories.explanation.questions import forgotten
 from concur.histories.explanation.reduction import Reduced, Reduction
 from concur.histories.explanation.stuck import Stuck, stuck
@@ -27,7 +27,7 @@ from concur.machines.lock import Lock
 
 DRAWN_MAX = 60
 """The most operations that a timeline shows."""
-TOLD_MAX = 24
+LISTED_MAX = 24
 """The most operations in one list of the text."""
 ORDERED_MAX = 8
 """With more operations, their real-time order is not spelled out."""
@@ -200,11 +200,11 @@ def explain(
     minimal = reduction.history(reduced.shown, history.model)
     operations = history.operations()
     others = len(history) - len(reduced.shown)
-    subject = words.subject(machine, words.distinct(operations[p].key for p in reduced.shown))
+    subject = phrases.subject(machine, phrases.distinct(operations[p].key for p in reduced.shown))
     found, among = None, ALONE
     if len(reduced.shown) <= DRAWN_MAX:
         if reduced.last is not None:
-            seen, among = _seen(reduction, reduced, reduced.last, others)
+            seen, among = _context(reduction, reduced, reduced.last, others)
             culprit = reduction.operations[reduced.last]
             found = stuck(seen, machine, culprit, operations[reduced.last], deadline)
         shown = _shown(operations, reduced)
@@ -237,7 +237,7 @@ def explain(
 ALONE = "these alone"
 
 
-def _seen(
+def _context(
     reduction: Reduction, reduced: Reduced, last: int, others: int
 ) -> tuple[list[Operation], str]:
     """Return the operations from which to compute the culprit's states, and their description.
@@ -247,8 +247,8 @@ def _seen(
     if others and len(reduced.essential) > 1 and not reduced.ended:
         return reduction.alone(reduced.shown), ALONE
     seen = reduction.whole(last)
-    keys = words.distinct(op.key for op in seen)
-    of = "" if len(keys) != 1 or keys[0] is None else f" on {words.value(keys[0])}"
+    keys = phrases.distinct(op.key for op in seen)
+    of = "" if len(keys) != 1 or keys[0] is None else f" on {phrases.value(keys[0])}"
     return seen, f"all operations{of}" if others else "these"
 
 
@@ -272,20 +272,20 @@ def _shown(operations: Sequence[Operation], reduced: Reduced) -> tuple[Shown, ..
         Shown(
             number + 1,
             position,
-            operations[position] if told else forgotten(operations[position]),
+            operations[position] if with_outcome else forgotten(operations[position]),
             operations[position],
             position in essential,
             position == reduced.last,
         )
-        for number, (position, told) in enumerate(sorted(reduced.shown.items()))
+        for number, (position, with_outcome) in enumerate(sorted(reduced.shown.items()))
     )
 
 
 def _title(shown: Sequence[Shown], consistency: str) -> str:
-    keys = words.distinct(one.op.key for one in shown)
+    keys = phrases.distinct(one.op.key for one in shown)
     title = f"Why it is not {consistency}"
     if len(keys) == 1 and keys[0] is not None:
-        title += f": {words.value(keys[0])}"
+        title += f": {phrases.value(keys[0])}"
     return plain(title)
 
 
@@ -301,7 +301,7 @@ def _lines(
     among: str,
     found: Stuck | None,
 ) -> list[str]:
-    clock = words.Clock(_times(shown))
+    clock = phrases.Clock(_times(shown))
     essential = [one for one in shown if one.essential]
     supporting = [one for one in shown if not one.essential]
     others = len(history) - len(shown)
@@ -313,10 +313,10 @@ def _lines(
     verb = "was" if others == 1 else "were"
     but = f"whatever {rest} {verb} told" if reduced.ended else f"whatever became of {rest}"
     lines = [f"{start}, {but}:" if others else f"{start}:"]
-    lines += _told(essential, shown, clock)
+    lines += _listed(essential, shown, clock)
     if supporting:
         lines.append("To understand it one has to know as well:")
-        lines += _told(supporting, shown, clock)
+        lines += _listed(supporting, shown, clock)
     if len(shown) <= ORDERED_MAX:
         lines += _precedence(shown)
     if reduced.alike:
@@ -324,9 +324,9 @@ def _lines(
         lines.append(f"{many} that could explain it had been overwritten in the same way.")
     culprit = next((one for one in shown if one.culprit), None)
     if culprit is not None and found is not None:
-        lines += _no_place(culprit, subject, among, found)
+        lines += _culprit_lines(culprit, subject, among, found)
     if len(shown) == 1 and not isinstance(machine, Counter | SetModel | Lock):
-        lines += _elsewhere(history, machine, shown[0], clock)
+        lines += _origin_lines(history, machine, shown[0], clock)
     if len(essential) > 1 and reduced.certain:
         known = "what it was told" if reduced.ended else "what came of it"
         lines.append(
@@ -345,14 +345,14 @@ def _times(shown: Sequence[Shown]) -> list[int]:
     return times + [one.op.return_ns for one in shown if one.op.return_ns is not None]
 
 
-def _told(some: Sequence[Shown], shown: Sequence[Shown], clock: words.Clock) -> list[str]:
+def _listed(some: Sequence[Shown], shown: Sequence[Shown], clock: phrases.Clock) -> list[str]:
     end = max(_times(shown))
     lines = [
-        f"  {one.number}. {words.sentence(one.op, one.recorded, clock, end)}"
-        for one in some[-TOLD_MAX:]
+        f"  {one.number}. {phrases.sentence(one.op, one.recorded, clock, end)}"
+        for one in some[-LISTED_MAX:]
     ]
-    if len(some) > TOLD_MAX:
-        lines.insert(0, f"  ({len(some) - TOLD_MAX:,} earlier ones are not listed)")
+    if len(some) > LISTED_MAX:
+        lines.insert(0, f"  ({len(some) - LISTED_MAX:,} earlier ones are not listed)")
     return lines
 
 
@@ -372,21 +372,25 @@ def _precedence(shown: Sequence[Shown]) -> list[str]:
     ends: dict[int, list[str]] = {}
     for a, b in direct:
         ends.setdefault(a.number, []).append(str(b.number))
-    said = [f"{number} ended before {words.listed(begun)} began" for number, begun in ends.items()]
-    return [f"{'; '.join(said)}."] if said else []
+    text = [
+        f"{number} ended before {phrases.listed(begun)} began" for number, begun in ends.items()
+    ]
+    return [f"{'; '.join(text)}."] if text else []
 
 
-def _no_place(culprit: Shown, subject: str, among: str, found: Stuck) -> list[str]:
+def _culprit_lines(culprit: Shown, subject: str, among: str, found: Stuck) -> list[str]:
     """Describe the states that the culprit could see, and its possible outcomes in them."""
     number = culprit.number
-    states = words.listed(found.states, "or") + (" or something else" if found.more_states else "")
+    states = phrases.listed(found.states, "or") + (
+        " or something else" if found.more_states else ""
+    )
     lines = [
         f"Up to the answer of {number} {among} have an order, and in any such order {subject} is "
         f"{states} when {number} takes place."
     ]
-    was = words.label(culprit.op, key=False, most=PHRASE_CHARS_MAX)
+    was = phrases.label(culprit.op, key=False, most=PHRASE_CHARS_MAX)
     if found.outcomes:
-        could = words.listed([f"`{one}`" for one in found.outcomes], "or")
+        could = phrases.listed([f"`{one}`" for one in found.outcomes], "or")
         more = " or something else" if found.more_outcomes else ""
         so = "Among these" if among == ALONE else "So"
         lines.append(f"{so} {number} could only be {could}{more}, but it was `{was}`.")
@@ -395,8 +399,8 @@ def _no_place(culprit: Shown, subject: str, among: str, found: Stuck) -> list[st
     return lines
 
 
-def _elsewhere(
-    history: History, machine: Specification, culprit: Shown, clock: words.Clock
+def _origin_lines(
+    history: History, machine: Specification, culprit: Shown, clock: phrases.Clock
 ) -> list[str]:
     """Point out that the value the culprit saw was never written, or was written only later."""
     op, value = culprit.op, culprit.op.result
@@ -405,12 +409,12 @@ def _elsewhere(
     start = getattr(machine, "start", None)
     if identity(value) in map(identity, start if isinstance(start, tuple) else (start,)):
         return []
-    brought = [one for one in history.operations() if words.carries(one, op.key, value)]
+    brought = [one for one in history.operations() if phrases.carries(one, op.key, value)]
     if not brought:
-        return [f"No operation of the history has {words.value(value)} as its value."]
+        return [f"No operation of the history has {phrases.value(value)} as its value."]
     if op.return_ns is not None and all(one.call_ns > op.return_ns for one in brought):
-        said = words.sentence(brought[0], brought[0], clock)
-        return [f"{words.value(value)} came only later: {said}."]
+        text = phrases.sentence(brought[0], brought[0], clock)
+        return [f"{phrases.value(value)} came only later: {text}."]
     return []
 
 

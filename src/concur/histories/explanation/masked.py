@@ -14,21 +14,21 @@ from concur.histories.history import Operation
 from concur.histories.linearizability.specification import Specification
 
 
-class _NotTold:
+class _Mask:
     def __repr__(self) -> str:
-        return "UNTOLD"
+        return "MASKED"
 
 
-UNTOLD: Any = _NotTold()
+MASKED: Any = _Mask()
 """The result of an `ok` operation that matches any outcome."""
 
 
-def untold(op: Operation) -> Operation:
-    return msgspec.structs.replace(op, type="ok", result=UNTOLD, error=None)
+def masked(op: Operation) -> Operation:
+    return msgspec.structs.replace(op, type="ok", result=MASKED, error=None)
 
 
-class Untold:
-    """Wrap a specification so that it accepts `UNTOLD` for any result.
+class Masked:
+    """Wrap a specification so that it accepts `MASKED` for any result.
 
     The wrapper is a distinct type, so `check` skips the polynomial algorithms, which need results.
     """
@@ -42,5 +42,7 @@ class Untold:
         return getattr(self.machine, name)
 
     def unrecorded(self, f: str, value: Any, result: Any) -> bool:
-        ask = getattr(self.machine, "unrecorded", None)
-        return result is UNTOLD or (ask is not None and bool(ask(f, value, result)))
+        is_unrecorded = getattr(self.machine, "unrecorded", None)
+        return result is MASKED or (
+            is_unrecorded is not None and bool(is_unrecorded(f, value, result))
+        )

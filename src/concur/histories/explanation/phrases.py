@@ -85,29 +85,29 @@ def _holder(of: Any) -> str:
 
 def _cas(op: Operation) -> str:
     old, new = map(value, op.value)
-    if not refused(op):
+    if not rejected(op):
         return f"changed{_of(op)} from {old} to {new}"
     return f"wanted to change{_of(op)} from {old} to {new}, and was told that it was not {old}"
 
 
 def _taken(verb: str, empty: str) -> Callable[[Operation], str]:
-    def words(op: Operation) -> str:
+    def describe(op: Operation) -> str:
         return f"{verb} {value(op.result)}" if op.result is not None else empty
 
-    return words
+    return describe
 
 
 def _acquired(op: Operation) -> str:
     if type(op.value) is not str:
-        return "was refused the lock" if refused(op) else "got the lock"
-    if refused(op):
+        return "was refused the lock" if rejected(op) else "got the lock"
+    if rejected(op):
         return f"was refused the lock for {phrase(op.value)}"
     return f"got the lock for {phrase(op.value)}, with token {value(op.result)}"
 
 
 def _released(op: Operation) -> str:
     by = f" of {_holder(op.value)}" if isinstance(op.value, tuple | list) else ""
-    return f"was not allowed to release the lock{by}" if refused(op) else f"released the lock{by}"
+    return f"was not allowed to release the lock{by}" if rejected(op) else f"released the lock{by}"
 
 
 def _steps(op: Operation) -> str:
@@ -123,7 +123,7 @@ def _steps(op: Operation) -> str:
     )
 
 
-WORDS: dict[str, Callable[[Operation], str]] = {
+ACTIONS: dict[str, Callable[[Operation], str]] = {
     "read": lambda op: f"read {value(op.result)}{_of(op, ' from')}",
     "get": lambda op: f"read {value(op.result)}{_of(op, ' from')}",
     "write": lambda op: f"wrote {value(op.value)}{_of(op, ' to')}",
@@ -141,9 +141,9 @@ WORDS: dict[str, Callable[[Operation], str]] = {
     "delete-min": _taken("took the least,", "found nothing to take"),
     "find-min": _taken("saw that the least was", "saw that there was nothing"),
     "length": lambda op: f"counted {value(op.result)}",
-    "add": lambda op: f"added {value(op.value)}{_told(op)}",
-    "remove": lambda op: f"removed {value(op.value)}{_told(op)}",
-    "contains": lambda op: f"asked for {value(op.value)}{_told(op)}",
+    "add": lambda op: f"added {value(op.value)}{_yes_or_no(op)}",
+    "remove": lambda op: f"removed {value(op.value)}{_yes_or_no(op)}",
+    "contains": lambda op: f"asked for {value(op.value)}{_yes_or_no(op)}",
     "fetch-add": lambda op: f"added {value(op.value)} to what was {value(op.result)}",
     "acquire": _acquired,
     "release": _released,
@@ -157,14 +157,14 @@ def _of(op: Operation, before: str = "") -> str:
     return "" if op.key is None else f"{before} {value(op.key)}"
 
 
-def _told(op: Operation) -> str:
+def _yes_or_no(op: Operation) -> str:
     return f", and was told {YES[op.result]}" if type(op.result) is bool else ""
 
 
 YES = {True: "yes", False: "no"}
 
 
-def refused(op: Operation) -> bool:
+def rejected(op: Operation) -> bool:
     """Return whether the operation was rejected, as by a mismatch or a lock that is held."""
     if op.type == "fail":
         return True
@@ -173,24 +173,24 @@ def refused(op: Operation) -> bool:
     return op.f in ("cas", "acquire", "release") and op.result is False
 
 
-def told(op: Operation) -> str:
+def action(op: Operation) -> str:
     """Describe the call and its outcome, such as `read 4 from 'x'`."""
     if op.type == "info":
-        return f"called {asked(op)}"
-    words = WORDS.get(op.f)
-    if words is not None and (op.type == "ok" or op.f == "cas"):
+        return f"called {call_text(op)}"
+    describe = ACTIONS.get(op.f)
+    if describe is not None and (op.type == "ok" or op.f == "cas"):
         try:
-            said = words(op)
+            text = describe(op)
         except (TypeError, ValueError):  # the value has the wrong shape for this operation
             pass
         else:
-            return said if op.f in NAMES_KEY else f"{said}{_of(op, ' of')}"
+            return text if op.f in NAMES_KEY else f"{text}{_of(op, ' of')}"
     if op.type == "fail":
-        return f"was refused {asked(op)}" + (f" ({op.error})" if op.error else "")
-    return f"did {asked(op)} and was told {value(op.result)}"
+        return f"was refused {call_text(op)}" + (f" ({op.error})" if op.error else "")
+    return f"did {call_text(op)} and was told {value(op.result)}"
 
 
-def asked(op: Operation) -> str:
+def call_text(op: Operation) -> str:
     """Format the call, such as `put('x', 4)`."""
     if op.f == "txn" and (steps := _txn(op.value, None, PHRASE_CHARS_MAX)):
         return f"txn({steps})"
@@ -211,7 +211,7 @@ def sentence(op: Operation, recorded: Operation, clock: Clock, end: int | None =
 
     `op` is `recorded`, possibly without its outcome. `end` is the last time in the explanation.
     """
-    start = f"process {recorded.process} {told(op)}"
+    start = f"process {recorded.process} {action(op)}"
     if op.return_ns is None:
         why = "nobody knows what came of it"
         if recorded.return_ns is not None:
@@ -222,14 +222,14 @@ def sentence(op: Operation, recorded: Operation, clock: Clock, end: int | None =
     return f"{start}, {span} (events {op.index} and {op.return_index})"
 
 
-def _txn(asked: Any, told: Any, most: int) -> str:
+def _txn(invoked: Any, result: Any, most: int) -> str:
     """Format a transaction's steps as `'x' → 1, 'y' := 2`; "" if they are malformed."""
     try:
         return ", ".join(
             f"{value(key, most)} := {value(of, most)}"
             if kind in WRITE_STEPS
-            else f"{value(key, most)} → {'?' if told is None else value(of, most)}"
-            for kind, key, of in (asked if told is None else told)
+            else f"{value(key, most)} → {'?' if result is None else value(of, most)}"
+            for kind, key, of in (invoked if result is None else result)
         )
     except (TypeError, ValueError):
         return ""
@@ -244,18 +244,18 @@ def label(op: Operation, *, key: bool, most: int = SHORT_CHARS_MAX) -> str:
         given += op.value
     elif op.f not in NAMELESS or type(op.value) is not int:
         given += _values(op)
-    said = " ".join([op.f, *(value(one, most) for one in given)])
-    answer = _answer(op, most)
+    text = " ".join([op.f, *(value(one, most) for one in given)])
+    answer = _result_text(op, most)
     if answer or op.type == "info":
-        said += f" → {answer}" if answer else " ?"
-    return _cut(said, LABEL_CHARS_MAX + 2 * (most - SHORT_CHARS_MAX))
+        text += f" → {answer}" if answer else " ?"
+    return _cut(text, LABEL_CHARS_MAX + 2 * (most - SHORT_CHARS_MAX))
 
 
-def _answer(op: Operation, most: int) -> str:
+def _result_text(op: Operation, most: int) -> str:
     """Format the result; "" if it is only an acknowledgement."""
     if op.type == "info":
         return ""
-    if refused(op):
+    if rejected(op):
         return "refused"
     if op.f == "cas":
         return "done"
@@ -279,7 +279,7 @@ NAMELESS = frozenset({"acquire", "release"})
 
 # --- states ---------------------------------------------------------------------------------------
 
-THINGS: tuple[tuple[type | tuple[type, ...], str], ...] = (
+NOUNS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (Lock, "lock"),
     (MutexModel, "mutex"),
     (Counter, "counter"),
@@ -295,11 +295,11 @@ COLLECTIONS = (SetModel, StackModel, PriorityQueueModel)
 
 def subject(machine: Specification, keys: Sequence[Any]) -> str:
     """Name the object that operations with these keys address, such as `the register 'x'`."""
-    thing = next((name for kinds, name in THINGS if isinstance(machine, kinds)), "")
+    noun = next((name for kinds, name in NOUNS if isinstance(machine, kinds)), "")
     named = [key for key in keys if key is not None]
     if len(keys) == 1 and named:
-        return f"the {thing} {value(named[0])}" if thing else value(named[0])
-    return f"the {thing or 'state'}"
+        return f"the {noun} {value(named[0])}" if noun else value(named[0])
+    return f"the {noun or 'state'}"
 
 
 def state(machine: Specification, of: Any, command: Any) -> str:
@@ -332,10 +332,10 @@ def _one(machine: Specification, of: Any) -> str:
         of = tuple(one for _, one in sorted(of.values.items()))
     if isinstance(machine, (*COLLECTIONS, Queue)) and of == ():
         return "empty"
-    return _whole(of) if isinstance(of, HELD) else repr(of)
+    return _whole(of) if isinstance(of, PLAIN_TYPES) else repr(of)
 
 
-HELD = (type(None), bool, int, str, bytes, tuple)
+PLAIN_TYPES = (type(None), bool, int, str, bytes, tuple)
 
 
 def _everything(machine: Specification, of: Map[Any, Any]) -> str:

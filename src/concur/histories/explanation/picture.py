@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from concur._internal.drawing.layout import width
 from concur._internal.drawing.palette import style_of
-from concur.histories.explanation import phrases as words
+from concur.histories.explanation import phrases
 from concur.histories.explanation.bars import Layout, chosen, foot
 from concur.histories.formats.base import plain
 
@@ -23,7 +23,7 @@ TOP, ROW, BAR = 66.0, 44.0, 26.0
 LEFT, RIGHT = 20.0, 24.0
 GAP = 14.0
 """Pixels between two events."""
-LETTERS = 12.0
+FONT_PX = 12.0
 """The font size of a bar's label, in pixels."""
 PAGE = 640.0
 STYLE = """
@@ -58,14 +58,14 @@ def html(found: "Explanation") -> str:
     """Return the text and the timeline as an HTML document, which is also well-formed XML."""
     import concur
 
-    told = "\n".join(_paragraphs(found))
+    paragraphs = "\n".join(_paragraphs(found))
     return (
         '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8"/>\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'
         f"<title>{_escaped(found.title)}</title>\n"
         f"<style>\n{style_of('report.css')}{PAGE_STYLE}</style>\n</head>\n<body>\n"
         f"<header><h1>{_escaped(found.title)}</h1></header>\n<main>\n"
-        f'<section class="verdict bad" aria-label="In words">\n{told}\n</section>\n'
+        f'<section class="verdict bad" aria-label="In words">\n{paragraphs}\n</section>\n'
         '<section aria-label="Picture"><h2>In time</h2>\n'
         f'<div class="wide" tabindex="0" role="region" aria-label="Picture">\n'
         f"{_drawn(found, STYLE)}</div>\n</section>\n</main>\n"
@@ -90,9 +90,9 @@ def _paragraphs(found: "Explanation") -> list[str]:
 
 def _drawn(found: "Explanation", style: str) -> str:
     shown = chosen(found)
-    several = len(words.distinct(one.op.key for one in shown)) > 1
-    labels = {one.number: f"{one.number}: {words.label(one.op, key=several)}" for one in shown}
-    rooms = {number: width(label, LETTERS) + 18 for number, label in labels.items()}
+    several = len(phrases.distinct(one.op.key for one in shown)) > 1
+    labels = {one.number: f"{one.number}: {phrases.label(one.op, key=several)}" for one in shown}
+    rooms = {number: width(label, FONT_PX) + 18 for number, label in labels.items()}
     layout = Layout(shown, rooms, GAP)
     processes = sorted({one.recorded.process for one in shown})
     margin = max((width(f"process {p}", 13) for p in processes), default=0) + LEFT + 16
@@ -127,7 +127,7 @@ def _drawn(found: "Explanation", style: str) -> str:
         body.append(
             f'<text class="process" x="{_n(LEFT)}" y="{_n(y + 4)}">process {process}</text>'
         )
-    clock = words.Clock(
+    clock = phrases.Clock(
         time for one in shown for time in (one.op.call_ns, one.op.return_ns) if time is not None
     )
     for one in shown:
@@ -160,7 +160,7 @@ def _foot(found: "Explanation", layout: Layout) -> list[tuple[str, str]]:
 
 
 def _bar(
-    one: "Shown", label: str, layout: Layout, margin: float, y: float, clock: words.Clock
+    one: "Shown", label: str, layout: Layout, margin: float, y: float, clock: phrases.Clock
 ) -> str:
     begin, end = margin + layout.begin[one.number], margin + layout.end[one.number]
     kind = "culprit" if one.culprit else "essential" if one.essential else "supporting"
@@ -173,9 +173,9 @@ def _bar(
             f'<path class="bar" d="M{_n(end)} {_n(y - BAR / 2)}H{_n(begin)}V{_n(y + BAR / 2)}'
             f'H{_n(end)}"/>'
         )
-    said = words.sentence(one.op, one.recorded, clock)
+    tooltip = phrases.sentence(one.op, one.recorded, clock)
     return (
-        f'<g class="{kind}"><title>{_escaped(said)}</title>{shape}'
+        f'<g class="{kind}"><title>{_escaped(tooltip)}</title>{shape}'
         f'<text x="{_n(begin + 8)}" y="{_n(y + 4)}">{_escaped(label)}</text></g>'
     )
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from concur.histories.check import check
-from concur.histories.explanation.masked import Untold, untold
+from concur.histories.explanation.masked import Masked, masked
 from concur.histories.explanation.registers import OneRegister
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
@@ -22,7 +22,7 @@ from concur.histories.models.nondeterministic import Nondeterministic
 from concur.histories.models.set import SetModel
 from concur.histories.verdict import Verdict
 
-ASK_STEPS_MAX = 20_000
+CHECK_STEPS_MAX = 20_000
 """The step limit of one check. The subsets are small, so more would seldom help."""
 
 
@@ -33,21 +33,23 @@ def forgotten(op: Operation) -> Operation:
     )
 
 
-class Questions:
-    """Check weakened versions of one history, in `within` seconds in total.
+class SubsetChecker:
+    """Check weakened versions of one history, in `budget_s` seconds in total.
 
     Operations are identified by their numbers. Those that are not kept retain only their calls or,
     if `ended` is set, their calls and return times.
     """
 
-    def __init__(self, history: History, machine: Specification, within: float) -> None:
-        self.end = perf_counter() + within
-        self.deadline = self.end - within / 8  # the rest is reserved for the supporting operations
+    def __init__(self, history: History, machine: Specification, budget_s: float) -> None:
+        self.end = perf_counter() + budget_s
+        self.deadline = (
+            self.end - budget_s / 8
+        )  # the rest is reserved for the supporting operations
         self.machine = machine
         self.raw = history.operations()
         self.operations = admitted(history, machine).operations()
         self.commands: dict[int, Any] = {}
-        self.vague = False  # whether a check was undecided
+        self.inconclusive = False  # whether a check was undecided
         for number, op in enumerate(self.operations):
             if not dropped(op):
                 command = machine.command(op.f, op.key, op.value)
@@ -58,14 +60,14 @@ class Questions:
         self.scope = list(self.commands)
         self.ended = False
         self._forgotten: dict[int, Operation] = {}
-        self._untold: dict[int, Operation] = {}
-        self._wrong: dict[Any, bool] = {}  # cached results
+        self._masked: dict[int, Operation] = {}
+        self._contradictory: dict[Any, bool] = {}  # cached results
 
     def out_of_time(self) -> bool:
-        """Return whether the deadline has passed, and if so set `vague`."""
+        """Return whether the deadline has passed, and if so set `inconclusive`."""
         if perf_counter() < self.deadline:
             return False
-        self.vague = True
+        self.inconclusive = True
         return True
 
     def objects(self) -> list[list[int]]:
@@ -97,18 +99,18 @@ class Questions:
     def enter(self, scope: list[int]) -> None:
         """Restrict further checks to the operations in `scope`."""
         self.scope = scope
-        self.know(ended=False)
+        self.set_ended(ended=False)
         if len({identity(self.operations[p].key) for p in scope}) == 1:
             self.register = OneRegister(self.machine, self.operations, scope, self.timeline)
 
-    def know(self, *, ended: bool) -> None:
+    def set_ended(self, *, ended: bool) -> None:
         """Set whether the other operations keep their return times.
 
         Also disables the register rule, which is only sound for forgotten operations.
         """
         self.ended = ended
         self.register = None
-        self._wrong.clear()
+        self._contradictory.clear()
 
     def whole(self, last: int) -> list[Operation]:
         """Return all operations on the object as of the return of `last`.
@@ -117,11 +119,14 @@ class Questions:
         """
         scope = self.commands if isinstance(self.machine, SetModel) else self.scope
         end = self.timeline.returns[last]
-        return [self.cut(p, last) for p in scope if self.timeline.calls[p] < end]
+        return [self.as_of(p, last) for p in scope if self.timeline.calls[p] < end]
 
     def alone(self, shown: dict[int, bool]) -> list[Operation]:
         """Return the operations in `shown`, forgetting those that map to False."""
-        return [self.operations[p] if told else self.forget(p) for p, told in shown.items()]
+        return [
+            self.operations[p] if with_outcome else self.forget(p)
+            for p, with_outcome in shown.items()
+        ]
 
     def until(self, last: int) -> list[int]:
         """Return the operations in scope that were called before `last` returned."""
@@ -129,7 +134,7 @@ class Questions:
         return [p for p in self.scope if self.timeline.calls[p] < end]
 
     def prefix(self, last: int) -> list[Operation]:
-        return [self.cut(p, last) for p in self.until(last)]
+        return [self.as_of(p, last) for p in self.until(last)]
 
     def changes(self, number: int) -> bool:
         """Return whether the operation can still affect others once it is forgotten."""
@@ -147,24 +152,24 @@ class Questions:
         calls = self.timeline.calls
         return [p for p in from_ if p not in known and calls[p] < end and self.changes(p)]
 
-    def ask(
-        self, kept: Iterable[int], others: Iterable[int], steps_max: int = ASK_STEPS_MAX
+    def check_kept(
+        self, kept: Iterable[int], others: Iterable[int], steps_max: int = CHECK_STEPS_MAX
     ) -> Verdict:
         """Check `kept` as recorded, together with `others` forgotten or masked."""
         if self.out_of_time():
             return _undecided()
-        less = self.untell if self.ended else self.forget
+        weaken = self.mask if self.ended else self.forget
         known = [self.operations[p] for p in kept]
-        machine: Any = Untold(self.machine) if self.ended else self.machine
-        operations = [*known, *map(less, others)]
+        machine: Any = Masked(self.machine) if self.ended else self.machine
+        operations = [*known, *map(weaken, others)]
         if self.ended:  # the history stays long, but each operation is cheap to check
             steps_max = max(steps_max, 4 * len(operations))
-        return self.judge(operations, steps_max, machine)
+        return self.check_operations(operations, steps_max, machine)
 
-    def judge(
+    def check_operations(
         self,
         operations: list[Operation],
-        steps_max: int = ASK_STEPS_MAX,
+        steps_max: int = CHECK_STEPS_MAX,
         machine: Specification | None = None,
     ) -> Verdict:
         left = self.deadline - perf_counter()
@@ -172,10 +177,10 @@ class Questions:
             return _undecided()
         history = Admitted.of(operations)
         verdict = check(history, machine or self.machine, left, steps_max, certificate=True)
-        self.vague = self.vague or verdict.valid == "unknown"
+        self.inconclusive = self.inconclusive or verdict.valid == "unknown"
         return verdict
 
-    def wrong(self, kept: Sequence[int], *, overwritten: bool = False) -> bool:
+    def contradictory(self, kept: Sequence[int], *, overwritten: bool = False) -> bool:
         """Return whether `kept` is contradictory regardless of the other operations' outcomes.
 
         Overwritten writes are assumed to have returned, unless `overwritten` forgets them too.
@@ -183,37 +188,37 @@ class Questions:
         if not kept or self.out_of_time():
             return False
         name = overwritten, *kept
-        if name not in self._wrong:
-            valid = self.ask(kept, self.others(kept, overwritten=overwritten)).valid
+        if name not in self._contradictory:
+            valid = self.check_kept(kept, self.others(kept, overwritten=overwritten)).valid
             if valid == "unknown":
                 return False
-            self._wrong[name] = valid is False
-        return self._wrong[name]
+            self._contradictory[name] = valid is False
+        return self._contradictory[name]
 
     def returned(self, number: int, last: int) -> bool:
         """Return whether the operation had returned when `last` did."""
         return self.timeline.returns[number] <= self.timeline.returns[last]
 
-    def cut(self, number: int, last: int) -> Operation:
+    def as_of(self, number: int, last: int) -> Operation:
         """Return the operation as of the return of `last`: forgotten if it was still open."""
         return self.operations[number] if self.returned(number, last) else self.forget(number)
 
     def forget(self, number: int) -> Operation:
         """Return the admitted operation without its outcome and return time."""
         if number not in self._forgotten:
-            self._forgotten[number] = forgotten(self.unanswered(number))
+            self._forgotten[number] = forgotten(self.without_result(number))
         return self._forgotten[number]
 
-    def untell(self, number: int) -> Operation:
+    def mask(self, number: int) -> Operation:
         """Return the admitted operation with its return time and a masked result."""
         op = self.operations[number]
         if op.type == "info":
             return self.forget(number)
-        if number not in self._untold:
-            self._untold[number] = untold(self.unanswered(number))
-        return self._untold[number]
+        if number not in self._masked:
+            self._masked[number] = masked(self.without_result(number))
+        return self._masked[number]
 
-    def unanswered(self, number: int) -> Operation:
+    def without_result(self, number: int) -> Operation:
         """Undo the admission of nondeterministic models, which puts the result into the command."""
         op = self.operations[number]
         if isinstance(self.machine, Nondeterministic):

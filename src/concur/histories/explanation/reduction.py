@@ -42,7 +42,7 @@ from time import perf_counter
 from typing import NamedTuple
 
 from concur.histories.check import STEPS_MAX
-from concur.histories.explanation.questions import Questions, forgotten
+from concur.histories.explanation.questions import SubsetChecker, forgotten
 from concur.histories.history import History, Operation
 from concur.histories.linearizability.timeline import NEVER
 from concur.histories.models.nondeterministic import Nondeterministic
@@ -110,7 +110,7 @@ def minimise(
     return items
 
 
-class Reduction(Questions):
+class Reduction(SubsetChecker):
     """The search for the essential and the supporting operations."""
 
     def run(self, core: Sequence[int], named: Sequence[int], *, hard: bool = False) -> Reduced:
@@ -125,14 +125,14 @@ class Reduction(Questions):
             lambda: self.from_named(named),
             lambda: self.from_named(named, ended=True),
         ]
-        size = len(self.home(core or named) or self.scope)
+        size = len(self.object_of(core or named) or self.scope)
         ways.insert(0 if size <= (FEW if hard else SHORT) else len(ways), self.from_prefix)
         everything = list(self.commands)
         self.least: tuple[list[int], list[int], bool] | None = None
         for way in ways:
             self.enter(everything)
             kept = way()
-            found = (self.few(kept) or self.explained(kept)) if kept else None
+            found = (self.try_ended(kept) or self.explained(kept)) if kept else None
             if found is not None:
                 return found
         returns = self.timeline.returns
@@ -140,7 +140,7 @@ class Reduction(Questions):
         kept, scope, ended = self.least or (done, everything, False)
         self.enter(scope)
         if ended:
-            self.know(ended=True)
+            self.set_ended(ended=True)
         return self.undecided(kept)
 
     def undecided(self, kept: list[int]) -> Reduced:
@@ -158,7 +158,7 @@ class Reduction(Questions):
         rest = tuple(sorted(set(shown) - set(kept)))
         return Reduced(tuple(kept), rest, shown, None, 0, False, False)
 
-    def few(self, kept: list[int]) -> Reduced | None:
+    def try_ended(self, kept: list[int]) -> Reduced | None:
         """If many of `kept` are essential, look for a smaller set by keeping return times."""
         if len(kept) <= MANY or self.ended:
             return None
@@ -166,21 +166,21 @@ class Reduction(Questions):
         end = max(map(returns.__getitem__, kept))
         done = sorted((p for p in self.scope if returns[p] <= end), key=returns.__getitem__)
         last = sorted(done[-MANY:])
-        if self.wrong(last):
+        if self.contradictory(last):
             return self.explained(last)
         if not self.dense(kept):
             return None
         scope, deadline = self.scope, self.deadline
-        found = self.of_ended(done)
+        found = self.reduce_ended(done)
         if found is None or 2 * len(found.essential) > len(kept):
             self.deadline = deadline
             self.enter(scope)
             return None
         return found
 
-    def of_ended(self, done: list[int]) -> Reduced | None:
+    def reduce_ended(self, done: list[int]) -> Reduced | None:
         """Reduce a window at the end of `done`, with the other operations' return times kept."""
-        self.know(ended=True)
+        self.set_ended(ended=True)
         kept = self.window(done[-WINDOW_MAX:])
         return self.explained(kept) if kept else None
 
@@ -189,7 +189,7 @@ class Reduction(Questions):
         size = -(-len(kept) // CHUNKS)
         chunks = range(0, len(kept), size)
         return len(kept) > SHORT or not any(
-            self.wrong(kept[:at] + kept[at + size :]) for at in chunks
+            self.contradictory(kept[:at] + kept[at + size :]) for at in chunks
         )
 
     def explained(self, kept: list[int]) -> Reduced | None:
@@ -214,7 +214,7 @@ class Reduction(Questions):
         alike = set(self.others(kept, overwritten=True)) - others - set(supporting)
         if ended and not alike:
             all_ = sorted(kept + ended)
-            kept = self.minimal(all_, last, lambda some: self.wrong(some, overwritten=True))
+            kept = self.minimal(all_, last, lambda some: self.contradictory(some, overwritten=True))
             last = max(kept, key=self.timeline.returns.__getitem__)
             left = [p for p in sorted(set(all_).difference(kept)) if self.changes(p)]
             supporting, ended = sorted({*supporting, *left} - set(kept)), []
@@ -227,20 +227,20 @@ class Reduction(Questions):
 
     def is_minimal(self, kept: list[int]) -> bool:
         """Return whether it is proven that no operation in `kept` can be forgotten."""
-        self.vague = False
+        self.inconclusive = False
         for one in kept:
-            if self.out_of_time() or self.wrong(_without(kept, one)):
+            if self.out_of_time() or self.contradictory(_without(kept, one)):
                 return False
-        return not self.vague
+        return not self.inconclusive
 
     def minimal(
         self,
         kept: list[int],
         last: int,
-        wrong: Callable[[list[int]], bool] | None = None,
+        contradictory: Callable[[list[int]], bool] | None = None,
     ) -> list[int]:
         """Forget operations of `kept` while the contradiction remains, observers first."""
-        test = wrong or self.wrong
+        test = contradictory or self.contradictory
         changing = [last, *(p for p in kept if p != last and self.changes(p))]
         known = set(changing)
         observing = [p for p in kept if p not in known]
@@ -250,7 +250,7 @@ class Reduction(Questions):
 
     # --- starting sets ----------------------------------------------------------------------------
 
-    def home(self, some: Sequence[int]) -> list[int]:
+    def object_of(self, some: Sequence[int]) -> list[int]:
         """Return the operations of the object that contains all of `some`; [] if there is none."""
         known = {number for number in some if number in self.commands}
         return next((found for found in self.objects() if known and known <= set(found)), [])
@@ -258,16 +258,16 @@ class Reduction(Questions):
     def from_core(self, core: Sequence[int]) -> list[int]:
         """Start from the verdict's core, if it is confirmed to be contradictory."""
         kept = [p for p in sorted(core) if p in self.commands and self.operations[p].type != "info"]
-        self.enter(self.home(kept))
-        return kept if kept and self.wrong(kept) else []
+        self.enter(self.object_of(kept))
+        return kept if kept and self.contradictory(kept) else []
 
     def from_named(self, named: Sequence[int], *, ended: bool = False) -> list[int]:
         """Start from a window that ends at the last operation that the verdict names."""
         returns = self.timeline.returns
         known = [p for p in named if p in self.commands and returns[p] < NEVER]
-        self.enter(self.home(known))
+        self.enter(self.object_of(known))
         if ended:
-            self.know(ended=True)
+            self.set_ended(ended=True)
         end = max((returns[p] for p in known), default=-1)
         done = sorted((p for p in self.scope if returns[p] <= end), key=returns.__getitem__)
         return self.window(done[-WINDOW_MAX:]) if done else []
@@ -276,7 +276,7 @@ class Reduction(Questions):
         """Start from a window at the end of the shortest invalid prefix of an invalid object."""
         objects = self.objects()
         for found in objects if len(objects) > 1 else []:
-            if self.ask(found, (), STEPS_MAX).valid is False:
+            if self.check_kept(found, (), STEPS_MAX).valid is False:
                 self.enter(found)
                 break
         returns = self.timeline.returns
@@ -286,7 +286,7 @@ class Reduction(Questions):
             middle = (low + high) // 2
             if self.out_of_time():
                 return sorted(done)
-            if self.judge(self.prefix(done[middle]), STEPS_MAX).valid is False:
+            if self.check_operations(self.prefix(done[middle]), STEPS_MAX).valid is False:
                 high = middle
             else:
                 low = middle + 1
@@ -302,7 +302,7 @@ class Reduction(Questions):
         for tried in ([*certain, done[-1]], done):
             size = 1
             while True:
-                if self.wrong(sorted(tried[-size:])):
+                if self.contradictory(sorted(tried[-size:])):
                     return sorted(tried[-size:])
                 if size >= len(tried):
                     break
@@ -316,7 +316,7 @@ class Reduction(Questions):
         found = self.others(kept, overwritten=True)
 
         def recorded(some: list[int]) -> bool:
-            return self.fits(kept, last, {p: self.cut(p, last) for p in some})
+            return self.fits(kept, last, {p: self.as_of(p, last) for p in some})
 
         def open_(some: list[int]) -> bool:
             return self.fits(kept, last, {p: self.forget(p) for p in some})
@@ -329,9 +329,11 @@ class Reduction(Questions):
         used: set[int] = set()
         for some in ([last], _without(kept, last)):
             rest = sorted(set(kept).difference(some))
-            asked = sorted({*found, *filter(self.changes, some)})
-            numbers = sorted([*rest, *asked])
-            used.update(numbers[place] for place in self.ask(rest, asked).certificate or ())
+            candidates = sorted({*found, *filter(self.changes, some)})
+            numbers = sorted([*rest, *candidates])
+            used.update(
+                numbers[place] for place in self.check_kept(rest, candidates).certificate or ()
+            )
         found = sorted(used - set(kept))
         return minimise(found, open_, self.out_of_time) if found and open_(found) else found
 
@@ -352,12 +354,12 @@ class Reduction(Questions):
             return False
         rest = _without(kept, last)
         known = [*(self.operations[p] for p in rest), *supporting.values()]
-        if self.judge([*known, *self.open_of([last])]).valid is not True:
+        if self.check_operations([*known, *self.open_of([last])]).valid is not True:
             return False
-        if self.ended and self.judge([*known, self.operations[last]]).valid is not False:
+        if self.ended and self.check_operations([*known, self.operations[last]]).valid is not False:
             return False  # without `ended`, it is invalid whatever else is shown
         alone = [*self.open_of(rest), *self.open_of(supporting), self.operations[last]]
-        return len(kept) == 1 or self.judge(alone).valid is True
+        return len(kept) == 1 or self.check_operations(alone).valid is True
 
     def as_recorded(
         self, kept: list[int], supporting: list[int], ended: list[int], last: int
@@ -379,7 +381,10 @@ class Reduction(Questions):
         return essential | shown if self.fits(kept, last, self.forms(shown)) else None
 
     def forms(self, shown: dict[int, bool]) -> dict[int, Operation]:
-        return {p: self.operations[p] if told else self.forget(p) for p, told in shown.items()}
+        return {
+            p: self.operations[p] if with_outcome else self.forget(p)
+            for p, with_outcome in shown.items()
+        }
 
     def history(self, shown: dict[int, bool], model: str) -> History:
         """Return the shown operations as a history.
@@ -390,7 +395,8 @@ class Reduction(Questions):
         """
         own = self.raw if isinstance(self.machine, Nondeterministic) else self.operations
         return FileHistory.of(
-            (own[p] if told else forgotten(own[p]) for p, told in shown.items()), model
+            (own[p] if with_outcome else forgotten(own[p]) for p, with_outcome in shown.items()),
+            model,
         )
 
 

@@ -13,8 +13,8 @@ import msgspec
 
 from concur.histories.check import check
 from concur.histories.explain import PHRASE_CHARS_MAX
-from concur.histories.explanation import phrases as words
-from concur.histories.explanation.masked import Untold, untold
+from concur.histories.explanation import phrases
+from concur.histories.explanation.masked import Masked, masked
 from concur.histories.history import Operation
 from concur.histories.linearizability.admission import Admitted
 from concur.histories.linearizability.specification import Specification
@@ -51,25 +51,28 @@ def stuck(
     admission. Returns None if they are invalid even with its result masked, or if the budget runs
     out.
     """
-    sought = msgspec.structs.replace(untold(culprit), f=SOUGHT + culprit.f)
+    sought = msgspec.structs.replace(masked(culprit), f=SOUGHT + culprit.f)
     if isinstance(machine, Nondeterministic):  # its commands include their results
         sought = msgspec.structs.replace(sought, value=recorded.value)
-    asked = sorted([sought, *(op for op in operations if op is not culprit)], key=_index)
+    marked = sorted([sought, *(op for op in operations if op is not culprit)], key=_index)
     watched = _Watched(machine, recorded)
     try:
-        seen, more = _each(asked, watched, 0, deadline)
+        seen, more = _enumerate(marked, watched, 0, deadline)
         states = sorted({state for state, _ in seen})
         if more:  # the further states may have the same outcomes
-            told, more_told = _each(asked, watched, 1, deadline)
-            outcomes = sorted({outcome for _, outcome in told} - {""})
+            results, more_outcomes = _enumerate(marked, watched, 1, deadline)
+            outcomes = sorted({outcome for _, outcome in results} - {""})
         else:  # each state determines the outcome
-            more_told, outcomes = False, sorted({outcome for _, outcome in seen} - {""})
+            more_outcomes, outcomes = False, sorted({outcome for _, outcome in seen} - {""})
     except _Unknown:
         return None
     if not seen:
         return None
     return Stuck(
-        tuple(states[:SHOWN_MAX]), tuple(outcomes[:SHOWN_MAX]), more, more_told and bool(outcomes)
+        tuple(states[:SHOWN_MAX]),
+        tuple(outcomes[:SHOWN_MAX]),
+        more,
+        more_outcomes and bool(outcomes),
     )
 
 
@@ -81,7 +84,7 @@ class _Unknown(Exception):
     """The budget ran out before the enumeration was complete."""
 
 
-def _each(
+def _enumerate(
     operations: list[Operation], watched: "_Watched", part: int, deadline: float
 ) -> tuple[list[tuple[str, str]], bool]:
     """Return (state, outcome) pairs that differ in component `part`, and whether more exist."""
@@ -109,7 +112,7 @@ class _Sought(msgspec.Struct, frozen=True):
     command: Any
 
 
-class _Watched(Untold):
+class _Watched(Masked):
     """A machine that rejects the culprit's command in the states that are already enumerated."""
 
     def __init__(self, machine: Specification, recorded: Operation) -> None:
@@ -122,13 +125,13 @@ class _Watched(Untold):
         return _Sought(command) if f.startswith(SOUGHT) else command
 
     def key(self, command: Any) -> Any:
-        return self.machine.key(_asked(command))
+        return self.machine.key(_unwrap(command))
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
-        return self.machine.event(_asked(command))
+        return self.machine.event(_unwrap(command))
 
     def read_only(self, command: Any) -> bool:
-        return self.machine.read_only(_asked(command))
+        return self.machine.read_only(_unwrap(command))
 
     def completion(self, command: Any, result: Any) -> tuple[str, Any, str | None]:
         if isinstance(command, _Sought):
@@ -138,22 +141,22 @@ class _Watched(Untold):
     def apply(self, state: Any, command: Any) -> tuple[Any, Any]:
         if not isinstance(command, _Sought):
             return self.machine.apply(state, command)
-        after, outcome = self.told(state, command.command)
-        if not self.admits((words.state(self.machine, state, command.command), outcome)):
+        after, outcome = self.outcome(state, command.command)
+        if not self.admits((phrases.state(self.machine, state, command.command), outcome)):
             raise Refused("known")
         return after, None
 
-    def told(self, state: Any, command: Any) -> tuple[Any, str]:
+    def outcome(self, state: Any, command: Any) -> tuple[Any, str]:
         """Return the next state and the label of the outcome."""
         try:
             after, result = self.machine.apply(state, command)
-        except Exception as refused:  # by contract an error result; the state is unchanged
-            return state, f"refused ({refused})"
+        except Exception as rejection:  # by contract an error result; the state is unchanged
+            return state, f"refused ({rejection})"
         if isinstance(self.machine, Nondeterministic):
             return after, ""
         type_, value, error = self.machine.completion(command, result)
-        told = msgspec.structs.replace(self.recorded, type=type_, result=value, error=error)
-        return after, words.label(told, key=False, most=PHRASE_CHARS_MAX)
+        op = msgspec.structs.replace(self.recorded, type=type_, result=value, error=error)
+        return after, phrases.label(op, key=False, most=PHRASE_CHARS_MAX)
 
     def met(self, operations: Sequence[Operation], order: Sequence[int]) -> tuple[str, str]:
         """Replay `order`, and return the labels of the culprit's state and outcome."""
@@ -162,11 +165,11 @@ class _Watched(Untold):
             op = operations[number]
             command = self.command(op.f, op.key, op.value)
             if isinstance(command, _Sought):
-                text = words.state(self.machine, state, command.command)
-                return text, self.told(state, command.command)[1]
+                text = phrases.state(self.machine, state, command.command)
+                return text, self.outcome(state, command.command)[1]
             state, _ = self.machine.apply(state, command)
         raise AssertionError("an order lacks an operation that returned")
 
 
-def _asked(command: Any) -> Any:
+def _unwrap(command: Any) -> Any:
     return command.command if isinstance(command, _Sought) else command

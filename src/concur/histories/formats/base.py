@@ -33,12 +33,12 @@ NESTING_MAX = 64
 """The deepest nesting of arrays. A list of transactions needs four levels."""
 INTEGER_DIGITS_MAX = 4000
 """Python rejects more than 4300 digits, because the conversion takes quadratic time."""
-COMPLAINT_CHARS_MAX = 300
+MESSAGE_CHARS_MAX = 300
 HEAD_BYTES = 4096
 """The number of leading bytes from which the format is detected."""
 BLOCK_BYTES = 1 << 20
 TIME_MIN, TIME_MAX = -(1 << 63), (1 << 63) - 1
-HALF_A_PAIR = re.compile("[\ud800-\udfff]")
+LONE_SURROGATE = re.compile("[\ud800-\udfff]")
 """Matches a lone surrogate, which is not a character and cannot be written to a file."""
 
 
@@ -126,8 +126,8 @@ class Source:
 
     def bad(self, what: str, line: int | None = None) -> BadInput:
         """Return a BadInput that reports `what` at `line`, by default the current line."""
-        if len(what) > COMPLAINT_CHARS_MAX:
-            what = what[: COMPLAINT_CHARS_MAX - 3] + "..."
+        if len(what) > MESSAGE_CHARS_MAX:
+            what = what[: MESSAGE_CHARS_MAX - 3] + "..."
         return BadInput(plain(f"{self.name}, line {line or self.line}: {what}".replace("\n", " ")))
 
 

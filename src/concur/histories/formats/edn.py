@@ -32,9 +32,9 @@ from typing import Any
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
 from concur.histories.formats.base import (
-    HALF_A_PAIR,
     INTEGER_DIGITS_MAX,
     LINE_BYTES_MAX,
+    LONE_SURROGATE,
     NESTING_MAX,
     Source,
     opened,
@@ -322,7 +322,7 @@ class _Parser:
         if "\\" not in text:
             return text
         text = ESCAPE.sub(self.unescape, text)
-        if HALF_A_PAIR.search(text):
+        if LONE_SURROGATE.search(text):
             try:
                 text = text.encode("utf-16", "surrogatepass").decode("utf-16")
             except UnicodeDecodeError:
@@ -390,7 +390,7 @@ def to_edn(value: Any) -> str:
     if kind is int:
         return str(value) if -(1 << 63) <= value < 1 << 63 else f"{value}N"
     if kind is str:
-        if HALF_A_PAIR.search(value):
+        if LONE_SURROGATE.search(value):
             raise BadInput(f"a string of the history is no Unicode text: {value!a}")
         return json.dumps(value, ensure_ascii=not value.isprintable())
     if kind is bytes:

@@ -28,7 +28,7 @@ AS_VALUES = "pairs are read as values, since not every invocation has one"
 def guess_keys(source: Source, events: Iterator[Event]) -> Iterator[Event]:
     """Return the events, with keys if their pairs have them. Reads ahead; raises BadInput."""
     if source.keyed is None:
-        head, events = peeked(source, events, lambda event, _: _tells(source, event))
+        head, events = peeked(source, events, lambda event, _: _is_conclusive(source, event))
         calls = [event for event in head if event.type == "invoke"]
         if source.keyed is None and calls:
             source.keyed = _split(calls[-1]) is not None
@@ -39,7 +39,7 @@ def guess_keys(source: Source, events: Iterator[Event]) -> Iterator[Event]:
     return split_keys(source, events) if source.keyed else events
 
 
-def _tells(source: Source, event: Event) -> bool:
+def _is_conclusive(source: Source, event: Event) -> bool:
     if event.type != "invoke":
         return False
     pair = _split(event)

@@ -13,7 +13,7 @@ import math
 from typing import Any
 
 from concur.errors import BadInput
-from concur.histories.formats.base import HALF_A_PAIR, NESTING_MAX
+from concur.histories.formats.base import LONE_SURROGATE, NESTING_MAX
 from concur.histories.opaque import Opaque
 
 SCALARS = frozenset({str, int, bytes, bool, type(None)})
@@ -72,7 +72,7 @@ def from_json(value: Any, depth: int = 0) -> Any:
     if kind is int or value is None or kind is bool:
         return value
     if kind is str:
-        if not value.isascii() and HALF_A_PAIR.search(value):
+        if not value.isascii() and LONE_SURROGATE.search(value):
             raise BadInput("expected Unicode text, found half of a surrogate pair")
         return value
     if kind is float:

@@ -55,54 +55,56 @@ def admitted(history: History, specification: Specification) -> History:
     whole = getattr(specification, "admit_history", None)
     if whole is not None:
         events = iter(whole(history))
-    elif not _words(specification).isdisjoint(history.operation_names()):
+    elif not _admitted_names(specification).isdisjoint(history.operation_names()):
         events = admitted_events(history.events(), specification)
     else:
         return history
-    made = Admitted(history.model)
+    result = Admitted(history.model)
     open_: dict[int, int] = {}
     for event in events:
         if event.type == "invoke":
-            op = made.invoke(event.process, event.f, event.key, event.value, event.time)
+            op = result.invoke(event.process, event.f, event.key, event.value, event.time)
             open_[event.process] = op
         else:
             op = open_.pop(event.process)
-            made.complete(op, event.type, event.value, event.time, event.error)
-    return made
+            result.complete(op, event.type, event.value, event.time, event.error)
+    return result
 
 
 def admitted_events(events: Iterable[Event], specification: Specification) -> Iterator[Event]:
     """Normalise a stream of events, like `admitted`. Admission is idempotent."""
-    words = _words(specification)
-    if not words:
+    names = _admitted_names(specification)
+    if not names:
         yield from events
         return
     admit: Any = getattr(specification, "admit", None)
-    asked: dict[int, Event] = {}
+    invokes: dict[int, Event] = {}
     for event in events:
-        if event.f not in words:
+        if event.f not in names:
             yield event
         elif event.type == "invoke":
             event = admit(event, event)
-            asked[event.process] = event
+            invokes[event.process] = event
             yield event
         else:
-            yield admit(event, asked.pop(event.process))
+            yield admit(event, invokes.pop(event.process))
 
 
-def _words(specification: Specification) -> frozenset[str]:
+def _admitted_names(specification: Specification) -> frozenset[str]:
     return frozenset(getattr(specification, "words", ()))
 
 
 def unrecorded(specification: Specification) -> Callable[[Operation], bool]:
     """Return a predicate for `ok` operations whose recorded result carries no information."""
-    ask: Callable[[str, Any, Any], bool] | None = getattr(specification, "unrecorded", None)
-    if ask is None:
-        return _always_says
-    return lambda op: op.type == "ok" and ask(op.f, op.value, op.result)
+    is_unrecorded: Callable[[str, Any, Any], bool] | None = getattr(
+        specification, "unrecorded", None
+    )
+    if is_unrecorded is None:
+        return _never
+    return lambda op: op.type == "ok" and is_unrecorded(op.f, op.value, op.result)
 
 
-def told_nothing(op: Operation) -> bool:
+def is_bare_ack(op: Operation) -> bool:
     """Return whether `op` is a BLIND operation whose recorded result only acknowledges it."""
     return op.type == "ok" and op.f in BLIND and identity(op.result) in (None, identity(op.value))
 
@@ -116,7 +118,7 @@ def agrees(specification: Specification, command: Any, op: Operation, result: An
         return True
     if type_ == "fail":
         return error == op.error
-    return identity(value) == identity(op.result) or (result is None and told_nothing(op))
+    return identity(value) == identity(op.result) or (result is None and is_bare_ack(op))
 
 
 def separate(
@@ -135,5 +137,5 @@ def separate(
     )
 
 
-def _always_says(op: Operation) -> bool:
+def _never(op: Operation) -> bool:
     return False

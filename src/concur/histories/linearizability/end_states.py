@@ -42,7 +42,7 @@ from typing import Any, Literal
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.admission import agrees, told_nothing, unrecorded
+from concur.histories.linearizability.admission import agrees, is_bare_ack, unrecorded
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.models.kv import KvModel
@@ -61,7 +61,7 @@ OVERWRITE: dict[type, tuple[type, ...]] = {
 previous state.
 """
 
-LEAST_MAX = 16
+MINIMAL_SETS_MAX = 16
 """A walk rounds if one state and `done` have more minimal `used` sets than this."""
 SHOWN_MAX = 8
 """The most concurrent operations, and the most states, that an anomaly lists."""
@@ -74,11 +74,11 @@ class OutOfBudget(Exception):
     """The budget ran out while checking one object. The message names the resource."""
 
 
-class TooMany(Exception):
+class TooManyConfigs(Exception):
     """The piece has too many configurations to be compacted here."""
 
 
-class Wrong(Exception):
+class Violation(Exception):
     """The object is not linearizable. `lines` describe the anomaly."""
 
     def __init__(self, lines: list[str]) -> None:
@@ -125,13 +125,13 @@ class Walk:
         self.entry = {op.index: entry for entry, op in enumerate(self.operations)}
         self.unrecorded = unrecorded(self.machine)
         numbers: dict[Any, int] = {}
-        self.asked = []  # for each entry, a number for its command
+        self.command_id = []  # for each entry, a number for its command
         self.kind = []  # for each entry, a number for its command and outcome
         for op in self.operations:
-            asked = op.f, identity(op.key), identity(op.value)
-            self.asked.append(numbers.setdefault(asked, len(numbers)))
-            told = () if op.type == "info" else (op.type, identity(op.result), op.error)
-            kind = asked, told
+            command_id = op.f, identity(op.key), identity(op.value)
+            self.command_id.append(numbers.setdefault(command_id, len(numbers)))
+            has_result = () if op.type == "info" else (op.type, identity(op.result), op.error)
+            kind = command_id, has_result
             self.kind.append(numbers.setdefault(kind, len(numbers)))
         self.memo: dict[tuple[Any, int], Any] = {}
         overwrite = OVERWRITE.get(type(self.machine), ())
@@ -144,7 +144,7 @@ class Walk:
         self.timeline = timeline
 
     def ends(self, starts: Iterable[Config]) -> list[Config]:
-        """Return the configurations that the piece can reach from `starts`, or raise `Wrong`.
+        """Return the configurations that the piece can reach from `starts`, or raise `Violation`.
 
         In the argument and the result, `used` holds event indices, which are stable across pieces.
         Within the walk it holds entries.
@@ -170,7 +170,7 @@ class Walk:
             before = configs
             configs = self.step(configs, entry, open_)
             if not configs:
-                raise Wrong(self.explain(entry, open_, before))
+                raise Violation(self.explain(entry, open_, before))
             open_.remove(entry)
         index = [op.index for op in self.operations]
         return [
@@ -193,14 +193,14 @@ class Walk:
             _, _, config, earlier = heappop(work)
             state, done, used = config
             if target in done:
-                self.new(found, state, done - {target}, used)
+                self.add_minimal(found, state, done - {target}, used)
                 continue
-            new = self.new(seen, state, done, used)
+            new = self.add_minimal(seen, state, done, used)
             if new is None:
                 continue
             used = new
             if self.configs_max is not None and len(seen) > self.configs_max:
-                raise TooMany
+                raise TooManyConfigs
             left = [e for e in open_ if e not in done and not self.waits(e, open_, done)]
             for entry in left:
                 after = self.after(state, entry)
@@ -209,22 +209,22 @@ class Walk:
                 config = self.settle((after, done | {entry}, used), open_)
                 heappush(work, (len(used), tie, config, None))
                 tie += 1
-            for entry in self.pending.worth_using(used, left, earlier is None):
+            for entry in self.pending.candidates(used, left, earlier is None):
                 after = self.after(state, entry)
                 if after is None or after == state or self.waits(entry, open_, done):
                     continue
                 if earlier is not None and self.after(earlier, entry) == after:
                     continue
                 config = self.settle((after, done, used | {entry}), open_)
-                unnoticed = state if config[1] == done else None
-                heappush(work, (len(used) + 1, tie, config, unnoticed))
+                unobserved = state if config[1] == done else None
+                heappush(work, (len(used) + 1, tie, config, unobserved))
                 tie += 1
         made = [(state, done, used) for (state, done), least in found.items() for used in least]
         if self.configs_max is not None and len(made) > self.configs_max:
-            raise TooMany
+            raise TooManyConfigs
         return made
 
-    def new(
+    def add_minimal(
         self, known: Found, state: Any, done: frozenset[int], used: frozenset[int]
     ) -> frozenset[int] | None:
         """Add `used` to the minimal sets, dropping its supersets, unless a subset is there.
@@ -234,7 +234,7 @@ class Walk:
         least = known.setdefault((state, done), [])
         if any(other <= used for other in least):
             return None
-        if len(least) >= LEAST_MAX:
+        if len(least) >= MINIMAL_SETS_MAX:
             self.exact = False
             if self.rounds == "down":
                 return None
@@ -255,14 +255,14 @@ class Walk:
         while more:
             more = False
             for entry in open_:
-                if entry in done or not self.quiet(entry) or self.waits(entry, open_, done):
+                if entry in done or not self.is_observer(entry) or self.waits(entry, open_, done):
                     continue
                 if self.after(state, entry) == state:
                     done |= {entry}
                     more = True
         return state, done, used
 
-    def quiet(self, entry: int) -> bool:
+    def is_observer(self, entry: int) -> bool:
         op = self.operations[entry]
         return op.type == "fail" or self.machine.read_only(self.commands[entry])
 
@@ -311,8 +311,8 @@ class _Pending:
         self.others: dict[int, list[int]] = {}
         self.leading_to: dict[Any, list[int]] = {}
         self.targets: list[Any] = []
-        self.noticed: dict[Any, dict[Any, list[Any]]] = {}
-        self.looked_at: dict[Any, int] = {}  # how many of `targets` each table in `noticed` covers
+        self.matches: dict[Any, dict[Any, list[Any]]] = {}
+        self.indexed: dict[Any, int] = {}  # how many of `targets` each table in `matches` covers
 
     def add(self, entry: int, state: Any) -> None:
         walk = self.walk
@@ -328,7 +328,7 @@ class _Pending:
             if target is not None:
                 self.leading_to[target].append(entry)
 
-    def worth_using(
+    def candidates(
         self, used: frozenset[int], left: Sequence[int], overwriting: bool
     ) -> Iterator[int]:
         """Yield the pending entries to try next. `left` are the open entries that may follow.
@@ -342,32 +342,32 @@ class _Pending:
             found: dict[Any, None] = {}
             for entry in (*left, *tried):
                 if not self.walk.overwrites[entry]:
-                    found.update(dict.fromkeys(self.noticing(entry)))
+                    found.update(dict.fromkeys(self.matching_states(entry)))
             for target in found:
                 first = _first(self.leading_to[target], used)
                 if first is not None:
                     yield first
         yield from tried
 
-    def noticing(self, entry: int) -> list[Any]:
+    def matching_states(self, entry: int) -> list[Any]:
         """Return the states in `targets` in which `entry` has its recorded outcome.
 
         For a pending entry, return those that it changes.
         """
         walk = self.walk
         op = walk.operations[entry]
-        told = op.type == "ok" and not walk.unrecorded(op) and not told_nothing(op)
-        name = (told, walk.asked[entry] if told else walk.kind[entry])
-        table = self.noticed.setdefault(name, {})
-        start = self.looked_at.get(name, 0)
+        has_result = op.type == "ok" and not walk.unrecorded(op) and not is_bare_ack(op)
+        name = (has_result, walk.command_id[entry] if has_result else walk.kind[entry])
+        table = self.matches.setdefault(name, {})
+        start = self.indexed.get(name, 0)
         for target in self.targets[start:]:
-            table.setdefault(self.outcome(target, entry, told), []).append(target)
-        self.looked_at[name] = len(self.targets)
-        return table.get(("ok", identity(op.result)) if told else True, [])
+            table.setdefault(self.outcome(target, entry, has_result), []).append(target)
+        self.indexed[name] = len(self.targets)
+        return table.get(("ok", identity(op.result)) if has_result else True, [])
 
-    def outcome(self, target: Any, entry: int, told: bool) -> Any:
+    def outcome(self, target: Any, entry: int, has_result: bool) -> Any:
         walk = self.walk
-        if not told:
+        if not has_result:
             after = walk.after(target, entry)
             return after is not None and (walk.operations[entry].type != "info" or after != target)
         try:

@@ -51,13 +51,13 @@ from typing import Any, NamedTuple
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.admission import BLIND, told_nothing, unrecorded
+from concur.histories.linearizability.admission import BLIND, is_bare_ack, unrecorded
 from concur.histories.linearizability.lookahead import OBSERVERS, Fact, Lookahead, Prospect
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import Decision
 
-REMEMBERED_MAX = 2_000_000
+CONFIGS_MAX = 2_000_000
 """The memory budget, in stored configurations of about 300 bytes each."""
 
 CLOCK_STEPS = 128
@@ -70,13 +70,13 @@ KINDS_MAX = 200
 it saves.
 """
 
-HELD_MAX = 2_000_000
+CACHED_MAX = 2_000_000
 """The cache of windows is cleared when it holds this many entries (16 MB). With a thousand clients,
 each window has a thousand.
 """
 
 _ACK = 0
-_REFUSED = -1  # no successor
+_REJECTED = -1  # no successor
 
 Config = tuple[int, int, int, int]  # p, done, used, state
 Path = tuple[Any, int] | None  # a linked list of linearized operations, latest first
@@ -89,8 +89,8 @@ class OutOfBudget(Exception):
 class Window(NamedTuple):
     """The operations that are open before a return, in return order. Index it by `is observer`."""
 
-    changers: list[int]
-    watchers: list[int]
+    mutators: list[int]
+    observers: list[int]
 
 
 class Search:
@@ -107,7 +107,7 @@ class Search:
         entries: Sequence[int],
         commands: Sequence[Any],
         timeline: Timeline,
-        tell_bools_apart: bool,
+        distinguish_bools: bool,
         lookahead: Lookahead | None = None,
         prospects: Callable[[Sequence[Fact]], Prospect] | None = None,
     ) -> None:
@@ -117,7 +117,7 @@ class Search:
             commands[e] for e in sorted(entries, key=timeline.calls.__getitem__)
         ]
         self._operations = operations
-        self._machine = _Transitions(specification, tell_bools_apart)
+        self._machine = _Transitions(specification, distinguish_bools)
         self._exact = any(e in timeline.before for e in entries)
         calls, returns = timeline.calls, timeline.returns
         entries = sorted(entries, key=calls.__getitem__)
@@ -143,7 +143,7 @@ class Search:
             for pair in zip(self._command, self._accepts, strict=True)
         ]
         self._samples = list(dict(zip(self._kind, range(len(ops)), strict=True)).values())
-        self._unseen_pairs: dict[tuple[int, int], bool] = {}
+        self._indistinguishable_pairs: dict[tuple[int, int], bool] = {}
         before = {
             position_of[later]: position_of[earlier]
             for later, earlier in timeline.before.items()
@@ -164,7 +164,9 @@ class Search:
                 strict=True,
             )
             self._prospect = prospects([Fact(*fact) for fact in facts])
-        self._looked: dict[int, tuple[int, int]] = {}  # the prospect's result for each state
+        self._prospect_cache: dict[
+            int, tuple[int, int]
+        ] = {}  # the prospect's result for each state
 
     def _layout(self, calls: list[int], returns: list[int], ops: list[Operation]) -> None:
         """Assign a bit to every operation, and number the returns."""
@@ -215,7 +217,7 @@ class Search:
             twins[kind] = twins.get(kind, 0) | 1 << number
         self._pending_twins = list(twins.values())  # equal pending operations, as sets of bits
         self._windows: list[Window | None] = [None] * len(self._returning)
-        self._held = 0  # entries in all cached windows
+        self._cached = 0  # entries in all cached windows
         self._at, self._now = 0, Window([], [])  # the latest window requested
         self._returning.append(-1)  # a sentinel after the last return
         self._open_from(0, self._called[0] if self._called else 0)
@@ -239,12 +241,12 @@ class Search:
             again = self._returning[self._at]
             self._now[self._observer[again]].insert(0, again)
             self._tick()
-        changers, watchers = self._now
-        self._held += len(changers) + len(watchers)
-        if self._held > HELD_MAX:
+        mutators, observers = self._now
+        self._cached += len(mutators) + len(observers)
+        if self._cached > CACHED_MAX:
             self._windows = [None] * len(self._windows)
-            self._held = len(changers) + len(watchers)
-        window = self._windows[p] = Window(changers.copy(), watchers.copy())
+            self._cached = len(mutators) + len(observers)
+        window = self._windows[p] = Window(mutators.copy(), observers.copy())
         return window
 
     def _open_from(self, first: int, after: int) -> None:
@@ -258,14 +260,14 @@ class Search:
         self._deadline = deadline
         self._clock = 0
         self._tried: dict[tuple[int, int, int], list[int]] = {}
-        self._remembered = 0
+        self._stored = 0
         self._blamed_at, self._blamed = 0, dict[int, None]()
         end = len(self._returning) - 1
         start, _ = self._settle(0, 0, 0, self._machine.initial)
         if start[0] == end:
             return Decision(order=lambda: self._order([]))
         deepest, blocked = start[0], [start]
-        self._new(start)
+        self._visit(start)
         stack = [self._orders(start)]
         paths: list[Path] = []  # from each level to the next
         while stack:
@@ -280,7 +282,7 @@ class Search:
             if p == end:
                 paths.append(path)
                 return Decision(order=lambda: self._order(paths))
-            if not self._new(config):
+            if not self._visit(config):
                 continue
             if p > deepest:
                 deepest, blocked = p, []
@@ -316,18 +318,18 @@ class Search:
         p = start[0]
         x = self._returning[p]
         x_bit, x_command, x_accepts = self._bit[x], self._command[x], self._accepts[x]
-        x_changes = not self._observer[x]
+        x_mutates = not self._observer[x]
         pending, called = self._pending, (1 << self._pending_called[p]) - 1
         after = self._machine.after
         bits, commands, accepts, kinds = self._bit, self._command, self._accepts, self._kind
         exact = self._exact
         # (done, used, state, path, state before the last step, that step or -1 if it was observed)
         queue: list[tuple[int, int, int, Path, int, int]]
-        queue = [(start[1], start[2], start[3], None, _REFUSED, -1)]
+        queue = [(start[1], start[2], start[3], None, _REJECTED, -1)]
         for done, used, state, path, earlier, last in queue:
             self._spend(1)
             idle = last >= 0 and self._return[last] < 0  # the last step was a pending operation
-            if x_changes and not (exact and self._waits(x, p, done)):
+            if x_mutates and not (exact and self._waits(x, p, done)):
                 target = after(state, x_command, x_accepts)
                 if target >= 0 and not (
                     last >= 0
@@ -336,7 +338,7 @@ class Search:
                 ):
                     yield self._settle(p, done | x_bit, used, target)[0], (path, x)
             seen = {kinds[x]}
-            for y in (self._windows[p] or self._window(p)).changers:
+            for y in (self._windows[p] or self._window(p)).mutators:
                 if y == x or done & bits[y] or (exact and self._waits(y, p, done)):
                     continue
                 if not exact:
@@ -350,8 +352,8 @@ class Search:
                 config, observed = self._settle(p, done | bits[y], used, target)
                 if config[0] > p:
                     yield config, (path, y)
-                elif self._new(config):
-                    step = (_REFUSED, -1) if observed else (state, y)
+                elif self._visit(config):
+                    step = (_REJECTED, -1) if observed else (state, y)
                     queue.append((*config[1:], (path, y), *step))
             for twins in self._pending_twins:
                 left = twins & called & ~used
@@ -363,20 +365,20 @@ class Search:
                     continue
                 self._spend(1)
                 target = after(state, commands[y], None)
-                if target < 0 or target == state or self._unseen(state, target):
+                if target < 0 or target == state or self._indistinguishable(state, target):
                     continue
                 if idle and after(earlier, commands[y], None) == target:
                     continue
                 config, observed = self._settle(p, done, used | lowest, target)
                 if config[0] > p:
                     yield config, (path, y)
-                elif self._new(config):
-                    step = (_REFUSED, -1) if observed else (state, y)
+                elif self._visit(config):
+                    step = (_REJECTED, -1) if observed else (state, y)
                     queue.append((*config[1:], (path, y), *step))
 
-    def _unseen(self, state: int, target: int) -> bool:
+    def _indistinguishable(self, state: int, target: int) -> bool:
         """Return whether `state` allows all that `target` does, with the same effects."""
-        known = self._unseen_pairs.get((state, target))
+        known = self._indistinguishable_pairs.get((state, target))
         if known is None:
             known = len(self._samples) <= KINDS_MAX
             for z in self._samples if known else ():
@@ -386,7 +388,7 @@ class Search:
                 if there >= 0 and (here < 0 if self._observer[z] else here != there):
                     known = False
                     break
-            self._unseen_pairs[state, target] = known
+            self._indistinguishable_pairs[state, target] = known
         return known
 
     def _could_wait(
@@ -419,7 +421,7 @@ class Search:
         observed = False
         end = len(returning) - 1
         while p < end:
-            for y in (self._windows[p] or self._window(p)).watchers:
+            for y in (self._windows[p] or self._window(p)).observers:
                 if (
                     not done & bits[y]
                     and after(state, self._command[y], self._accepts[y]) == state
@@ -441,23 +443,23 @@ class Search:
         earlier = self._before[entry]
         return earlier >= 0 and self._return[earlier] >= p and not done & self._bit[earlier]
 
-    def _new(self, config: Config) -> bool:
+    def _visit(self, config: Config) -> bool:
         """Record `config` as tried. Return False if it is pruned, or covered by an earlier one."""
         p, done, used, state = config
-        if self._lookahead and not self._hopeful(p, done, used, state):
+        if self._lookahead and not self._passes_lookahead(p, done, used, state):
             return False
-        if self._prospect and not self._promising(p, done, used, state):
+        if self._prospect and not self._passes_prospect(p, done, used, state):
             return False
         sets = self._tried.setdefault((p, done, state), [])
         if any(smaller & used == smaller for smaller in sets):
             return False
         sets.append(used)
-        self._remembered += 1
-        if self._remembered > REMEMBERED_MAX:
-            raise OutOfBudget(f"memory ({REMEMBERED_MAX:,} configurations)")
+        self._stored += 1
+        if self._stored > CONFIGS_MAX:
+            raise OutOfBudget(f"memory ({CONFIGS_MAX:,} configurations)")
         return True
 
-    def _hopeful(self, p: int, done: int, used: int, state: int) -> bool:
+    def _passes_lookahead(self, p: int, done: int, used: int, state: int) -> bool:
         """Return whether the next read to return can still have its recorded result."""
         assert self._lookahead is not None
         if p == len(self._next_read):
@@ -469,10 +471,10 @@ class Search:
         else:
             return True
         end = self._return[read]
-        changers = (self._windows[end] or self._window(end)).changers
+        mutators = (self._windows[end] or self._window(end)).mutators
         candidates = [
             e
-            for e in chain(self._returning[p:end], changers)
+            for e in chain(self._returning[p:end], mutators)
             if not self._observer[e] and (self._opened[e] > p or not done & self._bit[e])
         ]
         candidates += [
@@ -490,18 +492,18 @@ class Search:
         self._blame(p, read)
         return False
 
-    def _promising(self, p: int, done: int, used: int, state: int) -> bool:
+    def _passes_prospect(self, p: int, done: int, used: int, state: int) -> bool:
         """Return whether the later dequeues are still possible from this state."""
         prospect = self._prospect
         assert prospect is not None
-        known = self._looked.get(state)
+        known = self._prospect_cache.get(state)
         if known is None:
-            known = self._looked[state] = prospect.look(self._machine.states[state])
+            known = self._prospect_cache[state] = prospect.look(self._machine.states[state])
         culprit, latest = known
         culprits = [culprit] if culprit >= 0 else []
         if not culprits and latest and p < len(self._windows):
-            due, changers = prospect.due, (self._windows[p] or self._window(p)).changers
-            late = [e for e in changers if due[e] < latest and not done & self._bit[e]]
+            due, mutators = prospect.due, (self._windows[p] or self._window(p)).mutators
+            late = [e for e in mutators if due[e] < latest and not done & self._bit[e]]
             for e in self._pending[: self._pending_called[p]]:
                 if due[e] < latest and not used & self._bit[e]:
                     late.append(e)
@@ -541,8 +543,8 @@ class Search:
         if blamed:
             lines[1] = "  does not fit into any order that leaves room for"
             lines[2:] = ["  " + self._describe(e) for e in blamed[:SHOWN_MAX]]
-        changers, watchers = self._window(p)
-        open_ = [e for e in changers + watchers if e != x]
+        mutators, observers = self._window(p)
+        open_ = [e for e in mutators + observers if e != x]
         pending = self._pending[: self._pending_called[p]]
         for title, entries in (("concurrent with it", open_), ("outcome unknown", pending)):
             if entries:
@@ -564,11 +566,11 @@ class _Transitions:
     cached.
     """
 
-    def __init__(self, specification: Specification, tell_bools_apart: bool) -> None:
+    def __init__(self, specification: Specification, distinguish_bools: bool) -> None:
         self._specification = specification
         self._unrecorded = unrecorded(specification)
         self._state_key: Callable[[Any], Any] = (
-            specification.snapshot if tell_bools_apart else _itself
+            specification.snapshot if distinguish_bools else _itself
         )
         self.states: list[Any] = []
         self._state_ids: dict[Any, int] = {}
@@ -594,7 +596,7 @@ class _Transitions:
         """Return the outcomes that match the record of `op`; None if all do."""
         if op.type == "info" or self._unrecorded(op):
             return None
-        if told_nothing(op):
+        if is_bare_ack(op):
             return frozenset((_ACK, self._outcome(op.type, op.result, op.error)))
         return frozenset((self._outcome(op.type, op.result, op.error),))
 
@@ -606,7 +608,7 @@ class _Transitions:
         target, outcome, acknowledged = step
         if accepts is None or outcome in accepts or (acknowledged and _ACK in accepts):
             return target
-        return _REFUSED
+        return _REJECTED
 
     def _step(self, state: int, command: int) -> tuple[int, int, bool]:
         before, wanted = self.states[state], self._commands[command]
@@ -614,7 +616,7 @@ class _Transitions:
         try:
             after, result = self._specification.apply(before, wanted)
         except Exception:  # by contract an error result for the client; the state is unchanged
-            step = _REFUSED, _REFUSED, False
+            step = _REJECTED, _REJECTED, False
         else:
             type_, value, error = self._specification.completion(wanted, result)
             acknowledged = result is None and f in BLIND and type_ == "ok"
