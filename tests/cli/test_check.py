@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-import concur.histories as histories
 from concur.cli import app
-from concur.cli import check as verb
+from concur.cli.check import modes, run
 from concur.cli.check.modes import Mode
 from concur.histories import History, read_history, write_history
 from concur.histories.formats import reading
@@ -64,7 +63,7 @@ def test_one_that_the_budget_does_not_decide_gives_status_3(
         budgets.append((budget_s, steps_max))
         return verdict("unknown", "undecided: the search ran out of time within its budget")
 
-    monkeypatch.setattr(histories, "check", gives_up)
+    monkeypatch.setattr(modes, "check", gives_up)
     done = concur("check", "h.jsonl", "--model", "kv", "--budget-s", "0.5")
     assert done.exit_code == 3
     assert done.stdout.startswith("unknown: undecided: the search ran out of time")
@@ -98,7 +97,7 @@ def test_a_spectrum_places_the_history_and_gives_the_status_of_linearizable() ->
 
 
 def test_only_linearizable_is_checked_while_a_file_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(verb, "HELD_EVENTS_MAX", 10)
+    monkeypatch.setattr(run, "HELD_EVENTS_MAX", 10)
     write_history(history(19), "h.jsonl")
     line = refused("check", "h.jsonl", "--model", "kv", "--consistency", "pram")
     assert line == (
@@ -136,7 +135,7 @@ def test_it_converts() -> None:
 def test_a_long_history_is_checked_while_it_is_read(
     last: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(verb, "HELD_EVENTS_MAX", 10)
+    monkeypatch.setattr(run, "HELD_EVENTS_MAX", 10)
     write_history(history(last), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv", "--write", "h.edn")
     assert done.exit_code == (0 if last == 19 else 1), done.output
@@ -159,7 +158,7 @@ def test_large_values_make_a_history_long(monkeypatch: pytest.MonkeyPatch) -> No
 def test_what_the_model_does_not_know_is_said_with_its_line(
     ending: str, held: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(verb, "HELD_EVENTS_MAX", held)
+    monkeypatch.setattr(run, "HELD_EVENTS_MAX", held)
     made = history(19)
     made.invoke(2, "fetch", "x", None, 300)
     write_history(made, "h.edn")
@@ -249,8 +248,8 @@ def test_no_output_takes_the_place_of_another_or_of_the_history(options: tuple[s
 
 
 def test_what_simulate_writes_can_be_checked() -> None:
-    run = ("simulate", "raft", "--seed", "2", "--seconds", "1", "--machine", "queue")
-    assert concur(*run, "--history", "run.edn").exit_code == 0
+    simulate = ("simulate", "raft", "--seed", "2", "--seconds", "1", "--machine", "queue")
+    assert concur(*simulate, "--history", "run.edn").exit_code == 0
     assert concur("check", "run.edn", "--model", "queue").exit_code == 0
 
 

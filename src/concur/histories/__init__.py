@@ -17,11 +17,14 @@ from concur.histories.formats import (
     write_history,
     write_jsonl,
 )
-from concur.histories.history import CompletionType, Event, EventType, History, Operation
+from concur.histories.formats.jsonl import encode_events
+from concur.histories.history import CompletionType, Event, EventType, History, Operation, hooks
 from concur.histories.linearizability.specification import Specification
 from concur.histories.models import MODELS, Nondeterministic, model
 from concur.histories.record import Recorder
 from concur.histories.verdict import Valid, Verdict
+
+hooks.recorder, hooks.encode_events, hooks.write_jsonl = Recorder, encode_events, write_jsonl
 
 __all__ = [
     "MODELS",

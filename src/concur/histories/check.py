@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from concur._internal.gc_pause import resting
 from concur.errors import BadInput
 from concur.histories.certificate import merged, verify
-from concur.histories.explain import phrase
+from concur.histories.explain import on_key
 from concur.histories.history import History, Operation
 from concur.histories.identity import holds_bool, identity
 from concur.histories.linearizability.admission import admitted
@@ -273,7 +273,7 @@ class _Checker:
         except (OutOfBudget, TooManyStates) as out:
             return (
                 "unknown",
-                f"undecided: the search{_of(found)} ran out of {out} within its budget",
+                f"undecided: the search{on_key(found.key)} ran out of {out} within its budget",
             )
         finally:
             self.steps += search.steps
@@ -295,10 +295,6 @@ class _Checker:
     def answer(self, found: Object, decision: Decision) -> Answer:
         if decision.anomaly:
             self.violation = decision
-            return False, f"no order of the operations{_of(found)} explains every outcome"
+            return False, f"no order of the operations{on_key(found.key)} explains every outcome"
         self.orders.append(decision.order)
         return True, LINEARIZABLE
-
-
-def _of(found: Object) -> str:
-    return "" if found.key is None else f" on {phrase(found.key)}"

@@ -33,3 +33,8 @@ def describe(op: Operation) -> str:
 
 def _seconds(time_ns: int) -> str:
     return f"{time_ns / 1e9:.9f}".rstrip("0").rstrip(".") + "s"
+
+
+def on_key(key: Any) -> str:
+    """Return " on <key>" for use in a verdict's reason; "" if there is only one object."""
+    return "" if key is None else f" on {phrase(key)}"

@@ -5,7 +5,7 @@ keeps recording cheap and gives the garbage collector few objects to traverse.
 """
 
 from array import array
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Literal, Self
 
@@ -30,7 +30,12 @@ def held(value: Any) -> Any:
         return value
     if isinstance(value, tuple | list):
         return tuple(map(held, value))
-    raise BadInput(
+    raise unsupported(value)
+
+
+def unsupported(value: Any) -> BadInput:
+    """Return the error for a value whose type a history cannot hold."""
+    return BadInput(
         f"a history cannot hold {value!r}: expected None, bool, int, str, bytes or tuples of them"
     )
 
@@ -102,6 +107,21 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     return_index: int | None
 
 
+class Hooks:
+    """The implementations of `History.record`, `History.digest` and `History.write_jsonl`.
+
+    They live in the recorder and the file formats, which are built on this module. The package's
+    `__init__` installs them, so that this module depends on neither.
+    """
+
+    recorder: Callable[[str], "Recorder"]
+    encode_events: Callable[[Iterable[Event]], Iterator[bytes]]
+    write_jsonl: Callable[["History", str], None]
+
+
+hooks = Hooks()
+
+
 class History:
     """An append-only record of operations, in the order in which their events happened.
 
@@ -155,9 +175,7 @@ class History:
     @staticmethod
     def record(model: str = "") -> "Recorder":
         """Return a `Recorder` for the model named `model`, to wrap the calls of your own client."""
-        from concur.histories.record import Recorder
-
-        return Recorder(model)
+        return hooks.recorder(model)
 
     @classmethod
     def of(cls, operations: Iterable[Operation], model: str = "") -> Self:
@@ -314,15 +332,23 @@ class History:
 
     def digest(self) -> str:
         """Return a hash of the history's JSON lines file, as 32 hexadecimal digits."""
-        from concur.histories.formats.jsonl import encode_events
-
         digest = blake2b(digest_size=16)
-        for chunk in encode_events(self.events()):
+        for chunk in hooks.encode_events(self.events()):
             digest.update(chunk)
         return digest.hexdigest()
 
     def write_jsonl(self, path: str) -> None:
         """Write the history to `path` as JSON lines, atomically. Raises BadInput on failure."""
-        from concur.histories.formats.jsonl import write_jsonl
+        hooks.write_jsonl(self, path)
 
-        write_jsonl(self, path)
+
+def filled(history: History, events: Iterable[Event]) -> History:
+    """Append `events`, in which each process runs one operation at a time, and return `history`."""
+    open_: dict[int, int] = {}
+    for event in events:
+        process = event.process
+        if event.type == "invoke":
+            open_[process] = history.invoke(process, event.f, event.key, event.value, event.time)
+        else:
+            history.complete(open_.pop(process), event.type, event.value, event.time, event.error)
+    return history

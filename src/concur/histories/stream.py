@@ -36,6 +36,7 @@ an outcome, and the end states of each object that is not in its initial state.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from time import perf_counter
 from typing import Any, NamedTuple
 
@@ -43,18 +44,14 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.check import STEPS_MAX, check
-from concur.histories.explain import phrase
+from concur.histories.explain import on_key
+from concur.histories.formats.base import TIME_MIN
 from concur.histories.formats.reading import history_of
 from concur.histories.history import Event, History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import Admitted, admitted_events, dropped
-from concur.histories.linearizability.end_states import (
-    OutOfBudget,
-    States,
-    TooManyConfigs,
-    Violation,
-    Walk,
-)
+from concur.histories.linearizability.end_states import States, TooManyConfigs, Violation, Walk
+from concur.histories.linearizability.search import OutOfBudget
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline, loose
 from concur.histories.models import model
@@ -70,8 +67,6 @@ BUFFERED_MAX = 1_000_000
 """With this many operations buffered in total, every quiescent object is compacted."""
 CONFIGS_MAX = 512
 """A piece is not compacted if it has more configurations than this, on the way or at its end."""
-TIME_MIN = -(1 << 63)
-"""The earliest possible time."""
 BUDGET_PER_OP_S = 0.0001
 STEPS_PER_OP = 20
 """Added to the budgets for each operation read. A history with little concurrency needs less."""
@@ -171,6 +166,7 @@ def _time(numbered: tuple[int, Event]) -> int:
     return numbered[1].time
 
 
+@dataclass(slots=True, eq=False)
 class _Buffered:
     """An operation in a piece.
 
@@ -178,13 +174,10 @@ class _Buffered:
     operation's call (return).
     """
 
-    __slots__ = ("called", "command", "op", "returned")
-
-    def __init__(self, op: Operation, command: Any, called: bool) -> None:
-        self.op = op
-        self.command = command
-        self.called = called
-        self.returned = False
+    op: Operation
+    command: Any
+    called: bool
+    returned: bool = False
 
 
 Ends = tuple[tuple[Any, frozenset[int]], ...]
@@ -296,8 +289,11 @@ class _Stream:
         obj = self.objects.get(name)
         if obj is None:
             self.alone = not self.objects and self.alone
-            obj = self.objects[name] = _Object(self, key)
+            obj = self.objects[name] = self.new_object(key)
         return obj
+
+    def new_object(self, key: Any) -> "_Object":
+        return _Object(self, key, self.first, self.first, self.piece_min)
 
     def sweep(self, now: int) -> None:
         """Compact every quiescent object, and drop those that are back in their initial state."""
@@ -314,7 +310,7 @@ class _Stream:
         objects = list(self.objects.values())
         if any(obj.compacted for obj in objects):
             self.gave_up = "undecided: an operation touches all objects; check the file at once"
-        whole = _Object(self, None)
+        whole = self.new_object(None)
         for obj in objects:
             whole.absorb(obj)
         self.open = {p: found._replace(obj=whole) for p, found in self.open.items()}
@@ -353,7 +349,9 @@ class _Stream:
         except Violation as violation:
             self.violation = obj, violation.lines
         except OutOfBudget as out:
-            obj.undecided = f"undecided: the search{_of(obj)} ran out of {out} within its budget"
+            obj.undecided = (
+                f"undecided: the search{on_key(obj.key)} ran out of {out} within its budget"
+            )
             obj.forget()
 
     def finish(self) -> tuple[Valid, str, list[str]]:
@@ -368,7 +366,11 @@ class _Stream:
             return "unknown", self.gave_up, []
         if self.violation is not None:
             obj, lines = self.violation
-            return False, f"no order of the operations{_of(obj)} explains every outcome", lines
+            return (
+                False,
+                f"no order of the operations{on_key(obj.key)} explains every outcome",
+                lines,
+            )
         for obj in self.objects.values():
             if obj.undecided:
                 return "unknown", obj.undecided, []
@@ -376,43 +378,28 @@ class _Stream:
             if not (obj.sure_ends or (obj.exact and self.alone)):
                 if obj.exact:
                     return "unknown", "undecided: several processes go on at equal times", []
-                many = f"{_of(obj)} that may have taken effect, and too many ways in which"
+                many = f"{on_key(obj.key)} that may have taken effect, and too many ways in which"
                 return "unknown", f"undecided: too many operations{many}", []
         return True, "an order of all operations, within real time, explains every outcome", []
 
 
+@dataclass(slots=True, eq=False)
 class _Object:
     """One object: its current piece, and the states in which its earlier pieces can have ended."""
 
-    __slots__ = (
-        "compact_at",
-        "compacted",
-        "ends",
-        "exact",
-        "failed_at",
-        "key",
-        "open",
-        "pending",
-        "piece",
-        "returned_ns",
-        "stream",
-        "sure_ends",
-        "undecided",
-    )
-
-    def __init__(self, stream: _Stream, key: Any) -> None:
-        self.stream = stream
-        self.key = key
-        self.open = 0
-        self.returned_ns = TIME_MIN  # the time of the latest return
-        self.piece: list[_Buffered] = []  # operations with an outcome
-        self.pending: list[_Buffered] = []  # operations without one, which survive compaction
-        self.compact_at = stream.piece_min  # the piece's length at which compaction is tried next
-        self.failed_at = 0  # its length at the last attempt, if that failed
-        self.undecided = ""
-        self.compacted = False  # and the object has not returned to its initial state
-        self.ends = self.sure_ends = stream.first
-        self.exact = True  # `ends` is not an over-approximation
+    stream: _Stream
+    key: Any
+    ends: Ends
+    sure_ends: Ends
+    compact_at: int  # the piece's length at which compaction is tried next
+    failed_at: int = 0  # its length at the last attempt, if that failed
+    open: int = 0
+    returned_ns: int = TIME_MIN  # the time of the latest return
+    piece: list[_Buffered] = field(default_factory=list)  # operations with an outcome
+    pending: list[_Buffered] = field(default_factory=list)  # those without; they survive compaction
+    undecided: str = ""
+    compacted: bool = False  # and the object has not returned to its initial state
+    exact: bool = True  # `ends` is not an over-approximation
 
     def untouched(self) -> bool:
         return not (self.compacted or self.piece or self.pending or self.undecided)
@@ -574,7 +561,3 @@ def _operation(call: _Open, event: Event | None, index: int | None) -> Operation
         index=call.number,
         return_index=index,
     )
-
-
-def _of(obj: _Object) -> str:
-    return "" if obj.key is None else f" on {phrase(obj.key)}"

@@ -1,27 +1,12 @@
 """`concur check`: check a history file from Concur, Jepsen or any other tool for consistency."""
 
-import re
-import shlex
-import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
-from itertools import chain, islice
 from pathlib import Path
-from time import perf_counter
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
-from concur.cli.check.modes import LINEARIZABLE, AllModels, Mode, Options, choose_mode
 from concur.cli.options import OUTPUT, Json
-from concur.cli.terminal import Advance, progress
-from concur.errors import BadInput, between
-
-if TYPE_CHECKING:
-    from concur.histories import Event, History, Verdict
-    from concur.histories.explanation import Explanation
-    from concur.histories.formats import Source
-    from concur.histories.formats.writing import HistoryWriter
+from concur.errors import between
 
 EXAMPLES = """Examples:
 
@@ -44,15 +29,7 @@ concur check history.txt --model register --no-keyed
 zcat huge.jsonl.gz | concur check - --model kv --budget-s 60"""
 
 INPUT = "The history"
-UNDECIDED = 3
-INTERRUPTED = 130
-
-HELD_EVENTS_MAX = 4_000_000
-"""The most events that are held in memory. A longer history is checked while it is read."""
-CHUNK_EVENTS = 4096
-
 BUDGET_S_MAX = 1e6
-PROCESS = re.compile(r"process (-?[0-9]{1,20})")
 
 
 def check(
@@ -91,7 +68,7 @@ def check(
             metavar="NAME",
             rich_help_panel=INPUT,
         ),
-    ] = LINEARIZABLE,
+    ] = "linearizable",
     format: Annotated[
         str,
         typer.Option(
@@ -180,278 +157,11 @@ def check(
     is undecided within the budget. With --consistency spectrum, the status is that of
     linearizability.
     """
-    from concur._internal.output import check_target, write_whole
-    from concur.histories.formats import writer
+    from concur.cli.check.modes import Options, choose_mode
+    from concur.cli.check.run import Case, run
 
     between("--budget-s", budget_s, 0.0, BUDGET_S_MAX)
-    mode = choose_mode(
-        Options(
-            model=model,
-            checker=checker,
-            consistency=consistency,
-            initial=initial,
-            failed_cas=failed_cas,
-            certificate=certificate,
-            verify_certificate=verify_certificate,
-            budget_s=budget_s,
-        )
+    options = Options(
+        model, checker, consistency, initial, failed_cas, certificate, verify_certificate, budget_s
     )
-    case = _Case(file, format, keyed, mode)
-    with ExitStack() as stack:
-        targets = {"certificate": certificate, "explanation": html, "history": write}
-        taken = [] if file == "-" else [Path(file).resolve()]
-        for what, target in targets.items():
-            if target is None:
-                continue
-            check_target(what, target)
-            if target.resolve() in taken:
-                raise BadInput(f"{what} {target}: is in use here already, expected another file")
-            taken.append(target.resolve())
-        if write is not None:
-            case.copy = stack.enter_context(writer(str(write)))
-        try:
-            verdict = case.run()
-        except KeyboardInterrupt:
-            if not json:
-                print(f"concur: stopped after {case.events} events", file=sys.stderr)
-                raise typer.Exit(INTERRUPTED) from None
-            verdict = case.stopped()
-    for note in case.notes:
-        print(f"concur: {note}", file=sys.stderr)
-    if not json:
-        _headline(case, verdict)
-    explanation = case.explain(verdict)
-    if html is not None:
-        if explanation is not None:
-            write_whole("explanation", html, explanation.html())
-        else:
-            why = "there is nothing to explain"
-            if verdict.valid is False:
-                why = "what was checked while it was read is not explained"
-            print(f"concur: {why}, {html} is not written", file=sys.stderr)
-    if json:
-        _print_json(case, verdict, explanation)
-    else:
-        _details(case, verdict, explanation)
-    if case.interrupted:
-        return INTERRUPTED
-    return {True: 0, False: 1, "unknown": UNDECIDED}[verdict.valid]
-
-
-class _Case:
-    """The check of one file: reads it, decides it and explains the verdict."""
-
-    def __init__(self, file: str, format: str, keyed: bool | None, mode: Mode) -> None:
-        self.file = file
-        self.format = format
-        self.keyed = keyed
-        self.mode = mode
-        self.source: Source | None = None
-        self.valid_initial: str | None = None  # as JSON
-        self.copy: HistoryWriter | None = None
-        self.history: History | None = None  # None if it is streamed
-        self.events = 0
-        self.read_seconds = 0.0
-        self.streamed = False
-        self.interrupted = False
-
-    @property
-    def notes(self) -> list[str]:
-        """The reader's notes on input that it ignored or guessed."""
-        return [] if self.source is None else self.source.report()
-
-    def run(self) -> "Verdict":
-        from concur.histories.formats import format_of, open_history, plain
-        from concur.histories.formats.reading import VALUES_BYTES_MAX, fitting, history_of
-
-        with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
-            self.source = source
-            self.format = format_of(source, self.format).name
-            started = perf_counter()
-            with progress("reading") as advance:
-                read = self.counted(source, events, advance)
-                history = history_of(fitting(read, HELD_EVENTS_MAX), self.mode.model)
-                self.read_seconds = perf_counter() - started
-                more = next(read, None)
-                if more is not None and self.mode.streams:
-                    return self.stream(history, chain((more,), read))
-                if more is not None:
-                    raise BadInput(
-                        f"{self.file}: more than {HELD_EVENTS_MAX:,} events, or "
-                        f"{VALUES_BYTES_MAX >> 20:,} MB of values, expected less: only "
-                        f"{LINEARIZABLE}, without a certificate, is checked while a file is read"
-                    )
-        if not history:
-            only = " besides those of the nemesis" if source.nemesis_events else ""
-            raise BadInput(plain(f"{source.name}: no operations{only}, expected at least one"))
-        self.history = history
-        with self.working(f"checking {len(history):,} operations"):
-            return self.mode.decide(history)
-
-    def counted(
-        self, source: "Source", events: "Iterator[Event]", advance: Advance
-    ) -> "Iterator[Event]":
-        """Yield the events, while counting them, reporting progress and copying to `--write`."""
-        while chunk := list(islice(events, CHUNK_EVENTS)):
-            self.events += len(chunk)
-            if self.copy is not None:
-                self.copy.write(chunk)
-            done, total = source.progress()
-            advance(done or self.events, total, f"{self.events:,} events")
-            yield from chunk
-
-    @contextmanager
-    def working(self, what: str) -> "Iterator[None]":
-        """Show a status on a terminal, and add the file position to a BadInput about an event."""
-        from concur.cli.terminal import err
-        from concur.histories.formats import plain
-
-        console = err()
-        try:
-            with console.status(what) if console.is_terminal else nullcontext():
-                yield
-        except BadInput as error:
-            of_event = re.match(r"history, event (\d+)", str(error))
-            if of_event is None:
-                raise
-            rest = str(error)[of_event.end() :]
-            raise BadInput(plain(self.place(int(of_event[1])) + rest)) from None
-
-    def place(self, event: int) -> str:
-        """Return the position of an event in the file, which is read again up to that event."""
-        from concur.histories.formats import open_history
-
-        if self.file == "-":
-            return f"standard input, event {event}"
-        if not Path(self.file).is_file():  # a pipe cannot be read again
-            return f"{self.file}, event {event}"
-        with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
-            next(islice(events, event, None), None)
-            return f"{self.file}, line {source.line} (event {event})"
-
-    def explain(self, verdict: "Verdict") -> "Explanation | None":
-        """Return the explanation of a violation, and set `valid_initial`.
-
-        Returns None if there is no violation, if the history was streamed, or after Ctrl-C.
-        """
-        if self.history is None or self.interrupted:
-            return None
-        try:
-            if verdict.valid is False:
-                with self.working("trying other initial values"):
-                    self.valid_initial = self.mode.valid_initial(self.history, verdict)
-            with self.working("looking for the fewest operations that show it"):
-                return self.mode.explain(self.history, verdict)
-        except KeyboardInterrupt:
-            self.interrupted = True
-            print("concur: stopped before it was explained", file=sys.stderr)
-            return None
-
-    def stream(self, history: "History", rest: "Iterator[Event]") -> "Verdict":
-        from concur.histories.stream import check_stream
-
-        self.streamed = True
-        print(
-            f"concur: more than {len(history):,} operations: checked while they are read",
-            file=sys.stderr,
-        )
-        machine, options = self.mode.machine, self.mode.options
-        with self.working("checking while it is read"):
-            events = chain(history.events(), rest)
-            verdict = check_stream(events, machine, options.budget_s, options.steps_max)
-        if self.copy is not None:
-            for _ in rest:  # finish the copy, which includes the events after a violation
-                pass
-        return verdict
-
-    def stopped(self) -> "Verdict":
-        from concur.histories import Verdict
-
-        self.interrupted = True
-        return Verdict(
-            valid="unknown",
-            reason=f"stopped after {self.events} events",
-            algorithm="none",
-            operations=0,
-            steps=0,
-            seconds=0.0,
-        )
-
-
-def _headline(case: _Case, verdict: "Verdict") -> None:
-    from concur.cli.terminal import out
-    from concur.histories.formats import plain
-
-    if isinstance(case.mode, AllModels) and not case.interrupted:
-        for line in case.mode.spectrum.table():
-            out().print(plain(line), soft_wrap=True)
-        return
-    colours = {True: "bold green", False: "bold red", "unknown": "bold yellow"}
-    line = plain(verdict.headline)
-    out().print(line, style=colours[verdict.valid], soft_wrap=True)
-
-
-def _details(case: _Case, verdict: "Verdict", explanation: "Explanation | None") -> None:
-    from concur.cli.terminal import out
-    from concur.histories.formats import plain
-
-    console = out()
-    lines = list(map(plain, verdict.details()))
-    if explanation is not None:
-        lines = list(explanation.lines)
-        if isinstance(case.mode, AllModels):
-            lines = ["", f"{explanation.title}:", *lines]
-        picture = explanation.timeline(console.width)
-        lines += ["", *picture.splitlines(), ""] if picture else []
-    source = case.source
-    assert source is not None
-    if names := source.process_names:
-        shown = sorted({int(n) for line in lines for n in PROCESS.findall(line)} & names.keys())
-        if shown:
-            lines.append(plain(", ".join(f"process {n} is {names[n]!r}" for n in shown)))
-    if case.valid_initial is not None:
-        option = f"--initial {shlex.quote(case.valid_initial)}"
-        lines.append(plain(f"The history is valid with {option}."))
-    if source.file_order:
-        lines.append("Events are ordered as in the file, and times are their positions in it.")
-    if source.nemesis_events:
-        lines.append(f"Nemesis events left out: {source.nemesis_events:,}.")
-    for line in lines:
-        console.print(line, soft_wrap=True)
-    how = "while they were read" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
-    console.print(
-        f"{verdict.operations:,} operations ({case.format}) held against {case.mode.model}: "
-        f"{verdict.algorithm}, {verdict.seconds:.2f} s, {how}"
-    )
-
-
-def _print_json(case: _Case, verdict: "Verdict", explanation: "Explanation | None") -> None:
-    from concur.cli.terminal import print_json
-
-    report: dict[str, object] = {
-        "file": case.file,
-        "format": case.format,
-        "model": case.mode.model,
-        "consistency": verdict.consistency,
-        "valid": verdict.valid,
-        "reason": verdict.reason,
-        "operations": verdict.operations,
-        "seconds": verdict.seconds,
-        "read_seconds": case.read_seconds,
-        "algorithm": verdict.algorithm,
-        "steps": verdict.steps,
-        "anomalies": list(verdict.anomaly),
-        "notes": case.notes,
-        "valid_initial": case.valid_initial,
-    }
-    if case.source is not None:
-        report["nemesis_events"] = case.source.nemesis_events
-        report["file_order"] = case.source.file_order
-        report["process_names"] = case.source.process_names
-    if explanation is not None:
-        report["explanation"] = {
-            "lines": explanation.lines,
-            "events": [one.op.index for one in explanation.shown],
-            "complete": explanation.complete,
-        }
-    print_json(report | ({} if case.interrupted else case.mode.keys()))
+    return run(Case(file, format, keyed, choose_mode(options)), html, write, json)

@@ -1,15 +1,21 @@
 """The modes of `concur check`, one class each, and their selection from the options."""
 
 import sys
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from time import perf_counter
+from typing import Any, NamedTuple
 
+from concur._internal.inputs import parse_json
 from concur.errors import BadInput
-
-if TYPE_CHECKING:
-    from concur.histories import History, Specification, Verdict
-    from concur.histories.explanation import Explanation
-    from concur.histories.weaker import Spectrum
+from concur.histories import Explanation, History, Specification, Valid, Verdict, check, explain
+from concur.histories.certificate import read_certificate, verify, write_certificate
+from concur.histories.check import steps_within
+from concur.histories.formats.values import from_json, json_text
+from concur.histories.initial import find_initial
+from concur.histories.jepsen import CHECKERS
+from concur.histories.models import DROPPED, UNSET, model
+from concur.histories.weaker import Spectrum, check_consistency, parse, spectrum
 
 LINEARIZABLE = "linearizable"
 SPECTRUM = "spectrum"
@@ -30,8 +36,6 @@ class Options(NamedTuple):
     @property
     def steps_max(self) -> int:
         """The step limit that goes with `budget_s`."""
-        from concur.histories.check import steps_within
-
         return steps_within(self.budget_s)
 
 
@@ -41,38 +45,26 @@ class Mode:
     streams = True
     """Whether the mode can check a history while it is read."""
 
-    def __init__(self, options: Options, machine: "Specification") -> None:
+    def __init__(self, options: Options, machine: Specification) -> None:
         self.options = options
         self.machine = machine
         self.model = machine.name
 
-    def decide(self, history: "History") -> "Verdict":
+    def decide(self, history: History) -> Verdict:
         return self.check_against(history, self.machine, self.options.budget_s)
 
-    def check_against(
-        self, history: "History", machine: "Specification", budget_s: float
-    ) -> "Verdict":
+    def check_against(self, history: History, machine: Specification, budget_s: float) -> Verdict:
         """Return the verdict against any model, without side effects."""
-        from concur.histories import check
-
         return check(history, machine, budget_s, self.options.steps_max)
 
-    def valid_initial(self, history: "History", verdict: "Verdict") -> str | None:
+    def valid_initial(self, history: History, verdict: Verdict) -> str | None:
         """Return the JSON of an `--initial` that makes the history valid, if one is found."""
-        from functools import partial
-
-        from concur.histories.formats.values import json_text
-        from concur.histories.initial import find_initial
-        from concur.histories.models import UNSET
-
         check_against = partial(self.check_against, history)
         found = find_initial(history, self.machine, verdict, check_against, self.options.budget_s)
         return None if found is UNSET else json_text(found)
 
-    def explain(self, history: "History", verdict: "Verdict") -> "Explanation | None":
+    def explain(self, history: History, verdict: Verdict) -> Explanation | None:
         """Return the explanation of a violation; None if the verdict is not one."""
-        from concur.histories.explanation import explain
-
         if verdict.valid is not False:
             return None
         return explain(history, self.machine, verdict, self.options.budget_s)
@@ -87,14 +79,9 @@ class WriteCertificate(Mode):
 
     streams = False
 
-    def decide(self, history: "History") -> "Verdict":
-        from concur.histories import check
-        from concur.histories.certificate import write_certificate
-
-        options = self.options
-        verdict = check(
-            history, self.machine, options.budget_s, options.steps_max, certificate=True
-        )
+    def decide(self, history: History) -> Verdict:
+        budget_s, steps_max = self.options.budget_s, self.options.steps_max
+        verdict = check(history, self.machine, budget_s, steps_max, certificate=True)
         path = self.options.certificate
         assert path is not None
         if verdict.certificate is not None:
@@ -109,12 +96,7 @@ class VerifyCertificate(Mode):
 
     streams = False
 
-    def decide(self, history: "History") -> "Verdict":
-        from time import perf_counter
-
-        from concur.histories import Verdict
-        from concur.histories.certificate import read_certificate, verify
-
+    def decide(self, history: History) -> Verdict:
         path = self.options.verify_certificate
         assert path is not None
         order = read_certificate(path, history, self.machine)
@@ -137,11 +119,7 @@ class Weaker(Mode):
 
     streams = False
 
-    def check_against(
-        self, history: "History", machine: "Specification", budget_s: float
-    ) -> "Verdict":
-        from concur.histories.weaker import check_consistency
-
+    def check_against(self, history: History, machine: Specification, budget_s: float) -> Verdict:
         options = self.options
         return check_consistency(history, machine, options.consistency, budget_s, options.steps_max)
 
@@ -150,12 +128,9 @@ class AllModels(Mode):
     """`--consistency spectrum`: check every consistency model."""
 
     streams = False
-    spectrum: "Spectrum"
+    spectrum: Spectrum
 
-    def decide(self, history: "History") -> "Verdict":
-        from concur.histories import Valid, Verdict
-        from concur.histories.weaker import spectrum
-
+    def decide(self, history: History) -> Verdict:
         self.spectrum = spectrum(
             history, self.machine, self.options.budget_s, self.options.steps_max
         )
@@ -172,7 +147,7 @@ class AllModels(Mode):
             consistency=SPECTRUM,
         )
 
-    def explain(self, history: "History", verdict: "Verdict") -> "Explanation | None":
+    def explain(self, history: History, verdict: Verdict) -> Explanation | None:
         """Explain the violation of the weakest model that is violated."""
         broken = self.spectrum.first_broken
         if broken is None or broken.verdict is None:
@@ -193,8 +168,6 @@ class JepsenChecker(Mode):
     streams = False
 
     def __init__(self, options: Options) -> None:
-        from concur.histories.jepsen import CHECKERS
-
         if options.checker not in CHECKERS:
             names = ", ".join(CHECKERS)
             raise BadInput(f"--checker {options.checker!r}: unknown, expected one of {names}")
@@ -203,15 +176,15 @@ class JepsenChecker(Mode):
         self.check = CHECKERS[options.checker]
         self.figures: dict[str, int] = {}
 
-    def decide(self, history: "History") -> "Verdict":
+    def decide(self, history: History) -> Verdict:
         tally = self.check(history)
         self.figures = tally.figures
         return tally
 
-    def explain(self, history: "History", verdict: "Verdict") -> None:
+    def explain(self, history: History, verdict: Verdict) -> None:
         """Return None: the counts are the explanation."""
 
-    def valid_initial(self, history: "History", verdict: "Verdict") -> None:
+    def valid_initial(self, history: History, verdict: Verdict) -> None:
         """Return None: these checkers take no initial value."""
 
     def keys(self) -> dict[str, Any]:
@@ -220,10 +193,6 @@ class JepsenChecker(Mode):
 
 def choose_mode(options: Options) -> Mode:
     """Return the mode that the options select. Raises BadInput if they conflict."""
-    from concur.histories.models import DROPPED
-    from concur.histories.models import model as named
-    from concur.histories.weaker import parse
-
     proof = "certificate" if options.certificate is not None else "verify-certificate"
     proving = options.certificate is not None or options.verify_certificate is not None
     if options.certificate is not None and options.verify_certificate is not None:
@@ -241,7 +210,7 @@ def choose_mode(options: Options) -> Mode:
         return JepsenChecker(options)
     if not options.model:
         raise BadInput("--model: missing, expected what the operations should be those of")
-    machine = named(options.model, initial=_initial(options.initial), failed_cas=options.failed_cas)
+    machine = model(options.model, initial=_initial(options.initial), failed_cas=options.failed_cas)
     if proving and options.consistency != LINEARIZABLE:
         raise BadInput(f"--{proof}: expected none with --consistency {options.consistency}")
     if options.verify_certificate is not None:
@@ -256,10 +225,6 @@ def choose_mode(options: Options) -> Mode:
 
 
 def _initial(text: str | None) -> Any:
-    from concur._internal.inputs import parse_json
-    from concur.histories.formats.values import from_json
-    from concur.histories.models import UNSET
-
     if text is None:
         return UNSET
     try:

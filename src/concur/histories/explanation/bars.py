@@ -36,7 +36,7 @@ class Layout:
             events.append((one.op.call_ns, 0, one.op.index, one.number))
             if one.op.return_ns is not None:
                 events.append((one.op.return_ns, 2, one.op.return_index or 0, one.number))
-        busy = {number: (one.recorded.process, one) for number, one in _by_number(shown).items()}
+        busy = {one.number: (one.recorded.process, one) for one in shown}
         for i, (time, kind, index, number) in enumerate(events):
             process = busy[number][0]
             chained = any(
@@ -65,15 +65,10 @@ class Layout:
         self.width = max(self.end.values(), default=0.0)
 
 
-def _by_number(shown: "tuple[Shown, ...]") -> "dict[int, Shown]":
-    return {one.number: one for one in shown}
-
-
 def chosen(found: "Explanation") -> "tuple[Shown, ...]":
     """Return the operations to draw: only the last ones, if there are too many."""
-    from concur.histories.explanation.explanation import DRAWN_IF_MANY, DRAWN_MAX
-
-    return found.shown if len(found.shown) <= DRAWN_MAX else found.shown[-DRAWN_IF_MANY:]
+    shown = found.shown
+    return shown if len(shown) <= phrases.DRAWN_MAX else shown[-phrases.DRAWN_IF_MANY :]
 
 
 def draw(found: "Explanation", width: int) -> str:

@@ -25,14 +25,10 @@ from concur.histories.verdict import Verdict
 from concur.machines.counter import Counter
 from concur.machines.lock import Lock
 
-DRAWN_MAX = 60
-"""The most operations that a timeline shows."""
 LISTED_MAX = 24
 """The most operations in one list of the text."""
 ORDERED_MAX = 8
 """With more operations, their real-time order is not spelled out."""
-DRAWN_IF_MANY = 16
-"""The operations that a timeline shows if there are more than DRAWN_MAX."""
 REPEATED_MAX = 20
 """The most anomaly lines that an explanation copies from the verdict."""
 STATES_SHARE = 0.1
@@ -202,7 +198,7 @@ def explain(
     others = len(history) - len(reduced.shown)
     subject = phrases.subject(machine, phrases.distinct(operations[p].key for p in reduced.shown))
     found, among = None, ALONE
-    if len(reduced.shown) <= DRAWN_MAX:
+    if len(reduced.shown) <= phrases.DRAWN_MAX:
         if reduced.last is not None:
             seen, among = _context(reduction, reduced, reduced.last, others)
             culprit = reduction.operations[reduced.last]
@@ -245,7 +241,7 @@ def _context(
     These are the shown operations, unless a reader would take the claim to cover the whole object.
     """
     if others and len(reduced.essential) > 1 and not reduced.ended:
-        return reduction.alone(reduced.shown), ALONE
+        return list(reduction.forms(reduced.shown).values()), ALONE
     seen = reduction.whole(last)
     keys = phrases.distinct(op.key for op in seen)
     of = "" if len(keys) != 1 or keys[0] is None else f" on {phrases.value(keys[0])}"
@@ -272,12 +268,12 @@ def _shown(operations: Sequence[Operation], reduced: Reduced) -> tuple[Shown, ..
         Shown(
             number + 1,
             position,
-            operations[position] if with_outcome else forgotten(operations[position]),
+            operations[position] if keep else forgotten(operations[position]),
             operations[position],
             position in essential,
             position == reduced.last,
         )
-        for number, (position, with_outcome) in enumerate(sorted(reduced.shown.items()))
+        for number, (position, keep) in enumerate(sorted(reduced.shown.items()))
     )
 
 

@@ -42,7 +42,5 @@ class Masked:
         return getattr(self.machine, name)
 
     def unrecorded(self, f: str, value: Any, result: Any) -> bool:
-        is_unrecorded = getattr(self.machine, "unrecorded", None)
-        return result is MASKED or (
-            is_unrecorded is not None and bool(is_unrecorded(f, value, result))
-        )
+        hook = getattr(self.machine, "unrecorded", None)
+        return result is MASKED or (hook is not None and bool(hook(f, value, result)))

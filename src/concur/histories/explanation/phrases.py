@@ -21,6 +21,10 @@ from concur.machines.queue import Items, Queue
 from concur.machines.register import Register
 from concur.values import Map
 
+DRAWN_MAX = 60
+"""The most operations that a timeline shows."""
+DRAWN_IF_MANY = 16
+"""The operations that a timeline shows if there are more than DRAWN_MAX."""
 LABEL_CHARS_MAX = 28
 """The most characters in a bar's label."""
 SHORT_CHARS_MAX = 12

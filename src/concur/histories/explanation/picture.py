@@ -98,11 +98,7 @@ def _drawn(found: "Explanation", style: str) -> str:
     margin = max((width(f"process {p}", 13) for p in processes), default=0) + LEFT + 16
     bottom = TOP + ROW * len(processes)
     below = _foot(found, layout)
-    notes = [
-        _note(found, len(shown)),
-        *(line for line, _ in below),
-        found.title,
-    ]
+    notes = [_note(found, len(shown)), *(line for line, _ in below), found.title]
     wide = max(margin + layout.width + RIGHT, PAGE, *(width(n, 13) + 2 * LEFT for n in notes))
     high = bottom + 26 + 18 * len(below)
     body = [

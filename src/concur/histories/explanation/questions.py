@@ -121,12 +121,9 @@ class SubsetChecker:
         end = self.timeline.returns[last]
         return [self.as_of(p, last) for p in scope if self.timeline.calls[p] < end]
 
-    def alone(self, shown: dict[int, bool]) -> list[Operation]:
+    def forms(self, shown: dict[int, bool]) -> dict[int, Operation]:
         """Return the operations in `shown`, forgetting those that map to False."""
-        return [
-            self.operations[p] if with_outcome else self.forget(p)
-            for p, with_outcome in shown.items()
-        ]
+        return {p: self.operations[p] if keep else self.forget(p) for p, keep in shown.items()}
 
     def until(self, last: int) -> list[int]:
         """Return the operations in scope that were called before `last` returned."""

@@ -380,12 +380,6 @@ class Reduction(SubsetChecker):
                 shown = tried
         return essential | shown if self.fits(kept, last, self.forms(shown)) else None
 
-    def forms(self, shown: dict[int, bool]) -> dict[int, Operation]:
-        return {
-            p: self.operations[p] if with_outcome else self.forget(p)
-            for p, with_outcome in shown.items()
-        }
-
     def history(self, shown: dict[int, bool], model: str) -> History:
         """Return the shown operations as a history.
 
@@ -395,7 +389,7 @@ class Reduction(SubsetChecker):
         """
         own = self.raw if isinstance(self.machine, Nondeterministic) else self.operations
         return FileHistory.of(
-            (own[p] if with_outcome else forgotten(own[p]) for p, with_outcome in shown.items()),
+            (own[p] if keep else forgotten(own[p]) for p, keep in shown.items()),
             model,
         )
 

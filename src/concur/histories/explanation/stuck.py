@@ -54,7 +54,8 @@ def stuck(
     sought = msgspec.structs.replace(masked(culprit), f=SOUGHT + culprit.f)
     if isinstance(machine, Nondeterministic):  # its commands include their results
         sought = msgspec.structs.replace(sought, value=recorded.value)
-    marked = sorted([sought, *(op for op in operations if op is not culprit)], key=_index)
+    marked = [sought, *(op for op in operations if op is not culprit)]
+    marked.sort(key=lambda op: op.index)
     watched = _Watched(machine, recorded)
     try:
         seen, more = _enumerate(marked, watched, 0, deadline)
@@ -68,16 +69,8 @@ def stuck(
         return None
     if not seen:
         return None
-    return Stuck(
-        tuple(states[:SHOWN_MAX]),
-        tuple(outcomes[:SHOWN_MAX]),
-        more,
-        more_outcomes and bool(outcomes),
-    )
-
-
-def _index(op: Operation) -> int:
-    return op.index
+    more_outcomes &= bool(outcomes)
+    return Stuck(tuple(states[:SHOWN_MAX]), tuple(outcomes[:SHOWN_MAX]), more, more_outcomes)
 
 
 class _Unknown(Exception):

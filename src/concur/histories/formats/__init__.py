@@ -11,14 +11,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from concur.errors import BadInput
+from concur.histories.formats import transactions
 from concur.histories.formats.base import Format, Source, opened, plain
-from concur.histories.formats.edn import (
-    EdnWriter,
-    edn_events,
-    looks_like_edn,
-    read_edn,
-    write_edn,
-)
+from concur.histories.formats.edn import EdnWriter, edn_events, looks_like_edn, read_edn, write_edn
 from concur.histories.formats.json_array import json_array_events, looks_like_json_array
 from concur.histories.formats.jsonl import (
     JsonlWriter,
@@ -33,12 +28,6 @@ from concur.histories.formats.porcupine import (
     porcupine_events,
 )
 from concur.histories.formats.reading import admitted, whole
-from concur.histories.formats.transactions import (
-    looks_like_awdit,
-    looks_like_cobra,
-    looks_like_dbcop,
-    looks_like_plume,
-)
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, History
 
@@ -69,10 +58,10 @@ FORMATS: dict[str, Format] = {
         Format("jsonl", "our own JSON lines", looks_like_jsonl, jsonl_events),
         Format("porcupine", "Porcupine's etcd log", looks_like_porcupine_log, porcupine_events),
         Format("txt", "Jepsen's history.txt", looks_like_history_txt, porcupine_events),
-        Format("plume", "Plume's and PolySI's text", looks_like_plume, None),
-        Format("awdit", "AWDIT's text", looks_like_awdit, None),
-        Format("dbcop", "dbcop's bincode", looks_like_dbcop, None),
-        Format("cobra", "a folder of Cobra's logs", looks_like_cobra, None),
+        Format("plume", "Plume's and PolySI's text", transactions.looks_like_plume, None),
+        Format("awdit", "AWDIT's text", transactions.looks_like_awdit, None),
+        Format("dbcop", "dbcop's bincode", transactions.looks_like_dbcop, None),
+        Format("cobra", "a folder of Cobra's logs", transactions.looks_like_cobra, None),
     )
 }
 """The formats by name, in the order in which detection tries them."""

@@ -23,7 +23,6 @@ import msgspec
 from concur._internal.inputs import encoding_of
 from concur.errors import BadInput
 from concur.histories.history import Event
-from concur.histories.identity import identity
 
 LINE_BYTES_MAX = 4 << 20
 """The longest line or event. No real client produces more."""
@@ -224,69 +223,3 @@ class Format(msgspec.Struct, frozen=True):
     summary: str
     detects: Callable[[bytes], bool]
     events: Events | None
-
-
-class Rules:
-    """Validate that each process runs one operation at a time. `admit` raises BadInput if not."""
-
-    def __init__(self, source: Source) -> None:
-        self.source = source
-        self.open: dict[int, tuple[str, Any, int, Any]] = {}  # process -> f, key, line, value
-        self.gone: dict[int, int] = {}  # process -> line of its info
-        self.clock: dict[int, int] = {}  # process -> time of its last event
-
-    def admit(self, event: Event) -> None:
-        bad, process, time = self.source.bad, event.process, event.time
-        if len(event.f) > NAME_CHARS_MAX:
-            raise bad(f"expected a name of an operation of at most {NAME_CHARS_MAX} characters")
-        if time < self.clock.get(process, time):
-            raise bad(
-                f"expected process {self.name(process)} not to go back in time, "
-                f"from {self.clock[process]} to {time}"
-            )
-        self.clock[process] = time
-        if process in self.gone:
-            raise bad(
-                f"expected nothing of process {self.name(process)}, which never returns after "
-                f"the info in line {self.gone[process]}"
-            )
-        if event.type == "invoke":
-            if process in self.open:
-                raise bad(
-                    f"expected process {self.name(process)} to complete its {self.of(process)} "
-                    "before it invokes again"
-                )
-            self.open[process] = event.f, event.key, self.source.line, event.value
-            return
-        if process not in self.open:
-            raise bad(f"expected an invoke of process {self.name(process)} before its {event.type}")
-        f, key, _, value = self.open[process]
-        if event.f != f:
-            raise bad(f'expected f "{f}" to complete the {self.of(process)}, found "{event.f}"')
-        same = event.key is None or (type(key) is str and event.key == key)
-        if not same and identity(event.key) != identity(key):
-            raise bad(
-                f"expected key {text(key)} to complete the {self.of(process)}, "
-                f"found {text(event.key)}"
-            )
-        if f in ("write", "put") and event.type == "ok" and event.value not in (None, value):
-            self.source.note("writes complete with another value; the invoked value counts")
-        del self.open[process]
-        if event.type == "info":
-            self.gone[process] = self.source.line
-            del self.clock[process]
-
-    def name(self, process: int) -> str:
-        return self.source.process_names.get(process, str(process))
-
-    def of(self, process: int) -> str:
-        f, _, line, _ = self.open[process]
-        return f"{f} of line {line}"
-
-
-def text(value: Any) -> str:
-    """Return `value` as JSON, truncated to a readable length."""
-    from concur.histories.formats.values import json_text
-
-    shown = json_text(value)
-    return shown if len(shown) <= 60 else shown[:57] + "..."

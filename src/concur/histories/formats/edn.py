@@ -43,7 +43,7 @@ from concur.histories.formats.jepsen import jepsen_events
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import MAP, SYMBOL, EdnSet, Form
 from concur.histories.formats.writing import HistoryWriter
-from concur.histories.history import Event, History
+from concur.histories.history import Event, History, unsupported
 from concur.histories.opaque import Opaque
 
 CHUNK_EVENTS = 4096
@@ -399,9 +399,7 @@ def to_edn(value: Any) -> str:
         return f"[{' '.join(map(to_edn, value))}]"
     if kind is Opaque:
         return _json_to_edn(parse_json(value.text, "a value of the history"))
-    raise BadInput(
-        f"a history cannot hold {value!r}: expected None, bool, int, str, bytes or tuples of them"
-    )
+    raise unsupported(value)
 
 
 def _json_to_edn(value: Any) -> str:

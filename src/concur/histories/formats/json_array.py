@@ -64,7 +64,6 @@ class _Text:
 
     def __init__(self, source: Source) -> None:
         self._source = source
-        self._blocks = source.blocks()
         self._decoder = json.JSONDecoder(object_pairs_hook=_members)
         self._text = ""
         self._at = 0

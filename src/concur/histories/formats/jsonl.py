@@ -26,18 +26,13 @@ import msgspec
 
 from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
-from concur.histories.formats.base import (
-    TIME_MAX,
-    TIME_MIN,
-    Source,
-    opened,
-)
+from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
 from concur.histories.formats.keys import split_keys
 from concur.histories.formats.members import STANDARD, TIMES_IGNORED, Members, needs_value
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
-from concur.histories.history import Event, EventType, History
+from concur.histories.history import Event, EventType, History, unsupported
 from concur.histories.opaque import Opaque
 
 NAMES_MAX = 1000
@@ -233,6 +228,4 @@ def _to_json(value: Any) -> Any:
         return msgspec.Raw(value.text.encode())
     if kind is bytes:
         return {"base64": base64.b64encode(value).decode()}
-    raise BadInput(
-        f"a history cannot hold {value!r}: expected None, bool, int, str, bytes or tuples of them"
-    )
+    raise unsupported(value)

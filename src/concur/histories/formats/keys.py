@@ -16,9 +16,10 @@ from typing import Any
 
 from msgspec.structs import force_setattr
 
-from concur.histories.formats.base import Source, text
+from concur.histories.formats.base import Source
 from concur.histories.formats.members import TAKES_VALUE, needs_value
 from concur.histories.formats.reading import peeked
+from concur.histories.formats.values import short_json
 from concur.histories.history import Event
 
 AS_KEYS = "pairs are read as [key value]; --no-keyed reads them as values"
@@ -79,7 +80,9 @@ def split_keys(source: Source, events: Iterator[Event]) -> Iterator[Event]:
     """Yield the events with their pairs split. Raises BadInput if a required pair is missing."""
     for event in events:
         if event.key is not None:
-            raise source.bad(f"expected [key value] and no other key, found {text(event.key)}")
+            raise source.bad(
+                f"expected [key value] and no other key, found {short_json(event.key)}"
+            )
         pair = _split(event)
         if pair is not None:
             force_setattr(event, "key", pair[0])  # only the reader has seen it; a copy is slower
@@ -91,6 +94,6 @@ def split_keys(source: Source, events: Iterator[Event]) -> Iterator[Event]:
             yield event
         else:
             raise source.bad(
-                f"expected [key value] as in the events before, found {text(event.value)}; "
+                f"expected [key value] as in the events before, found {short_json(event.value)}; "
                 "--no-keyed reads pairs as values"
             )

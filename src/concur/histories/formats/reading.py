@@ -10,12 +10,72 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput, InputWarning
-from concur.histories.formats.base import Rules, Source, plain
-from concur.histories.history import Event, History
+from concur.histories.formats.base import NAME_CHARS_MAX, Source, plain
+from concur.histories.formats.values import short_json
+from concur.histories.history import Event, History, filled
+from concur.histories.identity import identity
 from concur.histories.opaque import FileHistory
 
 PEEK_EVENTS_MAX = 1_000_000
 """The most events that are read ahead to determine the meaning of times and pairs."""
+
+
+class Rules:
+    """Validate that each process runs one operation at a time. `admit` raises BadInput if not."""
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.open: dict[int, tuple[str, Any, int, Any]] = {}  # process -> f, key, line, value
+        self.gone: dict[int, int] = {}  # process -> line of its info
+        self.clock: dict[int, int] = {}  # process -> time of its last event
+
+    def admit(self, event: Event) -> None:
+        bad, process, time = self.source.bad, event.process, event.time
+        if len(event.f) > NAME_CHARS_MAX:
+            raise bad(f"expected a name of an operation of at most {NAME_CHARS_MAX} characters")
+        if time < self.clock.get(process, time):
+            raise bad(
+                f"expected process {self.name(process)} not to go back in time, "
+                f"from {self.clock[process]} to {time}"
+            )
+        self.clock[process] = time
+        if process in self.gone:
+            raise bad(
+                f"expected nothing of process {self.name(process)}, which never returns after "
+                f"the info in line {self.gone[process]}"
+            )
+        if event.type == "invoke":
+            if process in self.open:
+                raise bad(
+                    f"expected process {self.name(process)} to complete its {self.of(process)} "
+                    "before it invokes again"
+                )
+            self.open[process] = event.f, event.key, self.source.line, event.value
+            return
+        if process not in self.open:
+            raise bad(f"expected an invoke of process {self.name(process)} before its {event.type}")
+        f, key, _, value = self.open[process]
+        if event.f != f:
+            raise bad(f'expected f "{f}" to complete the {self.of(process)}, found "{event.f}"')
+        same = event.key is None or (type(key) is str and event.key == key)
+        if not same and identity(event.key) != identity(key):
+            raise bad(
+                f"expected key {short_json(key)} to complete the {self.of(process)}, "
+                f"found {short_json(event.key)}"
+            )
+        if f in ("write", "put") and event.type == "ok" and event.value not in (None, value):
+            self.source.note("writes complete with another value; the invoked value counts")
+        del self.open[process]
+        if event.type == "info":
+            self.gone[process] = self.source.line
+            del self.clock[process]
+
+    def name(self, process: int) -> str:
+        return self.source.process_names.get(process, str(process))
+
+    def of(self, process: int) -> str:
+        f, _, line, _ = self.open[process]
+        return f"{f} of line {line}"
 
 
 def admitted(source: Source, events: Iterable[Event]) -> Iterator[Event]:
@@ -107,12 +167,4 @@ def _bytes(value: Any) -> int:
 
 def history_of(events: Iterable[Event], model: str = "") -> History:
     """Collect events, which must obey the `Rules` of processes, into a history."""
-    history = FileHistory(model)
-    open_: dict[int, int] = {}
-    for event in events:
-        process = event.process
-        if event.type == "invoke":
-            open_[process] = history.invoke(process, event.f, event.key, event.value, event.time)
-        else:
-            history.complete(open_.pop(process), event.type, event.value, event.time, event.error)
-    return history
+    return filled(FileHistory(model), events)

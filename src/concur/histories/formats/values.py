@@ -113,3 +113,9 @@ def _float(number: float) -> Opaque:
     if math.isfinite(number):
         return Opaque(repr(number + 0.0))  # the sum turns -0.0 into 0.0
     return _object({SYMBOL: {"nan": "##NaN", "inf": "##Inf", "-inf": "##-Inf"}[repr(number)]})
+
+
+def short_json(value: Any) -> str:
+    """Return `value` as JSON, truncated to a readable length."""
+    shown = json_text(value)
+    return shown if len(shown) <= 60 else shown[:57] + "..."

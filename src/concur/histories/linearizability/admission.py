@@ -20,7 +20,7 @@ Admission preserves the order, times and indices of events, so explanations matc
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
-from concur.histories.history import Event, History, Operation
+from concur.histories.history import Event, History, Operation, filled
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 
@@ -54,21 +54,12 @@ def admitted(history: History, specification: Specification) -> History:
     whole: Callable[[History], Iterable[Event]] | None
     whole = getattr(specification, "admit_history", None)
     if whole is not None:
-        events = iter(whole(history))
+        events = whole(history)
     elif not _admitted_names(specification).isdisjoint(history.operation_names()):
         events = admitted_events(history.events(), specification)
     else:
         return history
-    result = Admitted(history.model)
-    open_: dict[int, int] = {}
-    for event in events:
-        if event.type == "invoke":
-            op = result.invoke(event.process, event.f, event.key, event.value, event.time)
-            open_[event.process] = op
-        else:
-            op = open_.pop(event.process)
-            result.complete(op, event.type, event.value, event.time, event.error)
-    return result
+    return filled(Admitted(history.model), events)
 
 
 def admitted_events(events: Iterable[Event], specification: Specification) -> Iterator[Event]:
@@ -96,12 +87,10 @@ def _admitted_names(specification: Specification) -> frozenset[str]:
 
 def unrecorded(specification: Specification) -> Callable[[Operation], bool]:
     """Return a predicate for `ok` operations whose recorded result carries no information."""
-    is_unrecorded: Callable[[str, Any, Any], bool] | None = getattr(
-        specification, "unrecorded", None
-    )
-    if is_unrecorded is None:
+    hook: Callable[[str, Any, Any], bool] | None = getattr(specification, "unrecorded", None)
+    if hook is None:
         return _never
-    return lambda op: op.type == "ok" and is_unrecorded(op.f, op.value, op.result)
+    return lambda op: op.type == "ok" and hook(op.f, op.value, op.result)
 
 
 def is_bare_ack(op: Operation) -> bool:

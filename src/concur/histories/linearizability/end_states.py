@@ -70,10 +70,6 @@ Config = tuple[Any, frozenset[int], frozenset[int]]  # state's identity, done, u
 Found = dict[tuple[Any, frozenset[int]], list[frozenset[int]]]  # (state, done) -> minimal used
 
 
-class OutOfBudget(Exception):
-    """The budget ran out while checking one object. The message names the resource."""
-
-
 class TooManyConfigs(Exception):
     """The piece has too many configurations to be compacted here."""
 
@@ -322,11 +318,10 @@ class _Pending:
             self.others.setdefault(walk.kind[entry], []).append(entry)
         else:
             target = walk.after(state, entry)
-            if target not in self.leading_to and target is not None:
-                self.leading_to[target] = []
-                self.targets.append(target)
             if target is not None:
-                self.leading_to[target].append(entry)
+                if target not in self.leading_to:
+                    self.targets.append(target)
+                self.leading_to.setdefault(target, []).append(entry)
 
     def candidates(
         self, used: frozenset[int], left: Sequence[int], overwriting: bool

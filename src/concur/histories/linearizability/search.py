@@ -51,7 +51,7 @@ from typing import Any, NamedTuple
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.admission import BLIND, is_bare_ack, unrecorded
+from concur.histories.linearizability.admission import BLIND, identical, is_bare_ack, unrecorded
 from concur.histories.linearizability.lookahead import OBSERVERS, Fact, Lookahead, Prospect
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
@@ -570,7 +570,7 @@ class _Transitions:
         self._specification = specification
         self._unrecorded = unrecorded(specification)
         self._state_key: Callable[[Any], Any] = (
-            specification.snapshot if distinguish_bools else _itself
+            specification.snapshot if distinguish_bools else identical
         )
         self.states: list[Any] = []
         self._state_ids: dict[Any, int] = {}
@@ -633,10 +633,6 @@ class _Transitions:
     def _outcome(self, type_: str, value: Any, error: str | None) -> int:
         key = ("fail", error) if type_ == "fail" else (type_, identity(value))
         return self._outcome_ids.setdefault(key, len(self._outcome_ids))
-
-
-def _itself(state: Any) -> Any:
-    return state
 
 
 def _never(command: Any, type_: str, result: Any) -> bool:
