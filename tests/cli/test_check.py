@@ -39,8 +39,8 @@ def test_a_history_that_is_right_gives_status_0() -> None:
     assert done.exit_code == 0, done.output
     assert done.stderr == ""
     first, last = done.stdout.splitlines()[0], " ".join(done.stdout.split())
-    assert first == "valid: an order of all operations, within real time, explains every outcome"
-    assert "21 operations (jsonl) held against kv: zones, 0.0" in last
+    assert first == "valid: the history is linearizable"
+    assert "21 operations (jsonl) checked against kv: zones, 0.0" in last
 
 
 def test_one_that_is_not_gives_status_1_and_the_reason() -> None:
@@ -48,8 +48,8 @@ def test_one_that_is_not_gives_status_1_and_the_reason() -> None:
     done = concur("check", "h.edn", "--model", "kv")
     assert done.exit_code == 1, done.output
     lines = done.stdout.splitlines()
-    assert lines[0] == "INVALID: no order of the operations on 'x' explains every outcome"
-    assert "  3. process 1 read 3 from 'x', 200 to 204 ns (events 40 and 41)" in lines
+    assert lines[0] == "INVALID: the operations on 'x' are not linearizable"
+    assert "  #3 process 1 read 3 from 'x', 200 to 204 ns (events 40 and 41)" in lines
     assert any(line.startswith("process 1") and "get → 3" in line for line in lines)
 
 
@@ -87,7 +87,7 @@ def test_a_spectrum_places_the_history_and_gives_the_status_of_linearizable() ->
     arguments = ("check", "h.jsonl", "--model", "kv", "--consistency", "spectrum")
     done = concur(*arguments)
     assert done.exit_code == 1, done.output
-    assert "Why it is not k-atomic=2: 'x':" in done.stdout.splitlines()
+    assert "Why the history is not k-atomic=2 on 'x':" in done.stdout.splitlines()
     found = concur_json(*arguments, status=1)
     status = {model["consistency"]: model["status"] for model in found["models"]}
     assert (status["linearizable"], status["sequential"]) == ("broken", "holds")
@@ -102,7 +102,7 @@ def test_only_linearizable_is_checked_while_a_file_is_read(monkeypatch: pytest.M
     line = refused("check", "h.jsonl", "--model", "kv", "--consistency", "pram")
     assert line == (
         "h.jsonl: more than 10 events, or 2,048 MB of values, expected less: only linearizable, "
-        "without a certificate, is checked while a file is read"
+        "without a certificate, can be checked as a stream"
     )
 
 
@@ -139,8 +139,8 @@ def test_a_long_history_is_checked_while_it_is_read(
     write_history(history(last), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv", "--write", "h.edn")
     assert done.exit_code == (0 if last == 19 else 1), done.output
-    assert done.stderr == "concur: more than 5 operations: checked while they are read\n"
-    assert "while they were read" in " ".join(done.stdout.split())
+    assert done.stderr == "concur: more than 5 operations: checking them as a stream\n"
+    assert "including reading" in " ".join(done.stdout.split())
     assert read_history("h.edn").digest() == history(last).digest()
 
 
@@ -149,8 +149,8 @@ def test_large_values_make_a_history_long(monkeypatch: pytest.MonkeyPatch) -> No
     write_history(history(19), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv")
     assert done.exit_code == 0
-    assert re.match(r"concur: more than \d+ operations: checked while", done.stderr), done.stderr
-    assert "while they were read" in " ".join(done.stdout.split())
+    assert re.match(r"concur: more than \d+ operations: checking them", done.stderr), done.stderr
+    assert "including reading" in " ".join(done.stdout.split())
 
 
 @pytest.mark.parametrize("ending", ["jsonl", "edn", "json"])
@@ -208,7 +208,7 @@ def test_ctrl_c_while_it_is_explained_keeps_the_verdict(monkeypatch: pytest.Monk
     monkeypatch.setattr(Mode, "explain", interrupted)
     done = concur("check", "h.jsonl", "--model", "kv")
     assert done.exit_code == 130
-    assert done.stderr == "concur: stopped before it was explained\n"
+    assert done.stderr == "concur: stopped before the violation was explained\n"
     assert done.stdout.startswith("INVALID: ")
     assert "3 came before" in done.stdout
 
@@ -243,7 +243,7 @@ def test_of_what_is_right_nothing_is_written_as_html() -> None:
 def test_no_output_takes_the_place_of_another_or_of_the_history(options: tuple[str, ...]) -> None:
     write_history(history(3), "h.jsonl")
     before = Path("h.jsonl").read_bytes()
-    assert "is in use here already" in refused("check", "h.jsonl", "--model", "kv", *options)
+    assert "is already an input or output" in refused("check", "h.jsonl", "--model", "kv", *options)
     assert Path("h.jsonl").read_bytes() == before
 
 
@@ -323,7 +323,7 @@ def test_a_certificate_is_written_and_proves_it_again() -> None:
     assert sorted(order) == list(range(21))
     again = concur("check", "h.jsonl", "--model", "kv", "--verify-certificate", "proof.json")
     assert again.exit_code == 0, again.output
-    assert again.stdout.startswith("valid: the order in proof.json explains every outcome")
+    assert again.stdout.startswith("valid: the order in proof.json is a linearization")
 
 
 def test_a_certificate_that_proves_nothing_leaves_it_undecided() -> None:
@@ -334,8 +334,10 @@ def test_a_certificate_that_proves_nothing_leaves_it_undecided() -> None:
     Path("proof.json").write_text(json.dumps(proof))
     done = concur("check", "h.jsonl", "--model", "kv", "--verify-certificate", "proof.json")
     assert done.exit_code == 3, done.output
-    assert done.stdout.splitlines()[0] == "unknown: proof.json proves nothing"
-    assert "stands before what had returned when it was called" in " ".join(done.stdout.split())
+    assert done.stdout.splitlines()[0] == "unknown: proof.json is not a valid certificate"
+    assert "before an operation that had returned when it was called" in " ".join(
+        done.stdout.split()
+    )
 
 
 def test_no_certificate_is_written_of_what_is_wrong() -> None:
@@ -350,7 +352,7 @@ def test_a_certificate_is_of_one_history() -> None:
     concur("check", "h.jsonl", "--model", "kv", "--certificate", "proof.json")
     write_history(history(19, 21), "other.jsonl")
     line = refused("check", "other.jsonl", "--model", "kv", "--verify-certificate", "proof.json")
-    assert line == "proof.json: the certificate of another history"
+    assert line == "proof.json: the certificate belongs to another history"
 
 
 def test_jepsens_checkers_count() -> None:
@@ -374,16 +376,16 @@ def test_jepsens_checkers_count() -> None:
     [
         ([], "--model: missing"),
         (["--checker", "bank"], "--checker 'bank': unknown, expected one of set, set-full"),
-        (["--checker", "set", "--model", "set"], "--model: expected none with --checker"),
-        (["--checker", "set", "--certificate", "p"], "--certificate: expected none with --chec"),
-        (["--checker", "set", "--initial", "1"], "--initial: expected none with --checker"),
+        (["--checker", "set", "--model", "set"], "--model: cannot be combined with --checker"),
+        (["--checker", "set", "--certificate", "p"], "--certificate: cannot be combined with --"),
+        (["--checker", "set", "--initial", "1"], "--initial: cannot be combined with --checker"),
         (
             ["--model", "kv", "--certificate", "p", "--consistency", "pram"],
-            "--certificate: expected none with --consistency pram",
+            "--certificate: cannot be combined with --consistency pram",
         ),
         (
             ["--model", "kv", "--certificate", "p", "--verify-certificate", "q"],
-            "--certificate: expected no --verify-certificate beside it",
+            "--certificate: cannot be combined with --verify-certificate",
         ),
         (["--model", "kv", "--verify-certificate", "no.json"], "no.json"),
         (["--model", "kv", "--certificate", "no/p.json"], "there is no folder no"),

@@ -74,13 +74,13 @@ def test_what_is_wrong_with_an_order_is_said() -> None:
     assert verify(history, machine, (write, read)) == []
     assert verify(history, machine, (lost, write, read)) == []
     for order, said in (
-        ((write,), "it lacks process 1: read() -> 1"),
-        ((write, read, read), "it has an operation twice"),
-        ((write, 4), "it has numbers beyond the 4 operations"),
-        ((-1,), "it has numbers beyond the 4 operations"),
-        ((write, refused, read), "it has what did not happen: process 3: write(3)"),
-        ((read, write), "stands before what had returned when it was called"),
-        ((write, lost, read), "gives something else there, in state 2"),
+        ((write,), "the order omits process 1: read() -> 1"),
+        ((write, read, read), "contains an operation twice"),
+        ((write, 4), "has a number outside the 4 operations"),
+        ((-1,), "has a number outside the 4 operations"),
+        ((write, refused, read), "contains a failed operation: process 3: write(3)"),
+        ((read, write), "before an operation that had returned when it was called"),
+        ((write, lost, read), "has another outcome at its position in the order, in state 2"),
     ):
         assert any(said in line for line in verify(history, machine, order)), order
 
@@ -118,7 +118,7 @@ def test_a_file_holds_for_its_history_and_model_only(tmp_path: Path) -> None:
     path = tmp_path / "certificate.json"
     write_certificate(path, history, machine, (0, 1))
     assert read_certificate(path, history, machine) == (0, 1)
-    with pytest.raises(BadInput, match="of another history"):
+    with pytest.raises(BadInput, match="belongs to another history"):
         read_certificate(path, history_of([WRITE]), machine)
     with pytest.raises(BadInput, match="for model 'register', not 'kv'"):
         read_certificate(path, history, model("kv"))

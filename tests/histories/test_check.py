@@ -250,7 +250,7 @@ def test_stale_read_is_explained_by_the_operations_that_contradict_each_other() 
         *(Call(3, "put", "y", n, 100 * n, 100 * n + 50, result=n) for n in range(50)),
     ]
     verdict = check(history_of(calls), KeyValue())
-    assert verdict.reason == "no order of the operations on 'x' explains every outcome"
+    assert verdict.reason == "the operations on 'x' are not linearizable"
     assert verdict.anomaly == (
         "1 came before 2, because the first of these returned before the second was called:",
         "  process 0: put('x', 1) -> 1, 0s to 0.00000001s (events 0-2)",
@@ -390,7 +390,7 @@ def test_a_value_that_overtook_another_is_explained_by_its_dequeue(
     assert (verdict.valid, verdict.algorithm) == (False, "search")
     assert verdict.anomaly[:4] == (
         "process 0: enqueue('q', 'a') -> 'a', 0s to 0.00000001s (events 0-1)",
-        "  does not fit into any order that leaves room for",
+        "  cannot be linearized together with",
         "  process 0: enqueue('q', 'b') -> 'b', 0.00000002s to 0.00000003s (events 2-3)",
         "  process 1: dequeue('q') -> 'b', 0.00000004s to 0.00000005s (events 4-5)",
     )

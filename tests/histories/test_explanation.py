@@ -209,7 +209,7 @@ def in_words(plain: Plain, state: Any, op: Operation) -> str:
 
 def answer(op: Operation, result: Any) -> str:
     if result is Impossible:
-        return "refused"
+        return "failed"
     told = msgspec.structs.replace(op, type="ok", result=result, error=None)
     return phrases.label(told, key=False, most=60)
 
@@ -241,7 +241,7 @@ def true_claim(history: History, plain: Plain, found: Explanation) -> str:
     if not found.states:
         return "false" if met else "none"
     outcomes = {outcome for _, outcome in met}
-    claimed = {"refused" if one.startswith("refused (") else one for one in found.outcomes}
+    claimed = {"failed" if one.startswith("failed (") else one for one in found.outcomes}
     states = {state for state, _ in met}
     if any(op.f == "txn" for op in history.operations()):
         states = set(found.states)  # of several keys: not said a second time here
@@ -286,7 +286,9 @@ def test_what_only_matters_for_having_ended_may_have_been_told_anything(
             assert ended(history, machine, plain, essential - {one}), (seed, one)
         if machine.name != "lock":
             assert not valid(found.minimal, plain), seed
-        assert any(line.endswith("told:") for line in found.lines) == (found.others > 0), seed
+        assert any(line.count("regardless of the result") for line in found.lines) == (
+            found.others > 0
+        ), seed
         assert true_claim(history, plain, found) != "false", seed
     assert seen > 5
 
@@ -390,7 +392,7 @@ def test_repeated_values_do_not_make_an_explanation_long() -> None:
     found = explain(history_of(calls), model("register"))
     assert len(found.essential) == 3
     assert found.alike == 66
-    assert "66 more operations that could explain it had been overwritten in the same way." in (
+    assert "66 more operations wrote a matching value, but had also been overwritten." in (
         found.lines
     )
 
@@ -421,10 +423,10 @@ def test_two_holders_of_a_lock_are_found_however_often_it_was_released_before(pa
         assert found.ended
         assert [one.position for one in found.shown] == [1000, 1001]
         assert found.lines[0] == (
-            "This operation cannot be explained, whatever the other 1,000 were told:"
+            "This operation cannot be linearized, regardless of the results of the other 1,000:"
         )
     assert found.states == ("held by process 0",)
-    assert found.outcomes == ("acquire → refused",)
+    assert found.outcomes == ("acquire → failed",)
 
 
 def lifo_broken(values: int) -> list[Call]:
@@ -499,16 +501,16 @@ def test_without_a_budget_it_says_that_it_may_not_be_minimal() -> None:
                     model("register")), budget_s=0.0)  # fmt: skip
     assert not found.complete
     assert check(found.minimal, model("register")).valid is False
-    assert any("may be a smaller contradiction" in line for line in found.lines)
+    assert any("smaller contradiction may exist" in line for line in found.lines)
 
 
 PICTURE = """
-process 0  ├─ 1: write 1 ─┤                                ┊
-process 1                  ├─ 2: write 2 ─┤                ┊
-process 2                                  ╞═ 3: read → 1 ═┊╡
+process 0  ├─ #1 write 1 ─┤                                ┊
+process 1                  ├─ #2 write 2 ─┤                ┊
+process 2                                  ╞═ #3 read → 1 ═┊╡
                                                            ┊
-                                 up to here these alone have an order;
-                                 3 would meet the register as 2 and has no place
+                                        these alone are linearizable up to here;
+                                        #3 cannot follow: the register is 2
 """
 
 
@@ -531,16 +533,15 @@ def test_a_stale_read_in_words_and_as_a_picture() -> None:
     found = explain(history_of(STALE), model("register"))
     assert f"\n{found.timeline(80)}\n" == PICTURE
     assert found.lines == (
-        "These 3 operations contradict each other, whatever became of the other 3:",
-        "  1. process 0 wrote 1, 0 to 10 ms (events 0 and 1)",
-        "  2. process 1 wrote 2, 12 to 20 ms (events 2 and 5)",
-        "  3. process 2 read 1, 30 to 40 ms (events 7 and 8)",
-        "1 ended before 2 began; 2 ended before 3 began.",
-        "Up to the answer of 3 these alone have an order, and in any such order the register is 2 "
-        "when 3 takes place.",
-        "Among these 3 could only be `read → 2`, but it was `read → 1`.",
-        "Each of the 3 is needed: if nobody knew what came of it, nor of the others, there could "
-        "be an order.",
+        "These 3 operations contradict each other, regardless of the outcomes of the other 3:",
+        "  #1 process 0 wrote 1, 0 to 10 ms (events 0 and 1)",
+        "  #2 process 1 wrote 2, 12 to 20 ms (events 2 and 5)",
+        "  #3 process 2 read 1, 30 to 40 ms (events 7 and 8)",
+        "Real-time order: #1 before #2; #2 before #3.",
+        "Until #3 returns, these operations alone are linearizable, and in every linearization "
+        "the register is 2 when #3 takes effect.",
+        "Among these operations, #3 should have been `read → 2`, but it was `read → 1`.",
+        "All 3 are needed: the contradiction depends on each outcome.",
     )
 
 
@@ -562,7 +563,7 @@ def test_an_overlapping_write_is_shown_to_understand_the_reads() -> None:
     found = explain(history_of(calls), model("register"))
     assert found.essential == (0, 2, 3)
     assert found.supporting == (1,)
-    assert "  2. process 1 called write(4) at 20 ms (event 2); it returned later" in found.lines
+    assert "  #2 process 1 called write(4) at 20 ms (event 2); it returned later" in found.lines
     assert found.states == ("4",)
     assert found.outcomes == ("read → 4",)
 
@@ -598,7 +599,7 @@ def test_an_overlapping_write_is_shown_to_understand_the_reads() -> None:
             "set",
             ok(0, "add", 1, 1, 0, 1),
             ok(1, "contains", 1, False, 2, 3),
-            "the set is [1]: `contains 1 → yes`, but it was `contains 1 → no`",
+            "the set is [1]: `contains 1 → true`, but it was `contains 1 → false`",
         ),
         (
             "kv",
@@ -610,26 +611,26 @@ def test_an_overlapping_write_is_shown_to_understand_the_reads() -> None:
             "kv",
             ok(0, "put", 3, 3, 0, 1, True),
             ok(1, "cas", (3, 4), False, 2, 3, True),
-            "True is 3: `cas 3 4 → done`, but it was `cas 3 4 → refused`",
+            "True is 3: `cas 3 4 → ok`, but it was `cas 3 4 → failed`",
         ),
         (
             "lock",
             ok(0, "acquire", "A", 1, 0, 1),
             ok(1, "acquire", "B", 2, 2, 3),
-            "the lock is held by 'A' with token 1: `acquire 'B' → refused`, but it was "
+            "the lock is held by 'A' with token 1: `acquire 'B' → failed`, but it was "
             "`acquire 'B' → 2`",
         ),
         (
             "lock",
             ok(0, "acquire", None, True, 0, 1),
             ok(1, "holder", None, None, 2, 3),
-            "the lock is held by process 0: `holder → process 0`, but it was `holder → nobody`",
+            "the lock is held by process 0: `holder → process 0`, but it was `holder → none`",
         ),
         (
             "lock",
             ok(0, "holder", None, None, 0, 1),
             ok(1, "acquire", "A", None, 2, 3),
-            "the lock is free: `acquire 'A' → 1`, but it was `acquire 'A' → refused`",
+            "the lock is free: `acquire 'A' → 1`, but it was `acquire 'A' → failed`",
         ),
         (
             "multi-register",
@@ -662,7 +663,7 @@ def test_keys_that_python_takes_for_equal_are_two() -> None:
         ok(1, "read", None, None, 40, 50, 1),
     ]
     found = explain(history_of(calls), model("multi-register"))
-    assert found.title == "Why it is not linearizable: 1"
+    assert found.title == "Why the history is not linearizable on 1"
 
 
 @pytest.mark.parametrize("key", [("a", 1), True, None, "x"])

@@ -353,7 +353,7 @@ def test_the_assertion_says_what_is_wrong() -> None:
         assert_consistent(stale().history)
     first, *rest = str(caught.value).splitlines()
     assert first == "the history of 3 operations is not linearizable (kv)"
-    assert "no order of the operations on 'x' explains every outcome" in rest[0]
+    assert "the operations on 'x' are not linearizable" in rest[0]
     assert any("read 1 from 'x'" in line for line in rest)
 
 

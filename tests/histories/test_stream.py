@@ -111,7 +111,7 @@ def test_a_bad_read_is_found_behind_many_pieces_and_explained() -> None:
     )
     found = check_stream(events, machine("kv"))
     assert found.valid is False
-    assert found.reason == "no order of the operations on 'k0' explains every outcome"
+    assert found.reason == "the operations on 'k0' are not linearizable"
     assert "get('k0') -> 17" in found.anomaly[0]
     assert "before it the state can have been" in found.anomaly[-1]
 

@@ -73,7 +73,7 @@ def assert_consistent(
     elif initial is UNSET and failed_cas == DROPPED:
         found = model
     else:
-        raise BadInput(f"model {model.name}: initial and failed_cas, expected with a name only")
+        raise BadInput(f"model {model.name}: initial and failed_cas need a model given by name")
     if consistency == "linearizable":
         verdict = check(history, found, budget_s, steps_within(budget_s))
     else:

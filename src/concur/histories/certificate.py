@@ -68,18 +68,18 @@ def _defects(
 ) -> Iterator[str]:
     ordered = set(order)
     if any(not 0 <= number < len(operations) for number in ordered):
-        yield f"it has numbers beyond the {len(operations)} operations of the history"
+        yield f"the order has a number outside the {len(operations)} operations of the history"
         return
     if len(ordered) < len(order):
-        yield "it has an operation twice"
+        yield "the order contains an operation twice"
         return
     relevant = Relevant(operations, machine)
     for number, op in zip(relevant.numbers, relevant.operations, strict=True):
         if op.type != "info" and number not in ordered:
-            yield f"it lacks {describe(op)}"
+            yield f"the order omits {describe(op)}"
     for number in sorted(ordered.difference(relevant.numbers)):
         if operations[number].type == "fail":
-            yield f"it has what did not happen: {describe(operations[number])}"
+            yield f"the order contains a failed operation: {describe(operations[number])}"
     yield from _real_time_violations(operations, order)
     yield from _outcome_mismatches(operations, machine, relevant, order)
 
@@ -96,12 +96,12 @@ def _real_time_violations(operations: Sequence[Operation], order: Sequence[int])
         op = operations[number]
         if first is not None and first.return_ns is not None and first.return_ns < op.call_ns:
             yield describe(op)
-            yield "  stands before what had returned when it was called:"
+            yield "  is ordered before an operation that had returned when it was called:"
             yield f"  {describe(first)}"
         own = next_of.get(op.process)
         if own is not None and own.index < op.index:
             yield describe(op)
-            yield "  stands before what its process did earlier:"
+            yield "  is ordered before an earlier operation of its process:"
             yield f"  {describe(own)}"
         next_of[op.process] = op
         if op.return_ns is not None and (
@@ -129,11 +129,11 @@ def _outcome_mismatches(
             after, result = machine.apply(state, command)
         except Exception as error:  # by contract a rejection that leaves the state unchanged
             yield describe(op)
-            yield f"  is refused there: {error}"
+            yield f"  is rejected at its position in the order: {error}"
             continue
         if op.type != "info" and not agrees(machine, command, op, result):
             yield describe(op)
-            yield f"  gives something else there, in state {phrase(state)}"
+            yield f"  has another outcome at its position in the order, in state {phrase(state)}"
         states[name] = after
 
 
@@ -174,5 +174,5 @@ def read_certificate(path: Path, history: History, machine: Specification) -> tu
     if found.model != machine.name:
         raise BadInput(f"{path}: a certificate for model {found.model!r}, not {machine.name!r}")
     if found.operations != len(history) or found.digest != history.digest():
-        raise BadInput(f"{path}: the certificate of another history")
+        raise BadInput(f"{path}: the certificate belongs to another history")
     return found.order

@@ -141,7 +141,7 @@ def check(
     )
 
 
-LINEARIZABLE = "an order of all operations, within real time, explains every outcome"
+LINEARIZABLE = "the history is linearizable"
 
 Answer = tuple[Valid, str]  # valid, reason
 
@@ -205,7 +205,7 @@ class _Checker:
 
     def decide(self) -> Answer:
         if not self.operations:
-            return True, "nothing in it can be wrong: no operation has an outcome"
+            return True, "the history is trivially linearizable: no operation has an outcome"
         answer = self.check_objects()
         if answer[0] is True or not self.timeline.entangled:
             return answer
@@ -295,6 +295,6 @@ class _Checker:
     def answer(self, found: Object, decision: Decision) -> Answer:
         if decision.anomaly:
             self.violation = decision
-            return False, f"no order of the operations{on_key(found.key)} explains every outcome"
+            return False, f"the operations{on_key(found.key)} are not linearizable"
         self.orders.append(decision.order)
         return True, LINEARIZABLE

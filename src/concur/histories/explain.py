@@ -19,7 +19,7 @@ def describe(op: Operation) -> str:
     if op.type == "ok":
         outcome = "ok" if op.result is None and op.value is not None else phrase(op.result)
     elif op.type == "fail":
-        outcome = f"refused ({op.error})" if op.error else "refused"
+        outcome = f"failed ({op.error})" if op.error else "failed"
     else:
         outcome = "unknown"
     events = f"event {op.index}"

@@ -152,7 +152,7 @@ class Recorder:
 
         def decorate(function: Callable[P, R]) -> Callable[P, R]:
             if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-                raise TypeError(f"{function!r} is a generator, expected a function that ends")
+                raise TypeError(f"{function!r} is a generator, expected a function or a coroutine")
             name = f if f is not None else function.__name__.replace("_", "-")
             signature = inspect.signature(function)
 
@@ -255,7 +255,7 @@ class Recording:
 
     def __enter__(self) -> Self:
         if self._begun is not None:
-            raise RuntimeError("an operation happens once: ask the recorder for another")
+            raise RuntimeError("an operation can be entered only once: call operation() again")
         self._begun = self._recorder._begin(self._f, self._key, self._value)
         return self
 
@@ -281,9 +281,9 @@ class Recording:
 
     def _end(self, type: CompletionType, value: Any, error: str | None) -> None:
         if self._begun is None:
-            raise RuntimeError("an operation begins with its `with` block")
+            raise RuntimeError("report the outcome inside the operation's `with` block")
         if self._completed:
-            raise RuntimeError(f"{self._f}: its outcome was recorded already")
+            raise RuntimeError(f"{self._f}: its outcome is already recorded")
         self._completed = True
         free, process, op = self._begun
         self._recorder._end(free, process, op, type, value, error)

@@ -43,7 +43,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.check import STEPS_MAX, check
+from concur.histories.check import LINEARIZABLE, STEPS_MAX, check
 from concur.histories.explain import on_key
 from concur.histories.formats.base import TIME_MIN
 from concur.histories.formats.reading import history_of
@@ -151,7 +151,7 @@ def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
         if numbered[1].time < latest:
             raise BadInput(
                 f"history, event {numbered[0]}: at {numbered[1].time}, expected a time of "
-                f"at least {latest}, since what came before has been checked; sort events by time"
+                f"at least {latest}, since earlier events are already checked; sort the events by time"
             )
         if len(buffer) == 2 * LATE_MAX:
             buffer.sort(key=_time)
@@ -309,7 +309,7 @@ class _Stream:
         self.joined = True
         objects = list(self.objects.values())
         if any(obj.compacted for obj in objects):
-            self.gave_up = "undecided: an operation touches all objects; check the file at once"
+            self.gave_up = "undecided: an operation touches all objects; check without streaming"
         whole = self.new_object(None)
         for obj in objects:
             whole.absorb(obj)
@@ -368,7 +368,7 @@ class _Stream:
             obj, lines = self.violation
             return (
                 False,
-                f"no order of the operations{on_key(obj.key)} explains every outcome",
+                f"the operations{on_key(obj.key)} are not linearizable",
                 lines,
             )
         for obj in self.objects.values():
@@ -377,10 +377,13 @@ class _Stream:
         for obj in self.objects.values():
             if not (obj.sure_ends or (obj.exact and self.alone)):
                 if obj.exact:
-                    return "unknown", "undecided: several processes go on at equal times", []
-                many = f"{on_key(obj.key)} that may have taken effect, and too many ways in which"
-                return "unknown", f"undecided: too many operations{many}", []
-        return True, "an order of all operations, within real time, explains every outcome", []
+                    return (
+                        "unknown",
+                        "undecided: several processes return and call at equal times",
+                        [],
+                    )
+                return "unknown", f"undecided: too many unknown outcomes{on_key(obj.key)}", []
+        return True, LINEARIZABLE, []
 
 
 @dataclass(slots=True, eq=False)

@@ -109,7 +109,7 @@ BAD = {
     ),
     "return of info": (
         INVOKE + "\n" + INFO + "\n" + OK.replace('"index": 1', '"index": 2'),
-        "line 3: expected nothing of process 0, which never returns after the info in line 2",
+        "line 3: expected no further event of process 0 after the info in line 2",
     ),
     "another f": (
         INVOKE + "\n" + OK.replace('"get"', '"put"'),
@@ -213,5 +213,5 @@ def test_what_is_no_value_is_not_written(tmp_path: Path) -> None:
         with pytest.raises(BadInput), JsonlWriter(str(tmp_path / "h.jsonl")) as out:
             out.write([event])
     assert not list(tmp_path.iterdir())
-    with pytest.raises(BadInput, match=r"No such file .*, expected a place that can be written"):
+    with pytest.raises(BadInput, match=r"No such file .*, expected a writable path"):
         sample().write_jsonl(str(tmp_path / "none" / "h.jsonl"))

@@ -40,7 +40,7 @@ def check(
     model: Annotated[
         str,
         typer.Option(
-            help="What the operations should be those of: register, cas-register, kv, counter, "
+            help="The data type to check against: register, cas-register, kv, counter, "
             "fetch-add, lock, mutex, set, queue, stack, priority-queue, multi-register or "
             "package.module:Class (docs/check.md).",
             metavar="NAME",
@@ -51,8 +51,8 @@ def check(
     checker: Annotated[
         str,
         typer.Option(
-            help="Instead of a model, one of Jepsen's smaller checkers, which count what went "
-            "wrong: set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
+            help="Instead of a model, run one of Jepsen's checkers, which count anomalies: "
+            "set, set-full, set-full-linearizable, broadcast, queue, total-queue, "
             "total-queue-exactly-once, counter or unique-ids.",
             metavar="NAME",
             show_default=False,
@@ -62,9 +62,8 @@ def check(
     consistency: Annotated[
         str,
         typer.Option(
-            help="What to check: linearizable, sequential, causal, pram, monotonic-reads, "
-            "k-atomic=2, bounded-staleness=100ms ... (docs/consistency.md); spectrum places the "
-            "history among all of them.",
+            help="The consistency model: linearizable, sequential, causal, pram, k-atomic=2, "
+            "bounded-staleness=100ms ... (docs/consistency.md), or spectrum to check them all.",
             metavar="NAME",
             rich_help_panel=INPUT,
         ),
@@ -72,8 +71,8 @@ def check(
     format: Annotated[
         str,
         typer.Option(
-            help="jsonl (ours), edn (Jepsen, Knossos), json (the same as an array), txt (Jepsen's "
-            "history.txt) or porcupine. Default: detected from the content.",
+            help="jsonl (Concur), edn (Jepsen, Knossos), json (Jepsen's JSON array), txt "
+            "(Jepsen's history.txt) or porcupine. Default: detected from the content.",
             metavar="NAME",
             show_default=False,
             rich_help_panel=INPUT,
@@ -92,8 +91,8 @@ def check(
     initial: Annotated[
         str | None,
         typer.Option(
-            help="The value before any operation, as JSON: 0, null, '\"x\"', [1, 2]; nothing at "
-            "all is the empty string. Default: the model's own.",
+            help="The initial value, as JSON: 0, null, '\"x\"', [1, 2]. An empty argument is "
+            "the empty string. Default: the model's own.",
             metavar="VALUE",
             show_default=False,
             rich_help_panel=INPUT,
@@ -102,8 +101,8 @@ def check(
     failed_cas: Annotated[
         str,
         typer.Option(
-            help="What a failed compare-and-set says: dropped, nothing (as in Jepsen), or "
-            "evidence, that the value was another.",
+            help="How to treat a failed compare-and-set: dropped ignores it, as Jepsen does; "
+            "evidence takes it to show that the value differed.",
             metavar="dropped|evidence",
             rich_help_panel=INPUT,
         ),
@@ -111,16 +110,16 @@ def check(
     budget_s: Annotated[
         float,
         typer.Option(
-            help="Seconds for the search, whose step limit grows with them; then the history is "
-            "undecided. A violation gets as long again for its explanation, and for finding an "
-            "--initial that would make it valid.",
+            help="Seconds for the search, after which the history is undecided. The step limit "
+            "scales with it. Explaining a violation and suggesting an --initial each get as "
+            "long again.",
             rich_help_panel=INPUT,
         ),
     ] = 10.0,
     verify_certificate: Annotated[
         Path | None,
         typer.Option(
-            help="Look for no order: see whether the one in this file proves it.",
+            help="Verify the linearization in this file instead of searching for one.",
             metavar="FILE",
             rich_help_panel=INPUT,
         ),
@@ -128,7 +127,7 @@ def check(
     html: Annotated[
         Path | None,
         typer.Option(
-            help="If it is not consistent, write why, in words and as a picture, as one HTML file.",
+            help="Write the explanation of a violation, with a timeline, as one HTML file.",
             metavar="FILE",
             rich_help_panel=OUTPUT,
         ),
@@ -136,7 +135,7 @@ def check(
     certificate: Annotated[
         Path | None,
         typer.Option(
-            help="If it is linearizable, write the proof: an order that explains every outcome.",
+            help="If the history is linearizable, write a linearization as proof.",
             metavar="FILE",
             rich_help_panel=OUTPUT,
         ),
@@ -144,7 +143,7 @@ def check(
     write: Annotated[
         Path | None,
         typer.Option(
-            help="Write the history to a file of another format, .jsonl or .edn.",
+            help="Convert the history to this file, which ends in .jsonl or .edn.",
             metavar="FILE",
             rich_help_panel=OUTPUT,
         ),

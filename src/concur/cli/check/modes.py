@@ -87,7 +87,7 @@ class WriteCertificate(Mode):
         if verdict.certificate is not None:
             write_certificate(path, history, self.machine, verdict.certificate)
         else:
-            print(f"concur: there is nothing to prove, {path} is not written", file=sys.stderr)
+            print(f"concur: no linearization was found, {path} is not written", file=sys.stderr)
         return verdict
 
 
@@ -102,10 +102,10 @@ class VerifyCertificate(Mode):
         order = read_certificate(path, history, self.machine)
         started = perf_counter()
         faults = verify(history, self.machine, order)
-        proved = f"the order in {path} explains every outcome, within real time"
+        proved = f"the order in {path} is a linearization of the history"
         return Verdict(
             valid="unknown" if faults else True,
-            reason=f"{path} proves nothing" if faults else proved,
+            reason=f"{path} is not a valid certificate" if faults else proved,
             algorithm="certificate",
             operations=len(history),
             steps=len(order),
@@ -196,7 +196,7 @@ def choose_mode(options: Options) -> Mode:
     proof = "certificate" if options.certificate is not None else "verify-certificate"
     proving = options.certificate is not None or options.verify_certificate is not None
     if options.certificate is not None and options.verify_certificate is not None:
-        raise BadInput("--certificate: expected no --verify-certificate beside it")
+        raise BadInput("--certificate: cannot be combined with --verify-certificate")
     if options.checker:
         for option, given in (
             ("model", options.model),
@@ -206,13 +206,13 @@ def choose_mode(options: Options) -> Mode:
             (proof, proving),
         ):
             if given:
-                raise BadInput(f"--{option}: expected none with --checker")
+                raise BadInput(f"--{option}: cannot be combined with --checker")
         return JepsenChecker(options)
     if not options.model:
-        raise BadInput("--model: missing, expected what the operations should be those of")
+        raise BadInput("--model: missing, expected a data type such as register or kv")
     machine = model(options.model, initial=_initial(options.initial), failed_cas=options.failed_cas)
     if proving and options.consistency != LINEARIZABLE:
-        raise BadInput(f"--{proof}: expected none with --consistency {options.consistency}")
+        raise BadInput(f"--{proof}: cannot be combined with --consistency {options.consistency}")
     if options.verify_certificate is not None:
         return VerifyCertificate(options, machine)
     if options.certificate is not None:

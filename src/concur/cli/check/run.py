@@ -41,7 +41,9 @@ def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
                 continue
             check_target(what, target)
             if target.resolve() in taken:
-                raise BadInput(f"{what} {target}: is in use here already, expected another file")
+                raise BadInput(
+                    f"{what} {target}: is already an input or output, expected another file"
+                )
             taken.append(target.resolve())
         if write is not None:
             case.copy = stack.enter_context(writer(str(write)))
@@ -63,7 +65,7 @@ def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
         else:
             why = "there is nothing to explain"
             if verdict.valid is False:
-                why = "what was checked while it was read is not explained"
+                why = "a streamed history cannot be explained"
             print(f"concur: {why}, {html} is not written", file=sys.stderr)
     if json:
         _print_json(case, verdict, explanation)
@@ -114,7 +116,7 @@ class Case:
                     raise BadInput(
                         f"{self.file}: more than {HELD_EVENTS_MAX:,} events, or "
                         f"{reading.VALUES_BYTES_MAX >> 20:,} MB of values, expected less: only "
-                        f"{LINEARIZABLE}, without a certificate, is checked while a file is read"
+                        f"{LINEARIZABLE}, without a certificate, can be checked as a stream"
                     )
         if not history:
             only = " besides those of the nemesis" if source.nemesis_events else ""
@@ -168,21 +170,21 @@ class Case:
             if verdict.valid is False:
                 with self.working("trying other initial values"):
                     self.valid_initial = self.mode.valid_initial(self.history, verdict)
-            with self.working("looking for the fewest operations that show it"):
+            with self.working("minimising the violation"):
                 return self.mode.explain(self.history, verdict)
         except KeyboardInterrupt:
             self.interrupted = True
-            print("concur: stopped before it was explained", file=sys.stderr)
+            print("concur: stopped before the violation was explained", file=sys.stderr)
             return None
 
     def stream(self, history: History, rest: Iterator[Event]) -> Verdict:
         self.streamed = True
         print(
-            f"concur: more than {len(history):,} operations: checked while they are read",
+            f"concur: more than {len(history):,} operations: checking them as a stream",
             file=sys.stderr,
         )
         machine, options = self.mode.machine, self.mode.options
-        with self.working("checking while it is read"):
+        with self.working("checking the stream"):
             events = chain(history.events(), rest)
             verdict = check_stream(events, machine, options.budget_s, options.steps_max)
         if self.copy is not None:
@@ -233,12 +235,12 @@ def _details(case: Case, verdict: Verdict, explanation: Explanation | None) -> N
     if source.file_order:
         lines.append("Events are ordered as in the file, and times are their positions in it.")
     if source.nemesis_events:
-        lines.append(f"Nemesis events left out: {source.nemesis_events:,}.")
+        lines.append(f"Nemesis events skipped: {source.nemesis_events:,}.")
     for line in lines:
         console.print(line, soft_wrap=True)
-    how = "while they were read" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
+    how = "including reading" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
     console.print(
-        f"{verdict.operations:,} operations ({case.format}) held against {case.mode.model}: "
+        f"{verdict.operations:,} operations ({case.format}) checked against {case.mode.model}: "
         f"{verdict.algorithm}, {verdict.seconds:.2f} s, {how}"
     )
 

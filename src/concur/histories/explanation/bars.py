@@ -103,7 +103,7 @@ def draw(found: "Explanation", width: int) -> str:
 
 
 def _label(one: "Shown", *, key: bool) -> str:
-    return plain(f"{one.number}: {phrases.label(one.op, key=key)}")
+    return plain(f"#{one.number} {phrases.label(one.op, key=key)}")
 
 
 def _row(some: "list[Shown]", labels: dict[int, str], layout: Layout, columns: int) -> list[str]:
@@ -159,9 +159,6 @@ def _foot(found: "Explanation", column: int, width: int) -> list[str]:
 def foot(found: "Explanation") -> tuple[str, str]:
     """Return the two lines of the dotted line's caption."""
     culprit = next(one.number for one in found.shown if one.culprit)
-    alone = "these alone have an order" if found.others else "these have an order"
-    there = "there is an order" if found.whole and found.others else alone
-    meets = ""
-    if found.states:
-        meets = f" would meet {found.subject} as {phrases.listed(found.states, 'or')} and"
-    return f"up to here {there};", f"{culprit}{meets} has no place"
+    alone = "these alone are " if found.others and not found.whole else ""
+    state = f": {found.subject} is {phrases.listed(found.states, 'or')}" if found.states else ""
+    return f"{alone}linearizable up to here;", f"#{culprit} cannot follow{state}"

@@ -209,7 +209,7 @@ def explain(
         shown = _as_recorded(operations, named or sorted(reduced.shown))
         lines = [
             f"No contradiction of fewer than {len(reduced.shown):,} operations was found. "
-            "What the checker met:",
+            "The checker reported:",
             *_repeated(verdict),
         ]
     return Explanation(
@@ -230,7 +230,7 @@ def explain(
     )
 
 
-ALONE = "these alone"
+ALONE = "these operations alone"
 
 
 def _context(
@@ -245,7 +245,7 @@ def _context(
     seen = reduction.whole(last)
     keys = phrases.distinct(op.key for op in seen)
     of = "" if len(keys) != 1 or keys[0] is None else f" on {phrases.value(keys[0])}"
-    return seen, f"all operations{of}" if others else "these"
+    return seen, f"all operations{of}" if others else "these operations"
 
 
 def _as_recorded(operations: Sequence[Operation], numbers: Sequence[int]) -> tuple[Shown, ...]:
@@ -279,9 +279,9 @@ def _shown(operations: Sequence[Operation], reduced: Reduced) -> tuple[Shown, ..
 
 def _title(shown: Sequence[Shown], consistency: str) -> str:
     keys = phrases.distinct(one.op.key for one in shown)
-    title = f"Why it is not {consistency}"
+    title = f"Why the history is not {consistency}"
     if len(keys) == 1 and keys[0] is not None:
-        title += f": {phrases.value(keys[0])}"
+        title += f" on {phrases.value(keys[0])}"
     return plain(title)
 
 
@@ -302,37 +302,30 @@ def _lines(
     supporting = [one for one in shown if not one.essential]
     others = len(history) - len(shown)
     if len(essential) == 1:
-        start = "This operation cannot be explained"
+        start = "This operation cannot be linearized"
     else:
         start = f"These {counted(len(essential), 'operation')} contradict each other"
-    rest = "the other one" if others == 1 else f"the other {others:,}"
-    verb = "was" if others == 1 else "were"
-    but = f"whatever {rest} {verb} told" if reduced.ended else f"whatever became of {rest}"
-    lines = [f"{start}, {but}:" if others else f"{start}:"]
+    known = "result" if reduced.ended else "outcome"
+    rest = f"{known} of the other operation" if others == 1 else f"{known}s of the other {others:,}"
+    lines = [f"{start}, regardless of the {rest}:" if others else f"{start}:"]
     lines += _listed(essential, shown, clock)
     if supporting:
-        lines.append("To understand it one has to know as well:")
+        lines.append("Context:")
         lines += _listed(supporting, shown, clock)
     if len(shown) <= ORDERED_MAX:
         lines += _precedence(shown)
     if reduced.alike:
         many = counted(reduced.alike, "more operation")
-        lines.append(f"{many} that could explain it had been overwritten in the same way.")
+        lines.append(f"{many} wrote a matching value, but had also been overwritten.")
     culprit = next((one for one in shown if one.culprit), None)
     if culprit is not None and found is not None:
         lines += _culprit_lines(culprit, subject, among, found)
     if len(shown) == 1 and not isinstance(machine, Counter | SetModel | Lock):
         lines += _origin_lines(history, machine, shown[0], clock)
     if len(essential) > 1 and reduced.certain:
-        known = "what it was told" if reduced.ended else "what came of it"
-        lines.append(
-            f"Each of the {len(essential)} is needed: if nobody knew {known}, nor of the others, "
-            "there could be an order."
-        )
+        lines.append(f"All {len(essential)} are needed: the contradiction depends on each {known}.")
     if not reduced.certain:
-        lines.append(
-            "There may be a smaller contradiction: the budget did not suffice to rule it out."
-        )
+        lines.append("A smaller contradiction may exist: the budget was too small to rule it out.")
     return lines
 
 
@@ -344,11 +337,11 @@ def _times(shown: Sequence[Shown]) -> list[int]:
 def _listed(some: Sequence[Shown], shown: Sequence[Shown], clock: phrases.Clock) -> list[str]:
     end = max(_times(shown))
     lines = [
-        f"  {one.number}. {phrases.sentence(one.op, one.recorded, clock, end)}"
+        f"  #{one.number} {phrases.sentence(one.op, one.recorded, clock, end)}"
         for one in some[-LISTED_MAX:]
     ]
     if len(some) > LISTED_MAX:
-        lines.insert(0, f"  ({len(some) - LISTED_MAX:,} earlier ones are not listed)")
+        lines.insert(0, f"  ({len(some) - LISTED_MAX:,} earlier operations are not listed)")
     return lines
 
 
@@ -367,31 +360,29 @@ def _precedence(shown: Sequence[Shown]) -> list[str]:
     direct = [(a, b) for a, b in pairs if not any(_before(a, c) and _before(c, b) for c in shown)]
     ends: dict[int, list[str]] = {}
     for a, b in direct:
-        ends.setdefault(a.number, []).append(str(b.number))
-    text = [
-        f"{number} ended before {phrases.listed(begun)} began" for number, begun in ends.items()
-    ]
-    return [f"{'; '.join(text)}."] if text else []
+        ends.setdefault(a.number, []).append(f"#{b.number}")
+    pairs_text = [f"#{number} before {phrases.listed(later)}" for number, later in ends.items()]
+    return [f"Real-time order: {'; '.join(pairs_text)}."] if ends else []
 
 
 def _culprit_lines(culprit: Shown, subject: str, among: str, found: Stuck) -> list[str]:
     """Describe the states that the culprit could see, and its possible outcomes in them."""
-    number = culprit.number
+    number = f"#{culprit.number}"
     states = phrases.listed(found.states, "or") + (
         " or something else" if found.more_states else ""
     )
     lines = [
-        f"Up to the answer of {number} {among} have an order, and in any such order {subject} is "
-        f"{states} when {number} takes place."
+        f"Until {number} returns, {among} are linearizable, and in every linearization "
+        f"{subject} is {states} when {number} takes effect."
     ]
     was = phrases.label(culprit.op, key=False, most=PHRASE_CHARS_MAX)
     if found.outcomes:
         could = phrases.listed([f"`{one}`" for one in found.outcomes], "or")
         more = " or something else" if found.more_outcomes else ""
-        so = "Among these" if among == ALONE else "So"
-        lines.append(f"{so} {number} could only be {could}{more}, but it was `{was}`.")
+        so = "Among these operations," if among == ALONE else "So"
+        lines.append(f"{so} {number} should have been {could}{more}, but it was `{was}`.")
     else:
-        lines.append(f"There {number} could not be `{was}`.")
+        lines.append(f"In such a state, {number} cannot be `{was}`.")
     return lines
 
 
@@ -407,10 +398,10 @@ def _origin_lines(
         return []
     brought = [one for one in history.operations() if phrases.carries(one, op.key, value)]
     if not brought:
-        return [f"No operation of the history has {phrases.value(value)} as its value."]
+        return [f"No operation in the history writes {phrases.value(value)}."]
     if op.return_ns is not None and all(one.call_ns > op.return_ns for one in brought):
         text = phrases.sentence(brought[0], brought[0], clock)
-        return [f"{phrases.value(value)} came only later: {text}."]
+        return [f"{phrases.value(value)} was written only later: {text}."]
     return []
 
 

@@ -76,7 +76,7 @@ def _whole(of: Any) -> str:
 def _holder(of: Any) -> str:
     """Name the holder of a lock: a process, an owner, or an owner with a token."""
     if of is None:
-        return "nobody"
+        return "none"
     if type(of) is int:
         return f"process {of}"
     if isinstance(of, tuple | list) and len(of) == 2:
@@ -91,7 +91,7 @@ def _cas(op: Operation) -> str:
     old, new = map(value, op.value)
     if not rejected(op):
         return f"changed{_of(op)} from {old} to {new}"
-    return f"wanted to change{_of(op)} from {old} to {new}, and was told that it was not {old}"
+    return f"failed to change{_of(op)} from {old} to {new}, because it was not {old}"
 
 
 def _taken(verb: str, empty: str) -> Callable[[Operation], str]:
@@ -103,9 +103,9 @@ def _taken(verb: str, empty: str) -> Callable[[Operation], str]:
 
 def _acquired(op: Operation) -> str:
     if type(op.value) is not str:
-        return "was refused the lock" if rejected(op) else "got the lock"
+        return "was denied the lock" if rejected(op) else "got the lock"
     if rejected(op):
-        return f"was refused the lock for {phrase(op.value)}"
+        return f"was denied the lock for {phrase(op.value)}"
     return f"got the lock for {phrase(op.value)}, with token {value(op.result)}"
 
 
@@ -117,7 +117,7 @@ def _released(op: Operation) -> str:
 def _steps(op: Operation) -> str:
     """Describe the reads and writes of a transaction, in order."""
     steps = op.value if op.result is None else op.result
-    return "in one instant " + listed(
+    return "atomically " + listed(
         [
             f"wrote {value(of)} to {value(key)}"
             if kind in WRITE_STEPS
@@ -140,18 +140,18 @@ ACTIONS: dict[str, Callable[[Operation], str]] = {
     "dequeue": _taken("dequeued", "found nothing to dequeue"),
     "push": lambda op: f"pushed {value(op.value)}",
     "pop": _taken("popped", "found nothing to pop"),
-    "peek": _taken("saw that the next was", "saw that there was nothing"),
+    "peek": _taken("peeked at", "found nothing to peek at"),
     "insert": lambda op: f"inserted {value(op.value)}",
-    "delete-min": _taken("took the least,", "found nothing to take"),
-    "find-min": _taken("saw that the least was", "saw that there was nothing"),
-    "length": lambda op: f"counted {value(op.result)}",
-    "add": lambda op: f"added {value(op.value)}{_yes_or_no(op)}",
-    "remove": lambda op: f"removed {value(op.value)}{_yes_or_no(op)}",
-    "contains": lambda op: f"asked for {value(op.value)}{_yes_or_no(op)}",
-    "fetch-add": lambda op: f"added {value(op.value)} to what was {value(op.result)}",
+    "delete-min": _taken("removed the minimum,", "found nothing to remove"),
+    "find-min": _taken("saw that the minimum was", "found no minimum"),
+    "length": lambda op: f"read the length {value(op.result)}",
+    "add": lambda op: f"added {value(op.value)}{_bool_result(op)}",
+    "remove": lambda op: f"removed {value(op.value)}{_bool_result(op)}",
+    "contains": lambda op: f"looked up {value(op.value)}{_bool_result(op)}",
+    "fetch-add": lambda op: f"added {value(op.value)} to the previous total {value(op.result)}",
     "acquire": _acquired,
     "release": _released,
-    "holder": lambda op: f"saw that {_holder(op.result)} held the lock",
+    "holder": lambda op: f"saw that the lock's holder was {_holder(op.result)}",
 }
 """By `f`: describes the call and its outcome. The key is appended unless `f` is in NAMES_KEY."""
 NAMES_KEY = frozenset({"read", "get", "write", "put", "append", "delete", "cas"})
@@ -161,11 +161,11 @@ def _of(op: Operation, before: str = "") -> str:
     return "" if op.key is None else f"{before} {value(op.key)}"
 
 
-def _yes_or_no(op: Operation) -> str:
-    return f", and was told {YES[op.result]}" if type(op.result) is bool else ""
+def _bool_result(op: Operation) -> str:
+    return f", with the result {BOOLS[op.result]}" if type(op.result) is bool else ""
 
 
-YES = {True: "yes", False: "no"}
+BOOLS = {True: "true", False: "false"}
 
 
 def rejected(op: Operation) -> bool:
@@ -190,8 +190,8 @@ def action(op: Operation) -> str:
         else:
             return text if op.f in NAMES_KEY else f"{text}{_of(op, ' of')}"
     if op.type == "fail":
-        return f"was refused {call_text(op)}" + (f" ({op.error})" if op.error else "")
-    return f"did {call_text(op)} and was told {value(op.result)}"
+        return f"called {call_text(op)}, which failed" + (f" ({op.error})" if op.error else "")
+    return f"called {call_text(op)}, which returned {value(op.result)}"
 
 
 def call_text(op: Operation) -> str:
@@ -217,10 +217,10 @@ def sentence(op: Operation, recorded: Operation, clock: Clock, end: int | None =
     """
     start = f"process {recorded.process} {action(op)}"
     if op.return_ns is None:
-        why = "nobody knows what came of it"
+        why = "its outcome is unknown"
         if recorded.return_ns is not None:
             later = end is not None and recorded.return_ns >= end
-            why = "it returned later" if later else "what came of it does not matter"
+            why = "it returned later" if later else "its outcome is irrelevant"
         return f"{start} at {clock(op.call_ns)} {clock.unit} (event {op.index}); {why}"
     span = f"{clock(op.call_ns)} to {clock(op.return_ns)} {clock.unit}"
     return f"{start}, {span} (events {op.index} and {op.return_index})"
@@ -260,15 +260,15 @@ def _result_text(op: Operation, most: int) -> str:
     if op.type == "info":
         return ""
     if rejected(op):
-        return "refused"
+        return "failed"
     if op.f == "cas":
-        return "done"
+        return "ok"
     if op.f == "release" or (op.f == "acquire" and type(op.value) is not str):
         return "granted"
     if op.f == "holder":
         return _holder(op.result)
     if op.f in CHANGES and type(op.result) is bool:
-        return YES[op.result]
+        return BOOLS[op.result]
     if op.f in READERS or (op.f in ANSWERED and op.result is not None):
         return value(op.result, most)
     return "" if op.value is not None or op.result is None else value(op.result, most)

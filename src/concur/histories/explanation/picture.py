@@ -65,9 +65,9 @@ def html(found: "Explanation") -> str:
         f"<title>{_escaped(found.title)}</title>\n"
         f"<style>\n{style_of('report.css')}{PAGE_STYLE}</style>\n</head>\n<body>\n"
         f"<header><h1>{_escaped(found.title)}</h1></header>\n<main>\n"
-        f'<section class="verdict bad" aria-label="In words">\n{paragraphs}\n</section>\n'
-        '<section aria-label="Picture"><h2>In time</h2>\n'
-        f'<div class="wide" tabindex="0" role="region" aria-label="Picture">\n'
+        f'<section class="verdict bad" aria-label="Explanation">\n{paragraphs}\n</section>\n'
+        '<section aria-label="Timeline"><h2>Timeline</h2>\n'
+        f'<div class="wide" tabindex="0" role="region" aria-label="Timeline">\n'
         f"{_drawn(found, STYLE)}</div>\n</section>\n</main>\n"
         f"<footer>Written by Concur {_escaped(concur.__version__)}.</footer>\n</body>\n</html>\n"
     )
@@ -91,7 +91,7 @@ def _paragraphs(found: "Explanation") -> list[str]:
 def _drawn(found: "Explanation", style: str) -> str:
     shown = chosen(found)
     several = len(phrases.distinct(one.op.key for one in shown)) > 1
-    labels = {one.number: f"{one.number}: {phrases.label(one.op, key=several)}" for one in shown}
+    labels = {one.number: f"#{one.number} {phrases.label(one.op, key=several)}" for one in shown}
     rooms = {number: width(label, FONT_PX) + 18 for number, label in labels.items()}
     layout = Layout(shown, rooms, GAP)
     processes = sorted({one.recorded.process for one in shown})
@@ -143,9 +143,9 @@ def _drawn(found: "Explanation", style: str) -> str:
 
 
 def _note(found: "Explanation", drawn: int) -> str:
-    note = "Time goes right, in order and not to scale."
+    note = "Time runs to the right, not to scale."
     if any(not one.essential for one in found.shown):
-        note += " Dashed: not essential, to understand the others."
+        note += " Dashed bars are context."
     if len(found.shown) > drawn:
         note += f" {len(found.shown) - drawn:,} earlier operations are not drawn."
     return note

@@ -144,7 +144,7 @@ class _Watched(Masked):
         try:
             after, result = self.machine.apply(state, command)
         except Exception as rejection:  # by contract an error result; the state is unchanged
-            return state, f"refused ({rejection})"
+            return state, f"failed ({rejection})"
         if isinstance(self.machine, Nondeterministic):
             return after, ""
         type_, value, error = self.machine.completion(command, result)

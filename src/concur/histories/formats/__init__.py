@@ -54,8 +54,8 @@ FORMATS: dict[str, Format] = {
     one.name: one
     for one in (
         Format("edn", "Jepsen's and Knossos' EDN", looks_like_edn, edn_events),
-        Format("json", "its JSON twin, an array", looks_like_json_array, json_array_events),
-        Format("jsonl", "our own JSON lines", looks_like_jsonl, jsonl_events),
+        Format("json", "Jepsen's JSON array", looks_like_json_array, json_array_events),
+        Format("jsonl", "Concur's JSON lines", looks_like_jsonl, jsonl_events),
         Format("porcupine", "Porcupine's etcd log", looks_like_porcupine_log, porcupine_events),
         Format("txt", "Jepsen's history.txt", looks_like_history_txt, porcupine_events),
         Format("plume", "Plume's and PolySI's text", transactions.looks_like_plume, None),
@@ -140,7 +140,7 @@ def format_of(source: Source, name: str = "") -> Format:
     source.line = 1
     raise source.bad(
         f"expected an event in one of the formats {', '.join(FORMATS)}, "
-        f"found {source.head.split(bytes([10]))[0][:40]!r}; --format says which it is"
+        f"found {source.head.split(bytes([10]))[0][:40]!r}; name the format with --format"
     )
 
 
@@ -164,7 +164,7 @@ def writer(path: str) -> HistoryWriter:
 def _transactions(name: str, found: Format) -> BadInput:
     return BadInput(
         plain(
-            f"{name}: holds transactions ({found.name}: {found.summary}), which are not checked "
-            "yet, expected a history of operations"
+            f"{name}: holds transactions ({found.name}: {found.summary}), which are not supported, "
+            "expected a history of operations"
         )
     )

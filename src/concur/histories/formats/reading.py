@@ -41,7 +41,7 @@ class Rules:
         self.clock[process] = time
         if process in self.gone:
             raise bad(
-                f"expected nothing of process {self.name(process)}, which never returns after "
+                f"expected no further event of process {self.name(process)} after "
                 f"the info in line {self.gone[process]}"
             )
         if event.type == "invoke":

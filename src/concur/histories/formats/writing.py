@@ -60,4 +60,4 @@ class HistoryWriter:
 
     def _failure(self, error: OSError) -> BadInput:
         reason = error.strerror or error
-        return BadInput(plain(f"{self.path}: {reason}, expected a place that can be written"))
+        return BadInput(plain(f"{self.path}: {reason}, expected a writable path"))

@@ -283,15 +283,15 @@ class Walk:
     def explain(self, entry: int, open_: list[int], configs: list[Config]) -> list[str]:
         others = [e for e in open_ if e != entry]
         states = list(dict.fromkeys(state for state, _, _ in configs))
-        lines = [describe(self.operations[entry]), "  has no place in any order"]
+        lines = [describe(self.operations[entry]), "  cannot be linearized"]
         if others:
-            lines.append("  of what went on at the same time:")
+            lines.append("  concurrent with it:")
             lines += ["    " + describe(self.operations[e]) for e in others[:SHOWN_MAX]]
             if len(others) > SHOWN_MAX:
                 lines.append(f"    and {len(others) - SHOWN_MAX} more")
         shown = sorted(phrase(self.states[state]) for state in states)[:SHOWN_MAX]
         more = f" and {len(states) - SHOWN_MAX} more" if len(states) > SHOWN_MAX else ""
-        lines.append(f"  before it the state can have been {' or '.join(shown)}{more}")
+        lines.append(f"  possible states before it: {' or '.join(shown)}{more}")
         return lines
 
 

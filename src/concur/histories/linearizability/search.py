@@ -537,11 +537,11 @@ class Search:
         x = self._returning[p]
         lines = [
             self._describe(x),
-            "  does not fit, although everything that returned before it has an order.",
+            "  cannot be linearized, although all operations that returned before it can.",
         ]
         blamed = [e for e in self._blamed if e != x] if self._blamed_at >= p else []
         if blamed:
-            lines[1] = "  does not fit into any order that leaves room for"
+            lines[1] = "  cannot be linearized together with"
             lines[2:] = ["  " + self._describe(e) for e in blamed[:SHOWN_MAX]]
         mutators, observers = self._window(p)
         open_ = [e for e in mutators + observers if e != x]
@@ -553,7 +553,7 @@ class Search:
                 if len(entries) > SHOWN_MAX:
                     lines.append(f"  and {len(entries) - SHOWN_MAX} more")
         states = list(dict.fromkeys(state for _, _, _, state in blocked))
-        lines.append("states it may have met, before anything concurrent:")
+        lines.append("possible states before the concurrent operations:")
         lines += [f"  {phrase(self._machine.states[state])}" for state in states]
         return lines
 
