@@ -1,4 +1,4 @@
-"""A recorder around one's own client: threads, tasks, exceptions; an assertion on what it saw."""
+"""`Recorder` with threads, tasks and exceptions, and `assert_consistent`."""
 
 import asyncio
 import threading
@@ -20,7 +20,7 @@ class Refused(Exception):
 
 
 class Store:
-    """A right database, as long as nobody sets `stale`."""
+    """A correct database, unless `stale` is set."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -56,7 +56,7 @@ def told(history: History) -> list[tuple[Any, ...]]:
     ]
 
 
-def test_what_was_asked_and_told_is_recorded() -> None:
+def test_invocations_and_results_are_recorded() -> None:
     recorder, store = ticking(), Store()
     with recorder.operation("put", key="x", value=[1, "a"]) as op:
         op.ok(store.put("x", 1))
@@ -106,16 +106,16 @@ def test_a_forgotten_outcome_is_an_error() -> None:
         pass
     with recorder.operation("get", key="x") as op:
         op.ok(1)
-        with pytest.raises(RuntimeError, match="recorded already"):
+        with pytest.raises(RuntimeError, match="already recorded"):
             op.ok(2)
-    with pytest.raises(RuntimeError, match="happens once"), op:
+    with pytest.raises(RuntimeError, match="entered only once"), op:
         pass
     with pytest.raises(RuntimeError, match="begins with its"):
         recorder.operation("get").ok(1)
     assert [op.type for op in recorder.history.operations()] == ["info", "ok"]
 
 
-def test_what_no_history_can_hold_is_refused_and_the_outcome_left_open() -> None:
+def test_an_unsupported_value_is_rejected_and_leaves_the_outcome_unknown() -> None:
     recorder = ticking()
     with pytest.raises(BadInput, match=r"a history cannot hold 1.5"):
         recorder.operation("put", key="x", value=1.5)
@@ -220,7 +220,7 @@ def test_a_function_may_be_recorded_whole() -> None:
     ]
 
 
-def test_what_is_awaited_later_ends_when_it_has_been() -> None:
+def test_an_awaitable_result_completes_when_awaited() -> None:
     recorder, store = ticking(), Store()
 
     async def answer(change: Callable[[], Any]) -> Any:
@@ -266,11 +266,11 @@ def test_a_generator_is_no_operation() -> None:
         yield 1
 
     for function in (put, put_async):
-        with pytest.raises(TypeError, match="is a generator, expected a function that ends"):
+        with pytest.raises(TypeError, match="is a generator, expected a function or a coroutine"):
             ticking().recorded("put")(function)
 
 
-def test_a_thread_that_is_gone_is_nobody_elses_process() -> None:
+def test_the_process_of_a_finished_thread_is_not_reused() -> None:
     recorder = ticking()
 
     def client() -> None:
@@ -312,7 +312,7 @@ def test_a_client_is_one_process_in_all_that_it_starts() -> None:
     assert len(other.history) == 0
 
 
-def test_in_a_pool_of_threads_a_client_is_said_in_what_they_run() -> None:
+def test_pool_threads_open_their_own_client_block() -> None:
     recorder = ticking()
 
     def session(value: int) -> None:
@@ -403,7 +403,7 @@ def test_a_model_that_does_not_fit_is_bad_input(call: Callable[[], object]) -> N
         call()
 
 
-def test_names_control_no_terminal() -> None:
+def test_control_characters_in_names_are_escaped() -> None:
     recorder = ticking("register")
     with recorder.operation("read") as op:
         op.ok("\x1b[2J")
@@ -415,7 +415,7 @@ def test_names_control_no_terminal() -> None:
 @pytest.mark.parametrize(
     ("model", "f"), [("stack", "push"), ("priority-queue", "insert"), ("set", "remove")]
 )
-def test_what_tells_nothing_in_its_model_needs_no_word(model: str, f: str) -> None:
+def test_an_operation_without_a_result_needs_no_ok(model: str, f: str) -> None:
     recorder = History.record(model)
     with recorder.operation(f, value=3):
         pass

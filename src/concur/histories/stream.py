@@ -151,7 +151,7 @@ def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
         if numbered[1].time < latest:
             raise BadInput(
                 f"history, event {numbered[0]}: at {numbered[1].time}, expected a time of "
-                f"at least {latest}, since earlier events are already checked; sort the events by time"
+                f"at least {latest}, since earlier events are already checked; sort events by time"
             )
         if len(buffer) == 2 * LATE_MAX:
             buffer.sort(key=_time)
