@@ -15,6 +15,7 @@ from concur.cli.check.modes import Mode
 from concur.histories import History, read_history, write_history
 from concur.histories.formats import reading
 from tests.cli.helpers import concur, concur_json, refused
+from tests.scale import scaled
 from tests.score.made import verdict
 
 
@@ -33,7 +34,7 @@ def history(last: Any, pairs: int = 20) -> History:
     return made
 
 
-def test_a_history_that_is_right_gives_status_0() -> None:
+def test_a_valid_history_gives_status_0() -> None:
     write_history(history(19), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv")
     assert done.exit_code == 0, done.output
@@ -43,7 +44,7 @@ def test_a_history_that_is_right_gives_status_0() -> None:
     assert "21 operations (jsonl) checked against kv: zones, 0.0" in last
 
 
-def test_one_that_is_not_gives_status_1_and_the_reason() -> None:
+def test_an_invalid_history_gives_status_1_and_the_reason() -> None:
     write_history(history(3), "h.edn")
     done = concur("check", "h.edn", "--model", "kv")
     assert done.exit_code == 1, done.output
@@ -53,7 +54,7 @@ def test_one_that_is_not_gives_status_1_and_the_reason() -> None:
     assert any(line.startswith("process 1") and "get → 3" in line for line in lines)
 
 
-def test_one_that_the_budget_does_not_decide_gives_status_3(
+def test_an_undecided_history_gives_status_3(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     write_history(history(19), "h.jsonl")
@@ -155,7 +156,7 @@ def test_large_values_make_a_history_long(monkeypatch: pytest.MonkeyPatch) -> No
 
 @pytest.mark.parametrize("ending", ["jsonl", "edn", "json"])
 @pytest.mark.parametrize("held", [10, 1000])
-def test_what_the_model_does_not_know_is_said_with_its_line(
+def test_an_unknown_operation_is_reported_with_its_line(
     ending: str, held: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(run, "HELD_EVENTS_MAX", held)
@@ -173,7 +174,7 @@ def test_what_the_model_does_not_know_is_said_with_its_line(
     assert done.stderr.splitlines()[-1].startswith(place), done.stderr
 
 
-def test_what_cannot_be_read_again_has_the_number_of_the_event() -> None:
+def test_errors_in_standard_input_name_the_event() -> None:
     write_history(history(19), "h.jsonl")
     done = CliRunner().invoke(
         app, ["check", "-", "--model", "register"], input=Path("h.jsonl").read_text()
@@ -213,7 +214,7 @@ def test_ctrl_c_while_it_is_explained_keeps_the_verdict(monkeypatch: pytest.Monk
     assert "3 came before" in done.stdout
 
 
-def test_why_is_written_as_html() -> None:
+def test_the_explanation_is_written_as_html() -> None:
     write_history(history(3), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv", "--html", "why.html")
     assert done.exit_code == 1
@@ -224,7 +225,7 @@ def test_why_is_written_as_html() -> None:
     assert found["anomalies"]
 
 
-def test_of_what_is_right_nothing_is_written_as_html() -> None:
+def test_no_html_is_written_for_a_valid_history() -> None:
     write_history(history(19), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv", "--html", "why.html")
     assert done.exit_code == 0
@@ -248,7 +249,16 @@ def test_no_output_takes_the_place_of_another_or_of_the_history(options: tuple[s
 
 
 def test_what_simulate_writes_can_be_checked() -> None:
-    simulate = ("simulate", "raft", "--seed", "2", "--seconds", "1", "--machine", "queue")
+    simulate = (
+        "simulate",
+        "raft",
+        "--seed",
+        "2",
+        "--seconds",
+        scaled("0.3", "1"),
+        "--machine",
+        "queue",
+    )
     assert concur(*simulate, "--history", "run.edn").exit_code == 0
     assert concur("check", "run.edn", "--model", "queue").exit_code == 0
 
@@ -340,7 +350,7 @@ def test_a_certificate_that_proves_nothing_leaves_it_undecided() -> None:
     )
 
 
-def test_no_certificate_is_written_of_what_is_wrong() -> None:
+def test_no_certificate_is_written_for_an_invalid_history() -> None:
     write_history(history(3), "h.jsonl")
     done = concur("check", "h.jsonl", "--model", "kv", "--certificate", "proof.json")
     assert done.exit_code == 1
@@ -391,6 +401,6 @@ def test_jepsens_checkers_count() -> None:
         (["--model", "kv", "--certificate", "no/p.json"], "there is no folder no"),
     ],
 )
-def test_options_that_do_not_go_together_are_refused(options: list[str], complaint: str) -> None:
+def test_options_that_do_not_go_together_are_rejected(options: list[str], complaint: str) -> None:
     write_history(history(19), "h.jsonl")
     assert complaint in refused("check", "h.jsonl", *options)

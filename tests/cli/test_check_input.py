@@ -74,7 +74,7 @@ def test_the_output_names_processes_and_counts_the_nemesis():
     stale("json", ("[red]\x1b[2J", "c2"))
     lines = concur("check", "h", "--model", "register").stdout.splitlines()
     assert "process 0 is '[red]\\x1b[2J', process 2 is 'c2'" in lines
-    assert "Nemesis events left out: 1." in lines
+    assert "Nemesis events skipped: 1." in lines
 
 
 @FORMATS
@@ -155,7 +155,7 @@ def test_json_objects_are_equal_in_any_order_and_have_no_priority():
     assert "cannot be priorities" in refused("check", "h", "--model", "priority-queue")
 
 
-def test_pairs_are_keys_or_values_as_guessed_or_told():
+def test_keyed_pairs_are_guessed_or_specified():
     edn("0 write [1 2]", "0 write [3 4]", "1 read [1 nil] | [1 2]")
     assert "--no-keyed reads them as values" in checked()["notes"][0]
     assert checked("--model", "register", "--no-keyed", status=1)["notes"] == []

@@ -1,4 +1,4 @@
-"""Small random histories, and a checker so plain that one can see that it is right."""
+"""Small random histories, and a brute-force checker to compare against."""
 
 from dataclasses import dataclass, replace
 from typing import Any
@@ -11,7 +11,7 @@ from concur.machines.base import Refused
 
 @dataclass(frozen=True)
 class Call:
-    """One operation of a history to be: what a process asked, and what it was told."""
+    """One operation of a history under construction, with its outcome."""
 
     process: int
     f: str
@@ -47,7 +47,7 @@ def history_of(calls: list[Call], model: str = "", chance: Stream | None = None)
 
 
 def precedes(a: Operation, b: Operation) -> bool:
-    """DESIGN, section 5: strictly earlier in time, or earlier in the same process."""
+    """Strictly earlier in time, or earlier in the same process."""
     if a.process == b.process:
         return a.index < b.index
     return a.return_ns is not None and a.return_ns < b.call_ns

@@ -1,4 +1,4 @@
-"""What a `fail` says: nothing, unless it is a compare-and-set that found another value."""
+"""A `fail` carries no information, unless it is a compare-and-set that found another value."""
 
 from typing import Any
 
@@ -39,14 +39,14 @@ def verdicts(history: History, name: str) -> list[Any]:
 
 
 @pytest.mark.parametrize(("name", "f", "key", "value"), SAYS_NOTHING)
-def test_only_of_a_compare_and_set_a_mismatch_says_anything(
+def test_mismatch_is_evidence_only_for_compare_and_set(
     name: str, f: str, key: Any, value: Any
 ) -> None:
     refused = Call(0, f, key, value, 0, 10, "fail", value, "mismatch")
     assert verdicts(history_of([refused]), name) == [True] * 4
 
 
-def test_a_refused_write_is_as_good_as_none() -> None:
+def test_a_failed_write_is_dropped() -> None:
     calls = [
         Call(0, "write", None, 1, 0, 10, "fail", 1, "mismatch"),
         Call(1, "write", None, 2, 20, 30),

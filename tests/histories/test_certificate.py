@@ -12,6 +12,7 @@ from concur.histories.certificate import read_certificate, verify, write_certifi
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
 from tests.histories.helpers import Call, history_of, precedes, random_calls
+from tests.scale import scaled
 
 WRITE = Call(0, "write", None, 1, 0, 10)
 READ = Call(1, "read", None, None, 20, 30, result=1)
@@ -51,7 +52,7 @@ def test_right_orders_pass_and_all_others_fail() -> None:
     asks = [("write", None, i % 3) for i in range(6)] + [("read", None, None)] * 6
     asks += [("cas", None, (0, 1)), ("cas", None, (1, 2))]
     seen = {True: 0, False: 0}
-    for seed in range(1500):
+    for seed in range(scaled(300, 1500)):
         chance = Stream(seed, "orders")
         calls = random_calls(chance, machine, asks, 5, 3, spread=6, pending=0.0, wrong=0.3)
         history = history_of(calls, chance=chance)
@@ -64,10 +65,10 @@ def test_right_orders_pass_and_all_others_fail() -> None:
         right = proves(history, machine, order)
         assert (verify(history, machine, order) == []) is right, (seed, order)
         seen[right] += 1
-    assert min(seen.values()) > 100
+    assert min(seen.values()) > scaled(20, 100)
 
 
-def test_what_is_wrong_with_an_order_is_said() -> None:
+def test_verify_describes_each_defect_of_an_order() -> None:
     history = history_of([WRITE, READ, LOST, REFUSED])
     machine = Register()
     write, lost, refused, read = 0, 1, 2, 3
@@ -100,7 +101,7 @@ def test_orders_of_many_objects_become_one_in_real_time() -> None:
     asks = [("put", k, i) for i in range(40) for k in keys] + [("get", k, None) for k in keys] * 40
     asks += [("cas", k, (i, i + 100)) for i in range(20) for k in keys]
     valid = 0
-    for seed in range(60):
+    for seed in range(scaled(12, 60)):
         chance = Stream(seed, "many")
         calls = random_calls(
             chance, machine, asks, 120, 5, chance.choice([8, 20]), pending=0.1, wrong=0.0
@@ -110,7 +111,7 @@ def test_orders_of_many_objects_become_one_in_real_time() -> None:
         if verdict.certificate is not None:
             valid += 1
             assert verify(history, machine, verdict.certificate) == []
-    assert valid > 40
+    assert valid > scaled(7, 40)
 
 
 def test_a_file_holds_for_its_history_and_model_only(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The checkers agree with trying everything, and find what is planted."""
+"""`check` agrees with brute force and finds planted violations."""
 
 import importlib
 from dataclasses import replace
@@ -21,6 +21,7 @@ from concur.machines.kv import KeyValue
 from concur.machines.queue import Queue
 from concur.machines.register import Register
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
+from tests.scale import scaled
 
 KEYS = ("x", "y")
 GETS = [("get", key, None) for key in KEYS] * 6
@@ -92,10 +93,10 @@ def small_history(name: str, seed: int) -> History:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_check_agrees_with_trying_everything(name: str) -> None:
+def test_check_agrees_with_brute_force(name: str) -> None:
     machine, _ = CASES[name]
     answers = set()
-    for seed in range(1500):
+    for seed in range(scaled(200, 1500)):
         history = small_history(name, seed)
         valid = brute_force(history, machine)
         verdict = check(history, machine, budget_s=1e9, certificate=True)
@@ -111,9 +112,9 @@ def test_check_agrees_with_trying_everything(name: str) -> None:
     assert unique or any("search" in algorithm for _, algorithm in answers)
 
 
-@settings(max_examples=300, deadline=None, derandomize=True)
+@settings(max_examples=scaled(40, 300), deadline=None, derandomize=True)
 @given(name=st.sampled_from(sorted(CASES)), seed=st.integers(10_000, 1 << 40))
-def test_check_agrees_with_trying_everything_on_any_seed(name: str, seed: int) -> None:
+def test_check_agrees_with_brute_force_on_any_seed(name: str, seed: int) -> None:
     history = small_history(name, seed)
     machine, _ = CASES[name]
     assert check(history, machine, budget_s=1e9).valid is brute_force(history, machine)
@@ -132,9 +133,9 @@ calls_of_hypothesis = st.lists(
 )
 
 
-@settings(max_examples=400, deadline=None, derandomize=True)
+@settings(max_examples=scaled(50, 400), deadline=None, derandomize=True)
 @given(drawn=calls_of_hypothesis)
-def test_check_agrees_with_trying_everything_on_made_up_outcomes(drawn: list[Any]) -> None:
+def test_check_agrees_with_brute_force_on_arbitrary_outcomes(drawn: list[Any]) -> None:
     calls, clock, number, fresh = [], [0] * 4, list(range(4)), 4
     for slot, f, value, gap, duration, type_ in drawn:
         start = clock[slot] + gap
@@ -157,7 +158,7 @@ def test_zones_and_search_agree_on_unique_writes() -> None:
     machine = Register()
     asks = [("write", None, i) for i in range(20)] + [("read", None, None)] * 40
     answers = set()
-    for seed in range(300):
+    for seed in range(scaled(40, 300)):
         chance = Stream(seed, "both")
         calls = random_calls(chance, machine, asks, 40, 5, spread=20, pending=0.1, wrong=0.5)
         operations = [
@@ -195,7 +196,7 @@ def test_initial_value_written_again_is_no_unique_write() -> None:
 
 @pytest.mark.parametrize("values", [None, 5], ids=["unique writes", "repeated writes"])
 def test_bad_read_in_a_long_valid_history_is_found(values: int | None) -> None:
-    for seed in range(20):
+    for seed in range(scaled(2, 20)):
         chance = Stream(seed, "planted")
         clean = long_register_history(chance, values)
         assert check(history_of(clean), Register(), budget_s=1e9).valid is True
@@ -263,7 +264,7 @@ def test_stale_read_is_explained_by_the_operations_that_contradict_each_other() 
     )
 
 
-def test_refused_compare_and_set_is_evidence() -> None:
+def test_failed_compare_and_set_is_evidence() -> None:
     calls = [
         Call(0, "write", None, 1, 0, 10, result=1),
         Call(1, "cas", None, (1, 2), 20, 30, "fail", (1, 2), "mismatch"),
@@ -282,7 +283,7 @@ def test_one_and_true_are_two_values() -> None:
             assert verdict.valid is (result is True), f
 
 
-def test_acknowledgement_of_a_write_says_nothing() -> None:
+def test_acknowledgement_of_a_write_carries_no_information() -> None:
     for told in (None, 1):
         for extra in (None, ("append", "a")):
             calls = [Call(0, "put", "x", 1, 0, 10, result=told)]
@@ -344,7 +345,7 @@ def test_either_of_two_pending_operations_may_have_been_the_one() -> None:
     assert check(history_of([*pending, *steps, step(50, "read", 2)]), Register()).valid is False
 
 
-def test_reads_of_appends_guide_the_search_through_a_crowd() -> None:
+def test_reads_prune_the_search_over_concurrent_appends() -> None:
     # Ten at a time, in an order that only the read at the end tells: 10! orders without it.
     calls, told = [], ""
     for batch in range(20):
@@ -364,7 +365,7 @@ def test_reads_of_appends_guide_the_search_through_a_crowd() -> None:
 
 
 @pytest.mark.parametrize("crowd", [6, 14])
-def test_dequeues_tell_in_which_order_a_crowd_enqueued(crowd: int) -> None:
+def test_dequeues_prune_the_search_over_concurrent_enqueues(crowd: int) -> None:
     chance = Stream(crowd, "crowd")
     order = chance.shuffled(range(crowd))
     calls = [Call(i, "enqueue", "q", i, 0, 100, result=i) for i in range(crowd)]
@@ -396,7 +397,7 @@ def test_a_value_that_overtook_another_is_explained_by_its_dequeue(
     )
 
 
-def test_a_value_may_have_gone_to_a_dequeue_that_nobody_heard_of() -> None:
+def test_a_pending_dequeue_may_have_removed_a_value() -> None:
     calls = [
         Call(0, "enqueue", None, "a", 0, 10, result="a"),
         Call(0, "enqueue", None, "b", 20, 30),
@@ -453,7 +454,7 @@ def test_equal_times_are_concurrent_except_within_a_process() -> None:
     assert check(history_of([write, old]), Register()).valid is False
 
 
-def test_processes_that_all_go_on_in_one_instant_keep_their_own_order() -> None:
+def test_process_order_holds_at_entangled_instants() -> None:
     # Each key alone is linearizable; both together are not, in any order of four operations.
     calls = [
         Call(0, "put", "x", 1, 5, 5, result=1),
@@ -519,7 +520,7 @@ def test_a_model_may_be_named_or_known_to_the_history() -> None:
         check(history, "toaster")
 
 
-def test_a_release_that_tells_nothing_was_granted() -> None:
+def test_a_release_without_a_result_was_granted() -> None:
     for told in (None, ("a", 1), True, False):
         calls = [
             Call(0, "acquire", None, "a", 0, 1, result=1),

@@ -30,6 +30,7 @@ from concur.histories.weaker import check_consistency
 from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
 from tests.histories.models.plain import PLAIN, Impossible, Plain, agrees, happened, mutex, valid
+from tests.scale import scaled
 
 SEEDS = 150
 CAMPAIGN_SEEDS = 3000
@@ -75,8 +76,8 @@ def spaced(history: History) -> History:
 def weakened(
     history: History, machine: Specification, found: Explanation, kept: set[int]
 ) -> History:
-    """The whole history, in which nobody knows what became of any but the kept operations (what was
-    refused did not happen). If overwritten writes are spoken of, they are kept as well."""
+    """The whole history, in which all but the kept operations are forgotten (failures
+    are dropped). If the explanation counts overwritten writes, they are kept as well."""
     known = admitted(history, machine).operations()
     shown = {one.position: one.op for one in found.shown}
     left: list[Operation] = []
@@ -109,9 +110,9 @@ def explanations_hold(name: str, seeds: range) -> None:
         seen["supported"] += bool(found.supporting)
         seen["complete"] += found.complete
         seen["all"] += 1
-    assert seen["several"] > 2
+    assert seen["several"] > scaled(0, 2)
     assert seen["true"] > seen["none"]
-    assert seen["complete"] == seen["all"] > 10
+    assert seen["complete"] == seen["all"] > scaled(3, 10)
 
 
 def holds(
@@ -137,13 +138,13 @@ def holds(
 
 
 @pytest.mark.parametrize("name", PLAIN)
-def test_what_is_left_out_does_not_matter_and_what_is_essential_does(name: str) -> None:
-    explanations_hold(name, range(SEEDS))
+def test_explanations_are_sound_and_minimal(name: str) -> None:
+    explanations_hold(name, range(SEEDS if name == "set, initially of two" else scaled(50, SEEDS)))
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", PLAIN)
-def test_the_same_of_many(name: str) -> None:
+def test_explanations_are_sound_and_minimal_on_many_seeds(name: str) -> None:
     explanations_hold(name, range(SEEDS, SEEDS + CAMPAIGN_SEEDS))
 
 
@@ -153,8 +154,8 @@ Met = tuple[str, str]  # state and outcome, in words
 def all_met(
     ops: list[Operation], plain: Plain, watched: Operation | None, masked: list[Operation]
 ) -> set[Met | None]:
-    """In all orders: what the watched one meets there and is told if nobody asks what it was told,
-    nor what the untold ones were. Nothing if there is no order, None for each without a watched
+    """In all orders: the watched operation's state and outcome, with its result and those of
+    `masked` ignored. Nothing if there is no order, None for each without a watched
     one."""
     ops = [op for op in ops if happened(plain, op)]
     asked = [op is not watched and not any(op is one for one in masked) for op in ops]
@@ -252,7 +253,7 @@ def true_claim(history: History, plain: Plain, found: Explanation) -> str:
 
 
 @pytest.mark.parametrize("name", PLAIN)
-def test_what_only_matters_for_having_ended_may_have_been_told_anything(
+def test_explanations_with_masked_results_are_sound_and_minimal(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As when too many operations are essential otherwise, but of all histories."""
@@ -272,7 +273,7 @@ def test_what_only_matters_for_having_ended_may_have_been_told_anything(
     kind, plain = PLAIN[name]
     machine = model(kind, **dict(plain.arguments))
     seen = 0
-    for seed in range(SEEDS // 2):
+    for seed in range(scaled(20, SEEDS // 2)):
         history = spaced(small_history(name, plain, seed))
         if valid(history, plain):
             continue
@@ -290,11 +291,11 @@ def test_what_only_matters_for_having_ended_may_have_been_told_anything(
             found.others > 0
         ), seed
         assert true_claim(history, plain, found) != "false", seed
-    assert seen > 5
+    assert seen > scaled(0, 5)
 
 
 def ended(history: History, machine: Specification, plain: Plain, kept: set[int]) -> bool:
-    """Whether there is an order, if nobody knows what any but the kept operations were told."""
+    """Whether there is an order, if all results but those of the kept operations are masked."""
     left, masked = [], []
     refused = [op.type == "fail" for op in admitted(history, machine).operations()]
     for number, op in enumerate(history.operations()):
@@ -338,7 +339,7 @@ def test_an_explanation_is_the_same_each_time() -> None:
     assert first.html() == second.html()
 
 
-def test_nothing_is_explained_that_is_not_wrong() -> None:
+def test_a_valid_history_cannot_be_explained() -> None:
     history = history_of(STALE[:2])
     with pytest.raises(ValueError, match="nothing to explain"):
         explain(history, model("register"))
@@ -370,11 +371,14 @@ def long_history(f: str, operations: int, keys: int, chance: Stream) -> list[Cal
 def test_one_stale_read_among_many_operations_is_found(keys: int) -> None:
     chance = Stream(keys, "long")
     machine = model("kv")
-    calls = long_history("kv", 12_000, keys, chance)
-    reads = [i for i, call in enumerate(calls) if call.f == "get" and i > 8_000]
+    size = scaled(6_000, 12_000)  # with one key, above `reduction.SHORT`
+    calls = long_history("kv", size, keys, chance)
+    reads = [i for i, call in enumerate(calls) if call.f == "get" and i > size * 2 // 3]
     planted = reads[0]
     key = calls[planted].key
-    old = [call.value for call in calls[4_000:6_000] if call.f == "put" and call.key == key]
+    old = [
+        call.value for call in calls[size // 3 : size // 2] if call.f == "put" and call.key == key
+    ]
     calls[planted] = ok(9, "get", None, old[0], 2 * planted, 2 * planted + 1, key)
     history = history_of(calls)
     verdict = check(history, machine)
@@ -383,7 +387,7 @@ def test_one_stale_read_among_many_operations_is_found(keys: int) -> None:
     assert found.complete
     assert len(found.essential) == 3
     assert any(f"read {old[0]!r}" in line for line in found.lines)
-    assert found.others == 12_000 - len(found.shown)
+    assert found.others == size - len(found.shown)
 
 
 def test_repeated_values_do_not_make_an_explanation_long() -> None:
@@ -415,15 +419,16 @@ def holds_of(pairs: int, processes: int) -> list[Call]:
     return calls
 
 
-@pytest.mark.parametrize("pairs", [5, 500])
+@pytest.mark.parametrize("pairs", [5, scaled(100, 500)])
 def test_two_holders_of_a_lock_are_found_however_often_it_was_released_before(pairs: int) -> None:
     found = explain(history_of(holds_of(pairs, 10)), model("lock"))
     assert found.complete
-    if pairs == 500:
+    if pairs > 5:
         assert found.ended
-        assert [one.position for one in found.shown] == [1000, 1001]
+        assert [one.position for one in found.shown] == [2 * pairs, 2 * pairs + 1]
         assert found.lines[0] == (
-            "This operation cannot be linearized, regardless of the results of the other 1,000:"
+            "This operation cannot be linearized, "
+            f"regardless of the results of the other {2 * pairs:,}:"
         )
     assert found.states == ("held by process 0",)
     assert found.outcomes == ("acquire → failed",)
@@ -465,12 +470,13 @@ class Clock:
             monkeypatch.setattr(module, "perf_counter", self)
 
 
-@pytest.mark.parametrize("budget_s", [0.0, 0.1, 0.5, 30.0])
+@pytest.mark.parametrize("budget_s", [0.0, 0.1, pytest.param(0.5, marks=pytest.mark.long), 30.0])
 @pytest.mark.parametrize("name", ["lock", "stack"])
-def test_a_budget_bounds_what_is_done(
+def test_the_budget_bounds_the_reduction(
     name: str, budget_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    calls = holds_of(1000, 10) if name == "lock" else lifo_broken(1000)
+    size = scaled(300, 1000)
+    calls = holds_of(size, 10) if name == "lock" else lifo_broken(size)
     history = history_of(calls)
     verdict = check(history, model(name))
     clock = Clock()
@@ -642,9 +648,7 @@ def test_an_overlapping_write_is_shown_to_understand_the_reads() -> None:
         ),
     ],
 )  # fmt: skip
-def test_states_and_outcomes_are_in_the_words_of_the_reader(
-    name: str, first: Call, second: Call, said: str
-) -> None:
+def test_states_and_outcomes_are_readable(name: str, first: Call, second: Call, said: str) -> None:
     found = explain(history_of([first, second]), model(name))
     (culprit,) = (one for one in found.shown if one.culprit)
     assert len(found.states) == len(found.outcomes) == 1
@@ -692,7 +696,7 @@ class Tags(html.parser.HTMLParser):
 NASTY = "<script>alert('x')</script>\x1b[31m\x00\u202e&\"'"
 
 
-def test_text_of_a_history_reaches_neither_page_nor_terminal_as_it_is() -> None:
+def test_history_text_is_escaped_for_html_and_terminals() -> None:
     calls = [
         Call(0, "put", NASTY, NASTY, 0, 10, "ok", NASTY),
         Call(1, "put", NASTY, "b", 12, 20, "ok", "b"),
@@ -710,7 +714,7 @@ def test_text_of_a_history_reaches_neither_page_nor_terminal_as_it_is() -> None:
     assert all(line.isprintable() for line in str(found).splitlines())
 
 
-def test_a_weaker_promise_is_explained_by_what_its_checker_names() -> None:
+def test_a_weaker_model_is_explained_by_the_operations_its_checker_names() -> None:
     calls = [ok(0, "write", 1, 1, 0, 10), ok(1, "read", None, 1, 20, 30),
              ok(1, "read", None, None, 40, 50)]  # fmt: skip
     history = history_of(calls)

@@ -1,4 +1,4 @@
-"""The recorder keeps what it was told and refuses what cannot be."""
+"""`History` records events and rejects impossible ones."""
 
 import pytest
 
@@ -54,7 +54,7 @@ def test_operation_cannot_return_before_it_is_called() -> None:
     history.complete(op, "ok", None, 10)
 
 
-def test_a_history_refuses_what_it_cannot_hold() -> None:
+def test_a_history_rejects_unsupported_types() -> None:
     history = History()
     for odd in ({}, set(), 1.5, object(), (1, [{}])):
         with pytest.raises(BadInput, match="a history cannot hold"):

@@ -16,8 +16,15 @@ from concur.histories.stream import check_stream
 from concur.machines import all_machines, machine
 from concur.protocols import all_protocols
 from concur.simulate.simulation import Simulation
+from tests.scale import scaled
 
-CASES = [(protocol, kind.name) for protocol in all_protocols() for kind in all_machines()]
+MACHINES = [kind.name for kind in all_machines()]
+# The short suite runs each protocol on one machine, taking the machines in turn.
+CASES = [
+    pytest.param(protocol, name, marks=() if m == p % len(MACHINES) else pytest.mark.long)
+    for p, protocol in enumerate(all_protocols())
+    for m, name in enumerate(MACHINES)
+]
 
 
 @pytest.mark.parametrize(("protocol", "name"), CASES)
@@ -25,11 +32,14 @@ def test_every_way_of_checking_a_run_finds_it_linearizable(
     protocol: type[Protocol], name: str, tmp_path: Path
 ) -> None:
     made = protocol()
-    run = Simulation(made, machine=name, clients=6, seed=3).run(faults="all", seconds=3.0)
+    run = Simulation(made, machine=name, clients=6, seed=3).run(
+        faults="all", seconds=scaled(2.0, 3.0)
+    )
     assert run.violations_ == ()
     assert run.verdict_.valid is True
     history, specification = run.history_, machine(name)
-    assert sum(op.type == "ok" for op in history.operations()) > (50 if made.tags.log else 0)
+    completed_min = scaled(25, 50) if made.tags.log else 0
+    assert sum(op.type == "ok" for op in history.operations()) > completed_min
 
     verdict = check(history, specification, certificate=True)
     assert verdict.certificate is not None

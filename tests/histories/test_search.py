@@ -1,4 +1,4 @@
-"""What is open before a return is found out when it is asked for, and the same each time."""
+"""The search builds its windows of open operations on demand, and respects its budgets."""
 
 import pytest
 
@@ -34,7 +34,7 @@ def outcome(seed: int) -> tuple[object, ...]:
     return decision.anomaly, [] if decision.anomaly else decision.order(), found.steps
 
 
-def test_a_search_that_remembers_nothing_open_goes_the_same_way(
+def test_the_window_cache_does_not_change_the_search(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     expected = [outcome(seed) for seed in range(60)]
@@ -44,7 +44,7 @@ def test_a_search_that_remembers_nothing_open_goes_the_same_way(
         assert [outcome(seed) for seed in range(60)] == expected
 
 
-def test_time_is_out_before_anything_is_laid_out() -> None:
+def test_the_deadline_applies_before_windows_are_built() -> None:
     """A thousand clients at once: what is open before all returns would be millions."""
     history = history_of([])
     for process in range(1000):

@@ -17,6 +17,7 @@ from concur.machines import machine
 from tests.histories.helpers import Call, history_of, random_calls
 from tests.histories.models.generate import small_history
 from tests.histories.models.plain import PLAIN, valid
+from tests.scale import scaled
 
 ASKS: dict[str, list[tuple[str, Any, Any]]] = {
     "register": [("read", None, None)] * 6
@@ -49,16 +50,16 @@ def agree(name: str, seed: int, operations: int, spread: int) -> str:
 
 @pytest.mark.parametrize("spread", [1, 4])
 @pytest.mark.parametrize("name", ASKS)
-def test_it_agrees_with_the_check_of_the_whole(name: str, spread: int) -> None:
-    ways = [agree(name, seed, 12, spread) for seed in range(250)]
-    assert sum("frontier" in way for way in ways) > 40
+def test_streaming_agrees_with_check(name: str, spread: int) -> None:
+    ways = [agree(name, seed, 12, spread) for seed in range(scaled(50, 250))]
+    assert sum("frontier" in way for way in ways) > scaled(8, 40)
     assert {way.split()[-1] for way in ways} >= {"True", "False"}
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("spread", [1, 4, 9])
 @pytest.mark.parametrize("name", ASKS)
-def test_it_agrees_on_many(name: str, spread: int) -> None:
+def test_streaming_agrees_with_check_on_many_seeds(name: str, spread: int) -> None:
     for seed in range(7000):
         agree(name, 1_000_000 + seed, 14, spread)
 
@@ -92,13 +93,13 @@ def test_memory_holds_only_what_is_open(monkeypatch: pytest.MonkeyPatch) -> None
         most = max(most, self.kept)
 
     monkeypatch.setattr(streaming._Stream, "on_event", watched)
-    found = check_stream(turns(20_000), machine("kv"), piece_min=100)
+    found = check_stream(turns(scaled(2_000, 20_000)), machine("kv"), piece_min=100)
     assert found.valid is True
-    assert found.operations == 40_000
+    assert found.operations == scaled(4_000, 40_000)
     assert found.algorithm == "frontier"
     assert most <= 102
     monkeypatch.setattr(streaming, "BUFFERED_MAX", 500)
-    found = check_stream(turns(5_000, keys=1_000), machine("kv"))
+    found = check_stream(turns(scaled(1_500, 5_000), keys=1_000), machine("kv"))
     assert found.valid is True
     assert most <= 1002, "objects too small for a cut are swept up when there are many"
 
@@ -113,10 +114,10 @@ def test_a_bad_read_is_found_behind_many_pieces_and_explained() -> None:
     assert found.valid is False
     assert found.reason == "the operations on 'k0' are not linearizable"
     assert "get('k0') -> 17" in found.anomaly[0]
-    assert "before it the state can have been" in found.anomaly[-1]
+    assert "possible states before it" in found.anomaly[-1]
 
 
-def test_what_was_lost_can_take_effect_many_pieces_later() -> None:
+def test_a_pending_operation_can_take_effect_many_pieces_later() -> None:
     calls = [Call(9, "write", None, 7, 0, 1, "info")]
     for number in range(1, 50):
         calls.append(Call(0, "write", None, -number, 10 * number, 10 * number + 3))
@@ -153,7 +154,7 @@ def test_an_operation_on_all_objects_joins_them() -> None:
     assert check_stream(history_of(stale).events(), kv).valid is False
 
 
-def test_a_scan_after_a_cut_is_too_late() -> None:
+def test_a_scan_after_compaction_is_undecided() -> None:
     calls = [Call(0, "put", "x", n, 10 * n, 10 * n + 1) for n in range(5)]
     calls.append(Call(0, "scan", None, ("", 9), 90, 91, result=(("x", 4),)))
     found = check_stream(history_of(calls).events(), machine("kv"), piece_min=1)
@@ -181,7 +182,7 @@ def test_events_may_come_a_little_late() -> None:
 
 
 @pytest.mark.parametrize("spoilt", [False, True])
-def test_events_that_come_too_late_are_refused(
+def test_events_that_come_too_late_are_rejected(
     spoilt: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also behind what would be wrong without them."""
@@ -235,22 +236,25 @@ def asked(operations: int, keys: int, values: int) -> list[tuple[str, Any, Any]]
 
 
 @pytest.mark.parametrize(("keys", "values"), [(1, 1 << 40), (4, 5)])
-def test_many_lost_writes_do_not_matter_if_nobody_sees_them(keys: int, values: int) -> None:
-    history = lossy("kv", asked(4000, keys, values), 1 + keys, 0.05)
+def test_unobserved_pending_writes_cost_little(keys: int, values: int) -> None:
+    operations = scaled(1000, 4000)
+    history = lossy("kv", asked(operations, keys, values), 1 + keys, 0.05)
     found = check_stream(history.events(), machine("kv"), piece_min=64)
     assert found.valid is True
     assert "frontier" in found.algorithm
-    assert found.steps < 20 * 4000
+    assert found.steps < 20 * operations
 
 
 @pytest.mark.parametrize("name", PLAIN)
-def test_what_it_decides_of_any_model_is_right(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_streaming_verdicts_are_correct_for_every_model(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whatever the order of lines in the file, how often it cuts, and how soon it rounds."""
     monkeypatch.setattr(streaming, "LATE_MAX", 4)
     kind, plain = PLAIN[name]
     found = model(kind, **dict(plain.arguments))
     answers = set()
-    for seed in range(7000, 7100):
+    for seed in range(7000, 7100 if name == "queue" else scaled(7020, 7100)):
         monkeypatch.setattr(ends, "MINIMAL_SETS_MAX", 16 if seed % 2 else 1)
         history = small_history(name, plain, seed)
         right = valid(history, plain)
@@ -263,9 +267,9 @@ def test_what_it_decides_of_any_model_is_right(name: str, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("name", ["register", "kv"])
-def test_it_agrees_when_much_is_lost(name: str) -> None:
+def test_streaming_agrees_with_check_on_many_pending_operations(name: str) -> None:
     decided = set()
-    for seed in range(150):
+    for seed in range(scaled(30, 150)):
         chance = Stream(seed, name)
         spread = chance.choice([0, 1, 3])
         calls = random_calls(
@@ -280,11 +284,11 @@ def test_it_agrees_when_much_is_lost(name: str) -> None:
     assert decided >= {True, False}
 
 
-def test_what_can_be_used_in_another_s_place_is_rounded() -> None:
-    """Of many lost compare-and-sets some may have been done, and nobody can tell which."""
+def test_interchangeable_pending_operations_are_rounded() -> None:
+    """Some of many pending compare-and-sets took effect, but it is not known which."""
     chance = Stream(5, "asks")
     asks: list[tuple[str, Any, Any]] = []
-    for _ in range(1500):
+    for _ in range(scaled(600, 1500)):
         f = chance.choice(["read", "write", "cas"])
         value = (chance.below(4), chance.below(4)) if f == "cas" else chance.below(4)
         asks.append((f, None, None if f == "read" else value))
@@ -294,7 +298,7 @@ def test_what_can_be_used_in_another_s_place_is_rounded() -> None:
     assert "frontier" in found.algorithm
 
 
-def test_objects_that_are_as_they_were_at_first_are_forgotten(
+def test_objects_in_their_initial_state_are_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(streaming, "BUFFERED_MAX", 100)

@@ -1,4 +1,4 @@
-"""Jepsen's EDN: what it means, what is refused, and that nothing is lost on the way."""
+"""The EDN reader and writer: meaning, errors and lossless round trips."""
 
 from pathlib import Path
 from typing import Any
@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from concur.errors import BadInput, InputWarning
 from concur.histories import Event, History, read_edn, read_history, write_edn, write_history
 from concur.histories.formats import base, edn, writer
+from tests.scale import scaled
 
 texts = st.text() | st.sampled_from([":x", "::x", ": x", ":"])
 scalars = st.none() | st.booleans() | st.integers() | texts | st.binary()
@@ -40,7 +41,7 @@ def histories(draw: st.DrawFn) -> History:
 
 
 @pytest.mark.filterwarnings("ignore:.*no operations")
-@settings(max_examples=200, deadline=None, derandomize=True)
+@settings(max_examples=scaled(30, 200), deadline=None, derandomize=True)
 @given(history=histories(), ending=st.sampled_from(["jsonl", "edn"]))
 def test_reading_gives_back_what_was_written(
     tmp_path_factory: pytest.TempPathFactory, history: History, ending: str
@@ -104,7 +105,7 @@ def test_one_history_may_be_written_in_many_ways(text: str, tmp_path: Path) -> N
         ("[true false nil #_ 1]", (True, False, None)),
     ],
 )
-def test_a_value_is_what_it_says(text: str, value: Any, tmp_path: Path) -> None:
+def test_edn_values_are_converted(text: str, value: Any, tmp_path: Path) -> None:
     found = read(f"{INVOKE}\n{OK.replace('1', text)}", tmp_path).operations()
     assert repr(found[0].result) == repr(value)
 
@@ -182,7 +183,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_file_is_refused_in_one_line_that_names_it(name: str, tmp_path: Path) -> None:
+def test_bad_file_is_rejected_in_one_line_that_names_it(name: str, tmp_path: Path) -> None:
     text, message = BAD[name]
     with pytest.raises(BadInput, match=message) as caught:
         read(text, tmp_path)
@@ -219,7 +220,7 @@ def test_what_is_held_at_once_is_bounded(tmp_path: Path, monkeypatch: pytest.Mon
             read(text, tmp_path)
 
 
-def test_what_is_no_value_is_not_written(tmp_path: Path) -> None:
+def test_an_unsupported_value_is_not_written(tmp_path: Path) -> None:
     for value in (1.5, {"a": 1}, "\ud800"):
         event = Event(process=0, type="invoke", f="write", value=value, time=0, index=0)
         with pytest.raises(BadInput), writer(str(tmp_path / "h.edn")) as out:

@@ -1,4 +1,4 @@
-"""Which format a file has, gzip, the other formats, and the samples that others have published."""
+"""Format detection, gzip, the JSON and text formats, and published sample histories."""
 
 import gzip
 import io
@@ -20,6 +20,7 @@ from concur.histories import (
 )
 from concur.histories.formats import FORMATS, base, open_history, reading
 from concur.machines import machine
+from tests.scale import scaled
 
 SAMPLES = Path(__file__).parents[4] / "shared" / "data" / "histories"
 needs_samples = pytest.mark.skipif(not SAMPLES.is_dir(), reason="samples are not in the package")
@@ -66,7 +67,7 @@ def test_a_format_is_known_by_its_first_bytes(name: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["hello\n", "PK\x03\x04", "<html>", "a,b\n1,2", "\x1b[2J" * 50])
-def test_what_no_format_has_is_refused(text: str, tmp_path: Path) -> None:
+def test_an_unknown_format_is_rejected(text: str, tmp_path: Path) -> None:
     path = put(tmp_path, text)
     with pytest.raises(BadInput, match="line 1: expected an event in one of the formats") as caught:
         read_history(path)
@@ -74,7 +75,7 @@ def test_what_no_format_has_is_refused(text: str, tmp_path: Path) -> None:
     assert len(str(caught.value)) < 300 + len(path)
 
 
-def test_a_format_that_is_named_is_believed(tmp_path: Path) -> None:
+def test_a_named_format_overrides_detection(tmp_path: Path) -> None:
     path = put(tmp_path, "{:process 0 :type :invoke :f :read}\n")
     with pytest.raises(BadInput, match="line 1: expected an event, found: "):
         read_history(path, "jsonl")
@@ -88,7 +89,7 @@ def test_transactions_are_named_and_not_read(tmp_path: Path) -> None:
     (folder / "T1.log").write_bytes(b"S")
     names = {str(folder): "cobra", put(tmp_path, "w(0,1,1,1)\n"): "plume"}
     for path, name in names.items():
-        with pytest.raises(BadInput, match=rf"holds transactions \({name}: .* not checked yet"):
+        with pytest.raises(BadInput, match=rf"holds transactions \({name}: .* not supported"):
             read_history(path)
     with pytest.raises(BadInput, match="is a folder, expected a history file"):
         read_history(str(tmp_path))
@@ -109,7 +110,7 @@ def test_gzip_is_unpacked_and_a_dash_is_standard_input(
     assert read_history("-").digest() == sample().digest()
 
 
-def test_damaged_gzip_is_refused(tmp_path: Path) -> None:
+def test_damaged_gzip_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     write_history(sample(), str(path))
     packed = gzip.compress(path.read_bytes())
@@ -119,10 +120,10 @@ def test_damaged_gzip_is_refused(tmp_path: Path) -> None:
             read_history(put(tmp_path, data))
 
 
-def test_a_bomb_is_refused_before_it_is_held(tmp_path: Path) -> None:
+def test_a_bomb_is_rejected_before_it_is_held(tmp_path: Path) -> None:
     packer = zlib.compressobj(9, zlib.DEFLATED, 31)
     zeros = bytes(1 << 20)
-    packed = b"".join(packer.compress(zeros) for _ in range(300)) + packer.flush()
+    packed = b"".join(packer.compress(zeros) for _ in range(scaled(16, 300))) + packer.flush()
     assert len(packed) < 400_000
     heads = {"jsonl": b'{"process', "edn": b"{:process ", "json": b'[{"a', "porcupine": b"INFO"}
     for name, head in heads.items():
@@ -136,22 +137,23 @@ def test_what_is_kept_of_a_history_is_bounded(
 ) -> None:
     history = History()
     for number in range(100):
-        op = history.invoke(0, "enqueue", None, ((),) * 1000, number)
-        history.complete(op, "ok", None, number, "e" * 1000)
+        op = history.invoke(0, "enqueue", None, ((),) * scaled(100, 1000), number)
+        history.complete(op, "ok", None, number, "e" * scaled(100, 1000))
+    limit = scaled(100_000, 1_000_000)
     for name in ("h.edn", "h.jsonl"):
         path = str(tmp_path / name)
         write_history(history, path)
         monkeypatch.setattr(reading, "VALUES_BYTES_MAX", 10_000_000)
         assert read_history(path).digest() == history.digest()
-        monkeypatch.setattr(reading, "VALUES_BYTES_MAX", 1_000_000)
+        monkeypatch.setattr(reading, "VALUES_BYTES_MAX", limit)
         for read in (read_history, read_edn if name == "h.edn" else read_jsonl):
-            with pytest.raises(BadInput, match=rf"{name}: more than 1000000 bytes of values"):
+            with pytest.raises(BadInput, match=rf"{name}: more than {limit} bytes of values"):
                 read(path)
         with open_history(path) as (_, events):
             assert sum(1 for _ in events) == 200, "nothing is kept"
 
 
-def test_events_may_be_had_while_the_file_is_read(tmp_path: Path) -> None:
+def test_events_can_be_streamed(tmp_path: Path) -> None:
     path = tmp_path / "h.jsonl"
     write_history(sample(), str(path))
     broken = put(tmp_path, path.read_bytes() + b"oops\n")
@@ -171,7 +173,7 @@ OK = '{"process": 0, "type": ":ok", "f": ":read", "value": [1, "a"], "error": ["
 
 
 @pytest.mark.parametrize("size", [1, 10, 100, 1000])
-def test_the_json_twin(size: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_json_arrays_are_read(size: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(base, "BLOCK_BYTES", size)
     for text in (f"[{INVOKE},\n{OK}]", f"[\n{INVOKE}, {OK}\n\n]\n"):
         (op,) = read_history(put(tmp_path, text)).operations()
@@ -211,7 +213,7 @@ BAD_JSON: dict[str, tuple[str, str]] = {
 
 
 @pytest.mark.parametrize("name", BAD_JSON)
-def test_bad_json_is_refused_in_one_line(name: str, tmp_path: Path) -> None:
+def test_bad_json_is_rejected_in_one_line(name: str, tmp_path: Path) -> None:
     text, message = BAD_JSON[name]
     path = put(tmp_path, text.encode("utf-8", "surrogateescape"))
     with pytest.raises(BadInput, match=message) as caught:
@@ -251,7 +253,7 @@ def test_porcupines_log_takes_a_failed_cas_for_evidence(tmp_path: Path) -> None:
         ("hello", "line 4: expected process, type, f and value"),
     ],
 )
-def test_a_bad_line_of_a_log_is_refused(line: str, message: str, tmp_path: Path) -> None:
+def test_a_bad_line_of_a_log_is_rejected(line: str, message: str, tmp_path: Path) -> None:
     text = "".join(LOG.splitlines(keepends=True)[:3]) + line
     with pytest.raises(BadInput, match=message):
         read_history(put(tmp_path, text.replace(":ok\t:read", ":invoke\t:read")))
@@ -265,7 +267,7 @@ PIECES = [bytes([c]) for c in b'{}[]"\\:,#\n\t\xff\x00-;'] + [
 
 
 @pytest.mark.parametrize("name", ["edn", "json", "jsonl", "porcupine"])
-def test_a_damaged_file_is_read_or_refused_in_one_line(name: str, tmp_path: Path) -> None:
+def test_a_damaged_file_is_read_or_rejected_in_one_line(name: str, tmp_path: Path) -> None:
     chance = Stream(7, f"damaged {name}")
     write_history(sample(), str(tmp_path / "edn.edn"))
     write_history(sample(), str(tmp_path / "jsonl.jsonl"))
@@ -276,7 +278,7 @@ def test_a_damaged_file_is_read_or_refused_in_one_line(name: str, tmp_path: Path
         "porcupine": LOG.encode(),
     }
     refused = []
-    for _ in range(400):
+    for _ in range(scaled(80, 400)):
         damaged = texts[name]
         for _ in range(chance.between(1, 3)):
             at, cut = chance.below(len(damaged)), chance.below(3) * chance.below(30)
@@ -286,7 +288,7 @@ def test_a_damaged_file_is_read_or_refused_in_one_line(name: str, tmp_path: Path
             read_history(path, name)
         except BadInput as error:
             refused.append(str(error))
-    assert len(refused) > 100
+    assert len(refused) > scaled(20, 100)
     for line in refused:
         assert line.startswith(f"{path}, line ")
         assert "expected " in line
@@ -341,7 +343,7 @@ def test_published_transactions_are_recognised(name: str) -> None:
 
 
 @needs_samples
-def test_twins_are_twins() -> None:
+def test_edn_and_json_samples_are_equal() -> None:
     twins = [
         read_history(str(SAMPLES / "elle" / f"paper-example.{end}")) for end in ("edn", "json")
     ]

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from concur.errors import BadInput, InputWarning
 from concur.histories import Event, History, JsonlWriter, read_jsonl, write_jsonl
 from concur.histories.formats import base
+from tests.scale import scaled
 
 values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text() | st.binary(),
@@ -56,14 +57,14 @@ def test_reading_gives_back_what_was_written(tmp_path: Path) -> None:
     assert again.model == "kv"
 
 
-@settings(max_examples=100, deadline=None, derandomize=True)
-@given(key=values, asked=values, told=values)
+@settings(max_examples=scaled(30, 100), deadline=None, derandomize=True)
+@given(key=values, argument=values, result=values)
 def test_every_value_survives_a_file(
-    tmp_path_factory: pytest.TempPathFactory, key: Any, asked: Any, told: Any
+    tmp_path_factory: pytest.TempPathFactory, key: Any, argument: Any, result: Any
 ) -> None:
     history = History()
-    op = history.invoke(0, "put", key, asked, -5)
-    history.complete(op, "ok", told, 1 << 62)
+    op = history.invoke(0, "put", key, argument, -5)
+    history.complete(op, "ok", result, 1 << 62)
     path = str(tmp_path_factory.getbasetemp() / "values.jsonl")
     history.write_jsonl(path)
     (read,) = read_jsonl(path).operations()
@@ -132,7 +133,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_file_is_refused_in_one_line_that_names_it(name: str, tmp_path: Path) -> None:
+def test_bad_file_is_rejected_in_one_line_that_names_it(name: str, tmp_path: Path) -> None:
     text, message = BAD[name]
     path = tmp_path / "bad.jsonl"
     path.write_bytes(text.encode("utf-8", "surrogateescape"))
@@ -207,7 +208,7 @@ def test_who_may_read_a_file_is_up_to_the_umask_which_is_left_alone(
     assert (tmp_path / "h.jsonl").stat().st_mode & 0o777 == 0o640
 
 
-def test_what_is_no_value_is_not_written(tmp_path: Path) -> None:
+def test_an_unsupported_value_is_not_written(tmp_path: Path) -> None:
     for value in (1.5, {"a": 1}, "\ud800"):
         event = Event(process=0, type="invoke", f="write", value=value, time=0, index=0)
         with pytest.raises(BadInput), JsonlWriter(str(tmp_path / "h.jsonl")) as out:
