@@ -101,8 +101,8 @@ def test_an_exception_leaves_the_outcome_open_unless_it_is_declared() -> None:
 
 def test_a_forgotten_outcome_is_an_error() -> None:
     recorder = ticking()
-    unsaid = pytest.raises(RuntimeError, match="get: call ok, fail or info before the block ends")
-    with unsaid, recorder.operation("get", key="x"):
+    unreported = pytest.raises(RuntimeError, match="get: call ok, fail or info before the block ends")
+    with unreported, recorder.operation("get", key="x"):
         pass
     with recorder.operation("get", key="x") as op:
         op.ok(1)
@@ -110,7 +110,7 @@ def test_a_forgotten_outcome_is_an_error() -> None:
             op.ok(2)
     with pytest.raises(RuntimeError, match="entered only once"), op:
         pass
-    with pytest.raises(RuntimeError, match="begins with its"):
+    with pytest.raises(RuntimeError, match="inside the operation"):
         recorder.operation("get").ok(1)
     assert [op.type for op in recorder.history.operations()] == ["info", "ok"]
 

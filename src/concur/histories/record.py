@@ -146,6 +146,7 @@ class Recorder:
 
         Examples
         --------
+        >>> recorder = Recorder("kv")
         >>> @recorder.recorded(fails=(ConnectionRefusedError,))
         ... def put(key, value): ...
         """
