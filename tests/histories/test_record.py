@@ -101,8 +101,8 @@ def test_an_exception_leaves_the_outcome_open_unless_it_is_declared() -> None:
 
 def test_a_forgotten_outcome_is_an_error() -> None:
     recorder = ticking()
-    unreported = pytest.raises(RuntimeError, match="get: call ok, fail or info before the block ends")
-    with unreported, recorder.operation("get", key="x"):
+    missing = pytest.raises(RuntimeError, match="get: call ok, fail or info before the block ends")
+    with missing, recorder.operation("get", key="x"):
         pass
     with recorder.operation("get", key="x") as op:
         op.ok(1)

@@ -88,13 +88,6 @@ def assert_consistent(
 
         lines = tuple(str(explain(history, found, verdict, budget_s)).splitlines())
     known = "not" if verdict.valid is False else "not known to be"
-    raise AssertionError(
-        "\n".join(
-            (
-                f"the history of {len(history)} operations is {known} {verdict.consistency} "
-                f"({found.name})",
-                plain(verdict.headline),
-                *map(plain, lines),
-            )
-        )
-    )
+    claim = f"the history of {len(history)} operations is {known} {verdict.consistency}"
+    report = [f"{claim} ({found.name})", plain(verdict.headline), *map(plain, lines)]
+    raise AssertionError("\n".join(report))

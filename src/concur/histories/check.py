@@ -271,10 +271,8 @@ class _Checker:
         try:
             decision = search.run(steps_max, now + (self.deadline - now) / shares)
         except (OutOfBudget, TooManyStates) as out:
-            return (
-                "unknown",
-                f"undecided: the search{on_key(found.key)} ran out of {out} within its budget",
-            )
+            reason = f"undecided: the search{on_key(found.key)} ran out of {out} within its budget"
+            return "unknown", reason
         finally:
             self.steps += search.steps
         return self.answer(found, decision)

@@ -162,9 +162,5 @@ def writer(path: str) -> HistoryWriter:
 
 
 def _transactions(name: str, found: Format) -> BadInput:
-    return BadInput(
-        plain(
-            f"{name}: holds transactions ({found.name}: {found.summary}), which are not supported, "
-            "expected a history of operations"
-        )
-    )
+    problem = f"holds transactions ({found.name}: {found.summary}), which are not supported"
+    return BadInput(plain(f"{name}: {problem}, expected a history of operations"))
