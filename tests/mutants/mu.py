@@ -10,7 +10,7 @@ from typing import Any
 from concur.parts.memory import Permit
 from concur.protocols.mu import Mu
 from concur.protocols.mu.cells import Entry, LogMemory, Proposal
-from concur.protocols.mu.recovery import Replica
+from concur.protocols.mu.replica import Replica
 from tests.mutants.base import SAFETY, Mutant
 
 

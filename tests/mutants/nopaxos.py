@@ -14,8 +14,7 @@ from concur.parts.ordered import Stamped
 from concur.protocols.nopaxos import NOPaxos
 from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.messages import RequestReply, StartView, View
-from concur.protocols.nopaxos.recovery import Replica
-from concur.protocols.nopaxos.state import NORMAL
+from concur.protocols.nopaxos.replica import NORMAL, Replica
 from concur.values import Map
 from tests.mutants.base import SAFETY, Mutant
 

@@ -48,6 +48,16 @@ MOVED = {
     "plot.witness": "plot.recorder",
     "protocols.jit_paxos.backup": "protocols.jit_paxos.replica",
     "protocols.jit_paxos.primary": "protocols.jit_paxos.replica",
+    "protocols.mu.election": "protocols.mu.replica",
+    "protocols.mu.leader": "protocols.mu.replica",
+    "protocols.mu.log": "protocols.mu.replica",
+    "protocols.mu.permissions": "protocols.mu.replica",
+    "protocols.mu.prepare": "protocols.mu.replica",
+    "protocols.mu.recovery": "protocols.mu.replica",
+    "protocols.nopaxos.normal": "protocols.nopaxos.replica",
+    "protocols.nopaxos.recovery": "protocols.nopaxos.replica",
+    "protocols.nopaxos.state": "protocols.nopaxos.replica",
+    "protocols.nopaxos.view_change": "protocols.nopaxos.replica",
     "protocols.viewstamped_replication.normal": "protocols.viewstamped_replication.replica",
     "protocols.viewstamped_replication.reconfiguration": (
         "protocols.viewstamped_replication.replica"

@@ -51,8 +51,7 @@ from concur.parts.ordered import EARLY_MAX, Sequencer, Stamped, no_op
 from concur.protocols.nopaxos import NOPaxos
 from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.messages import RequestReply, ViewChange
-from concur.protocols.nopaxos.normal import place_of
-from concur.protocols.nopaxos.recovery import Replica
+from concur.protocols.nopaxos.replica import Replica, place_of
 
 SESSIONS = 1 << 24
 """Numbers for the sessions of one incarnation of a sequencer: none of them is used twice."""

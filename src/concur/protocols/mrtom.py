@@ -36,7 +36,7 @@ from concur.parts.ordered import Sequencer, Stamped
 from concur.protocols.nopaxos import NOPaxos
 from concur.protocols.nopaxos.client import committed, newest
 from concur.protocols.nopaxos.messages import RequestReply
-from concur.protocols.nopaxos.recovery import Replica
+from concur.protocols.nopaxos.replica import Replica
 from concur.values import Map
 
 

@@ -353,7 +353,7 @@ def test_parameters_that_cannot_work_are_refused() -> None:
 def test_a_full_follower_that_missed_a_synchronization_takes_part_in_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("concur.protocols.nopaxos.state.UNSYNCED_BYTES_MAX", 3_000)
+    monkeypatch.setattr("concur.protocols.nopaxos.replica.UNSYNCED_BYTES_MAX", 3_000)
     table = group()
     table.write("unheard of")
     table.run(0.06, cut=lambda source, to: {source, to} == {"r1", "r3"})

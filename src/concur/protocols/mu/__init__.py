@@ -87,7 +87,7 @@ from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.memory import Memory
 from concur.protocols.mu.cells import LogMemory
-from concur.protocols.mu.recovery import Replica
+from concur.protocols.mu.replica import Replica
 
 
 class MuClient(Client["Mu"]):

@@ -74,7 +74,7 @@ from concur.node import Node
 from concur.parts.ordered import Sequencer
 from concur.parts.parameters import LogProtocol, log_size_problems, timeout_problems
 from concur.protocols.nopaxos.client import NOPaxosClient
-from concur.protocols.nopaxos.recovery import Replica
+from concur.protocols.nopaxos.replica import Replica
 
 
 class NOPaxos(LogProtocol):
