@@ -140,14 +140,14 @@ class QuorumSystem(Quorums, frozen=True):
         """
         given = frozenset(votes)
         voters = self.count(given)
-        lines = _ballots(self.members, given)
+        lines = _vote_rows(self.members, given)
         phases = {"phase 1": self.phase1_size, "phase 2": self.phase2_size, "fast": self.fast_size}
         for phase, size in phases.items():
             if size:
                 bar = _bar(voters, size, len(self.members))
                 lines.append(f"{phase:9}{bar}  {_verdict(voters, size)}")
         short = voters < max(phases.values())
-        return "\n".join(lines + _absent(self.members, given, short))
+        return "\n".join(lines + _missing_and_ignored(self.members, given, short))
 
 
 class Grid(Quorums, frozen=True):
@@ -209,7 +209,7 @@ class Grid(Quorums, frozen=True):
         ):
             lines.append(f"{phase:9}{f'a whole {kind}: reached' if enough else f'no whole {kind}'}")
         short = not (self.is_phase1(given) and self.is_phase2(given))
-        return "\n".join(lines + _absent(self.members, given, short))
+        return "\n".join(lines + _missing_and_ignored(self.members, given, short))
 
 
 class Weighted(Quorums, frozen=True):
@@ -272,9 +272,9 @@ class Weighted(Quorums, frozen=True):
 
     def crash_tolerance(self) -> int:
         """Return the crash tolerance in the worst case, where the heaviest members crash."""
-        return min(self._survives(self.phase1_weight), self._survives(self.phase2_weight))
+        return min(self._tolerance(self.phase1_weight), self._tolerance(self.phase2_weight))
 
-    def _survives(self, needed: int) -> int:
+    def _tolerance(self, needed: int) -> int:
         left, down = self.total, 0
         for weight in sorted((weight for _, weight in self.weights), reverse=True):
             left -= weight
@@ -301,7 +301,7 @@ class Weighted(Quorums, frozen=True):
         )
 
     def _may_crash(self, needed: int) -> str:
-        down = self._survives(needed)
+        down = self._tolerance(needed)
         if down:
             return _may_crash(down, len(self.members))
         heaviest = max(self.weights, key=lambda pair: pair[1])[0]
@@ -313,13 +313,13 @@ class Weighted(Quorums, frozen=True):
         reached, total = self.weigh(given), self.total
         weights = tuple(str(weight) for _, weight in self.weights)
         width = max(map(len, (*self.members, *weights)))
-        lines = _ballots(self.members, given, width)
+        lines = _vote_rows(self.members, given, width)
         lines.insert(1, "weight   " + " ".join(weight.ljust(width) for weight in weights).rstrip())
         for phase, needed in (("phase 1", self.phase1_weight), ("phase 2", self.phase2_weight)):
             bar = _bar(reached, needed, total) + "  " if total <= BAR_MAX else ""
             lines.append(f"{phase:9}{bar}{_verdict(reached, needed)}")
         short = reached < max(self.phase1_weight, self.phase2_weight)
-        return "\n".join(lines + _absent(self.members, given, short))
+        return "\n".join(lines + _missing_and_ignored(self.members, given, short))
 
 
 class Joint(Quorums, frozen=True):
@@ -552,7 +552,7 @@ def _verdict(voters: int, size: int) -> str:
     return f"{voters} of {size}" + (": reached" if voters >= size else f": {size - voters} short")
 
 
-def _ballots(members: tuple[str, ...], given: frozenset[str], width: int = 0) -> list[str]:
+def _vote_rows(members: tuple[str, ...], given: frozenset[str], width: int = 0) -> list[str]:
     width = width or max(len(member) for member in members)
     marks = ("#" if member in given else "." for member in members)
     return [
@@ -566,7 +566,7 @@ def _bar(reached: int, needed: int, whole: int) -> str:
     return (cells[:needed] + "|" + cells[needed:]).ljust(whole + 1)
 
 
-def _absent(members: tuple[str, ...], given: frozenset[str], short: bool) -> list[str]:
+def _missing_and_ignored(members: tuple[str, ...], given: frozenset[str], short: bool) -> list[str]:
     """Return lines that list the members yet to vote (if `short`) and the non-members who voted."""
     lines = []
     if short:

@@ -90,7 +90,9 @@ def test_equal_vector_clocks_are_equal_values() -> None:
 @pytest.mark.parametrize(
     "entries", [(("b", 1), ("a", 1)), (("a", 1), ("a", 2)), (("a", 0),), (("a", -1),)]
 )
-def test_a_vector_clock_with_two_spellings_is_refused(entries: tuple[tuple[str, int], ...]) -> None:
+def test_a_vector_clock_with_two_spellings_is_rejected(
+    entries: tuple[tuple[str, int], ...],
+) -> None:
     with pytest.raises(ValueError, match="sorted and positive"):
         VectorClock(entries)
 
@@ -194,7 +196,7 @@ def test_the_count_is_bounded_by_nodes_and_uncertainty(events: list[tuple[str, s
     assert all(x.count <= bound for x, _, _ in stamped(events, EPSILON_NS))
 
 
-def test_the_clock_that_is_too_far_ahead_is_refused_and_by_how_much() -> None:
+def test_the_clock_that_is_too_far_ahead_is_rejected_and_by_how_much() -> None:
     mine, theirs = HybridClock(100, 2, "a"), HybridClock(161, 0, "b")
     assert mine.merge(theirs, 100, ahead_ns_max=60) == TooFarAhead(61)
     assert mine.merge(theirs, 101, ahead_ns_max=60) == HybridClock(161, 1, "a")
@@ -271,13 +273,13 @@ def test_commits_in_sequence_get_ordered_timestamps() -> None:
             assert second.latest_ns > first.latest_ns
 
 
-def test_an_interval_that_ends_before_it_starts_is_refused() -> None:
+def test_an_interval_that_ends_before_it_starts_is_rejected() -> None:
     with pytest.raises(ValueError, match="before it starts"):
         Interval(2, 1)
 
 
 @pytest.mark.parametrize("wrong", [1.0, True, "7", None, 2**63, -(2**63)])
-def test_what_is_no_whole_number_of_64_bits_is_no_time(wrong: Any) -> None:
+def test_times_must_be_64_bit_integers(wrong: Any) -> None:
     hybrid = HybridClock(10, 0, "a")
     for attempt in (
         lambda: hybrid.tick(wrong),

@@ -1,4 +1,4 @@
-"""A Log is a list that begins somewhere: model tests, deltas, sharing, equality by content."""
+"""`Log` compared with a list: operations, deltas, sharing and equality by content."""
 
 import pickle
 from typing import Any
@@ -137,6 +137,6 @@ def test_a_log_in_a_struct_comes_back_with_base_and_types() -> None:
 
 
 @pytest.mark.parametrize("data", [7, [], [1], [[0, [0, ""], b""]], [[0, [0, ""], b""], [7]]])
-def test_what_is_no_log_is_bad_input(data: Any) -> None:
+def test_a_malformed_log_is_bad_input(data: Any) -> None:
     with pytest.raises(BadInput, match="malformed"):
         decode(encode(data), Log[Command])

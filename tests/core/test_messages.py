@@ -1,4 +1,4 @@
-"""The codec: what goes in comes out, equal and of the same types; what is malformed is refused."""
+"""The codec preserves values and types, and rejects malformed input."""
 
 import contextlib
 import typing
@@ -121,12 +121,12 @@ def test_random_bytes_are_bad_input(data: bytes) -> None:
         b"\x91" * 5000,
     ],
 )
-def test_what_is_no_message_of_the_protocol_is_bad_input(data: bytes) -> None:
+def test_an_unknown_message_is_bad_input(data: bytes) -> None:
     with pytest.raises(BadInput, match="malformed"):
         CODEC.decode(data)
 
 
-def test_a_message_that_is_too_long_is_refused_unread() -> None:
+def test_a_message_that_is_too_long_is_rejected_unread() -> None:
     with pytest.raises(BadInput, match="at most 8 expected"):
         Codec((Nack,), message_bytes_max=8).decode(encode(Nack((1, "replica-1"))))
 
@@ -138,7 +138,7 @@ def test_a_codec_of_one_kind_still_looks_at_the_name() -> None:
         codec.decode(encode(("Promise", (1, "r1"))))
 
 
-def test_two_messages_of_one_name_are_refused() -> None:
+def test_two_messages_of_one_name_are_rejected() -> None:
     other = type("Nack", (Message,), {"__annotations__": {"x": int}}, frozen=True)
     with pytest.raises(TypeError, match="Nack"):
         Codec((Nack, typing.cast(type[Message], other)))
@@ -171,6 +171,6 @@ def test_the_fields_of_messages_are_values() -> None:
 @pytest.mark.parametrize(
     "value", [[1], {1: 2}, {1}, frozenset(), float("nan"), Map({1: [2]}), (1, [2]), object()]
 )
-def test_what_is_no_value_is_named(value: Any) -> None:
+def test_a_disallowed_value_is_named_in_the_error(value: Any) -> None:
     with pytest.raises(TypeError, match="here holds"):
         check_value(value, "here")

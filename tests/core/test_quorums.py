@@ -1,4 +1,4 @@
-"""Quorums that matter intersect, outsiders do not count, and the answers explain themselves."""
+"""Quorums intersect, non-members do not count, and the descriptions are accurate."""
 
 from collections.abc import Callable
 from itertools import combinations, combinations_with_replacement, product
@@ -94,7 +94,7 @@ def test_default_fast_quorums_are_three_quarters_rounded_up_and_intersect(n: int
     assert two_fast_and_a_classic_intersect(system)
 
 
-def test_flexible_quorums_that_only_touch_are_refused() -> None:  # mutant P3
+def test_flexible_quorums_that_only_touch_are_rejected() -> None:  # mutant P3
     with pytest.raises(BadInput) as caught:
         flexible(FIVE, 3, 2)
     assert str(caught.value) == (
@@ -103,7 +103,7 @@ def test_flexible_quorums_that_only_touch_are_refused() -> None:  # mutant P3
     )
 
 
-def test_three_quarters_rounded_down_is_refused_as_a_fast_quorum() -> None:  # mutant P4
+def test_three_quarters_rounded_down_is_rejected_as_a_fast_quorum() -> None:  # mutant P4
     with pytest.raises(BadInput, match="expected a fast quorum of at least 4"):
         fast(FIVE, fast=3)
 
@@ -295,7 +295,7 @@ def test_more_votes_never_make_less_of_a_quorum(system: Quorums) -> None:
 
 @given(ANY)
 @settings(max_examples=150, deadline=None)
-def test_all_members_are_a_quorum_and_nobody_and_strangers_are_none(system: Quorums) -> None:
+def test_all_members_are_a_quorum_and_non_members_are_not(system: Quorums) -> None:
     for enough in (system.is_phase1, system.is_phase2):
         assert enough(system.members)
         assert not enough(())
@@ -454,7 +454,7 @@ def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(
             assert not (other.is_phase1(votes) and system.is_phase2(rest))
 
 
-def test_majorities_of_the_old_and_the_new_alone_may_share_nobody() -> None:
+def test_old_and_new_majorities_may_be_disjoint() -> None:
     old, new = majority(("r1", "r2", "r3")), majority(("r1", "r2", "r3", "r4", "r5"))
     assert old.is_phase1(("r1", "r2"))
     assert new.is_phase2(("r3", "r4", "r5"))

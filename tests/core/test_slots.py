@@ -1,4 +1,4 @@
-"""Fields stand in slots, and translated code remembers where: neither may show."""
+"""Storing fields in slots, and caching their offsets in compiled code, is transparent."""
 
 import copy
 import gc

@@ -232,6 +232,6 @@ def test_collections_come_back_from_bytes_with_their_types() -> None:
         ({"a": 1}, Map[str, int]),
     ],
 )
-def test_what_is_no_collection_is_bad_input(data: Any, kind: Any) -> None:
+def test_a_malformed_collection_is_bad_input(data: Any, kind: Any) -> None:
     with pytest.raises(BadInput, match="malformed"):
         decode(encode(data), kind)

@@ -1,4 +1,4 @@
-"""Machines with one sin each. The test of `check_machine` must find every one."""
+"""Machines with one defect each, all of which `check_machine` must find."""
 
 import json
 import os
@@ -28,7 +28,7 @@ State = Map[str, int]
 
 
 class Good(Machine[Any, Any_]):
-    """Totals by name. The sinners below change one thing each."""
+    """Totals by name. The subclasses below change one thing each."""
 
     name = "totals"
     commands = (Add, Look)
@@ -59,7 +59,7 @@ class ReadsTheDate(Good):
         return super().apply(state, command)[0], datetime.now().year
 
 
-class ThrowsDice(Good):
+class UsesRandomness(Good):
     def apply(self, state: Any, command: Any_) -> tuple[Any, Any]:
         return super().apply(state, command)[0], random.choice((1, 2))
 
@@ -136,12 +136,12 @@ class HoldsAStructThatIsNotFrozen(Good):
         return False
 
 
-class CountsOnTheSide(Good):
+class KeepsHiddenState(Good):
     count = 0
 
     def apply(self, state: Any, command: Any_) -> tuple[Any, Any]:
-        CountsOnTheSide.count += 1
-        return super().apply(state, command)[0], CountsOnTheSide.count
+        KeepsHiddenState.count += 1
+        return super().apply(state, command)[0], KeepsHiddenState.count
 
 
 class ForgetsInTheSnapshot(Good):
@@ -193,7 +193,7 @@ class ConflictsOneWay(Good):
         return isinstance(a, Add)
 
 
-class CommutesByWord(Good):
+class ClaimsToCommute(Good):
     def conflicts(self, a: Any_, b: Any_) -> bool:
         return False
 

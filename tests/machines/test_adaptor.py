@@ -1,4 +1,4 @@
-"""A user's mutable object: replicated as it is, put back when it raises, never rolled back."""
+"""`Adaptor` replicates a mutable object, undoes failed commands and rejects rollbacks."""
 
 import pickle
 from typing import Any
@@ -8,7 +8,7 @@ import pytest
 from concur.errors import BadInput
 from concur.machines import Adaptor, MachineCommand, MachineError, RolledBack
 from concur.machines.adaptor import CHECKPOINT_COMMANDS_MAX
-from concur.machines.base import refuse_result
+from concur.machines.base import result_error
 from tests.machines import bad_machines as bad
 
 
@@ -76,7 +76,7 @@ def test_a_result_that_does_not_encode_is_undone_too() -> None:
     machine = Adaptor(Lists, bad.COMMANDS)
     state, results = run(machine, machine.initial(), ("deposit", "ann", 3))
     assert results[0].type == "BadInput"
-    assert refuse_result([1]) in results[0].message.replace("list,", "list,")
+    assert result_error([1]) in results[0].message.replace("list,", "list,")
     assert state.cell.target.balances == {}
 
 

@@ -51,7 +51,7 @@ def test_a_batch_is_its_commands_in_turn(inner: Machine[Any, Any]) -> None:
 
 
 @ALL
-def test_batches_of_every_machine_are_fit_to_be_replicated(inner: Machine[Any, Any]) -> None:
+def test_batches_of_every_machine_pass_check_machine(inner: Machine[Any, Any]) -> None:
     commands = drawn(inner, 1, 120)
     check_machine(Batch(inner), [tuple(commands[n : n + 4]) for n in range(0, 120, 4)])
 
@@ -74,7 +74,7 @@ def test_malformed_commands_are_errors_and_the_others_are_executed(parts: list[A
 
 
 @pytest.mark.parametrize("body", [b"", b"\xc0", b"\x93\x01", b"\xdd\xff\xff\xff\xff", b"\x91" * 9])
-def test_what_is_no_batch_is_an_error_and_changes_nothing(body: bytes) -> None:
+def test_a_malformed_batch_is_an_error_and_changes_nothing(body: bytes) -> None:
     batches = Batch(KeyValue())
     state, result = batches.run(batches.initial(), body)
     value = batches.decode_result(result)
@@ -91,7 +91,7 @@ def test_a_command_out_of_bounds_is_an_error_of_its_own() -> None:
     assert second.message == "kv key: 5000 characters, expected at most 1024"
 
 
-def test_a_batch_ends_when_its_results_are_too_long_but_never_at_once(
+def test_a_batch_stops_at_the_result_limit_after_at_least_one_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(batch, "RESULT_BYTES_MAX", 100)
@@ -117,7 +117,7 @@ def test_results_of_reads_are_as_short_as_those_of_writes() -> None:
     assert len(Batch(store).apply(state, reads)[1]) == 1
 
 
-def test_reads_only_if_all_of_it_does() -> None:
+def test_a_batch_is_read_only_if_all_its_commands_are() -> None:
     batches = Batch(KeyValue())
     assert batches.read_only((kv.Get("a"), kv.Scan("", 1)))
     assert not batches.read_only((kv.Get("a"), kv.Put("a", 1)))
@@ -160,7 +160,7 @@ def test_an_adapted_object_goes_on_after_a_command_that_fails() -> None:
     assert batches.snapshot(state) == b"3"
 
 
-def test_a_decoded_batch_is_remembered_by_identity() -> None:
+def test_a_decoded_batch_is_cached_by_identity() -> None:
     batches = Batch(Redis())
     body = batches.encode((redis.Get(b"a"),))
     assert batches.recall(body) is batches.recall(body)
@@ -184,7 +184,9 @@ def test_a_batch_of_any_length_is_an_array(count: int) -> None:
 
 
 @given(st.lists(st.sampled_from([b"a", b"b", b"b", b"expires", b"new"]), min_size=2), st.booleans())
-def test_the_short_cut_for_gets_and_sets_changes_nothing(keys: list[bytes], sets: bool) -> None:
+def test_the_fast_path_for_gets_and_sets_gives_the_same_results(
+    keys: list[bytes], sets: bool
+) -> None:
     inner = Redis()
     state = bind(bind(inner.initial(), b"a", b"1"), b"b", b"2" * 300)
     state = bind(state, b"expires", b"3", at_ms=1000)

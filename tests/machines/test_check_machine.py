@@ -1,4 +1,4 @@
-"""`check_machine` accepts what is fit, catches each sin, and says how to be absolved."""
+"""`check_machine` accepts correct machines, and catches and explains each defect."""
 
 from typing import Any
 
@@ -10,12 +10,12 @@ from tests.machines import bad_machines as bad
 
 
 @pytest.mark.parametrize("machine", all_machines(), ids=lambda machine: machine.name)
-def test_our_machines_are_fit(machine: Machine[Any, Any]) -> None:
+def test_built_in_machines_pass(machine: Machine[Any, Any]) -> None:
     check_machine(machine)
 
 
 @pytest.mark.parametrize("machine", [bad.Good, bad.bank, bad.insertion_order_bank], ids=str)
-def test_a_fit_machine_raises_no_alarm(machine: Any) -> None:
+def test_a_correct_machine_passes(machine: Any) -> None:
     check_machine(machine)
 
 
@@ -23,14 +23,14 @@ def test_a_machine_is_found_by_import_path() -> None:
     check_machine("concur.machines.kv:KeyValue", seeds=[5])
 
 
-def test_commands_of_ones_own_are_used() -> None:
+def test_explicit_commands_are_used() -> None:
     check_machine(lock.Lock(), [lock.Acquire("a"), lock.Release("a", 1), lock.Holder()])
 
 
-SINS = [
+DEFECTS = [
     (bad.ReadsTheClock, r"calls time\.time\(\).*client put the time"),
     (bad.ReadsTheDate, r"calls datetime\.now\(\)"),
-    (bad.ThrowsDice, r"calls random\.\w+\(\).*random number into the command"),
+    (bad.UsesRandomness, r"calls random\.\w+\(\).*random number into the command"),
     (bad.MakesIdentifiers, r"calls os\.urandom\(\)"),
     (bad.ReadsTheEnvironment, r"differs between two processes.*environment"),
     (bad.ReadsAFile, r"calls \S*open\(\)"),
@@ -40,7 +40,7 @@ SINS = [
     (bad.ChangesTheStateInPlace, r"changed the state it was given in place.*Map\.put"),
     (bad.HoldsADict, r"holds a dict.*Use concur\.values\.Map"),
     (bad.HoldsAStructThatIsNotFrozen, r"not frozen.*frozen=True"),
-    (bad.CountsOnTheSide, r"not a function of state and command.*Something hidden"),
+    (bad.KeepsHiddenState, r"not a function of state and command.*Something hidden"),
     (bad.ForgetsInTheSnapshot, r"restore\(snapshot\(\)\).*not the same state.*all of the state"),
     (bad.SnapshotWithoutOrder, r"(snapshot|restore).*"),
     (bad.RestoresNothing, r"not the same state"),
@@ -49,7 +49,7 @@ SINS = [
     (bad.ReturnsNoPair, r"Return the pair \(state, result\)"),
     (bad.ReadOnlyThatWrites, r"read_only\(Add.*changed the state"),
     (bad.ConflictsOneWay, r"conflicts\(\) is not symmetric"),
-    (bad.CommutesByWord, r"do not commute.*make conflicts\(\) True"),
+    (bad.ClaimsToCommute, r"do not commute.*make conflicts\(\) True"),
     (bad.KeyTooNarrow, r"different key\(\)s.*do not commute.*give key\(\) None"),
     (bad.EventLosesAField, r"command\(\) is not the inverse of event\(\)"),
     (bad.CompletionInvented, r'completion.*Return \("ok" or "fail"'),
@@ -64,9 +64,11 @@ SINS = [
 
 
 @pytest.mark.parametrize(
-    ("machine", "message"), SINS, ids=[getattr(sin, "__name__", repr(sin)) for sin, _ in SINS]
+    ("machine", "message"),
+    DEFECTS,
+    ids=[getattr(each, "__name__", repr(each)) for each, _ in DEFECTS],
 )
-def test_a_sin_is_caught_and_explained(machine: Any, message: str) -> None:
+def test_a_defect_is_caught_and_explained(machine: Any, message: str) -> None:
     with pytest.raises(CheckFailed, match=message):
         check_machine(machine)
 
@@ -76,7 +78,7 @@ def test_an_endless_apply_is_reported_and_leaves_no_process() -> None:
         check_machine(bad.NeverReturns, seeds=[0], timeout_s=1.0)
 
 
-def test_a_message_is_one_that_names_machine_and_command() -> None:
+def test_a_failure_is_one_line_that_names_machine_and_command() -> None:
     with pytest.raises(CheckFailed) as caught:
         check_machine(bad.ReadsTheClock)
     assert str(caught.value).startswith("machine totals: apply(")

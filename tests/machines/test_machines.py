@@ -1,4 +1,4 @@
-"""Each machine does what it says; errors are results; bytes, events and snapshots come back."""
+"""The built-in machines: semantics, error results, and round trips of encodings and events."""
 
 import pickle
 import sys
@@ -25,7 +25,7 @@ from concur.machines import (
     queue,
     register,
 )
-from concur.machines.base import ERROR_LENGTH_MAX, MEMO_BYTES_MAX
+from concur.machines.base import CACHED_BYTES_MAX, ERROR_LENGTH_MAX
 from concur.machines.sampling import Sampler
 from concur.values import Map
 from tests.machines import bad_machines as bad
@@ -115,7 +115,7 @@ def test_counter_adds_and_fetches() -> None:
     assert replies(c.Counter(), *commands) == [0, None, 5, 3]
 
 
-def test_a_total_beyond_64_bits_is_refused_and_survives_a_snapshot() -> None:
+def test_a_total_beyond_64_bits_is_rejected_and_survives_a_snapshot() -> None:
     subject = counter.Counter()
     state = subject.restore(subject.snapshot(1 << 70))
     for command in (counter.Read(), counter.FetchAdd(1)):
@@ -150,7 +150,7 @@ def test_lock_has_one_holder_and_tokens_grow() -> None:
     )
 )
 @settings(max_examples=100, deadline=None)
-def test_fencing_tokens_strictly_increase_whatever_is_asked(commands: list[Any]) -> None:
+def test_fencing_tokens_strictly_increase(commands: list[Any]) -> None:
     results = replies(lock.Lock(), *commands)
     tokens = [
         result
@@ -203,7 +203,7 @@ def test_queues_do_what_lists_do(asked: list[tuple[str, int | None]]) -> None:
         assert state == subject.initial()  # empty is empty, whatever has been
 
 
-def test_a_full_queue_refuses_and_is_as_it_was(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_queue_rejects_and_is_as_it_was(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queue, "LENGTH_MAX", 2)
     q = queue
     results = replies(q.Queue(), *(q.Enqueue("a", n) for n in range(3)), q.Dequeue("a"))
@@ -226,8 +226,8 @@ class Do(MachineCommand, frozen=True):
     depth: int = 0
 
 
-class Moody(Machine[Any, Do]):
-    name = "moody"
+class Raising(Machine[Any, Do]):
+    name = "raising"
     commands = (Do,)
 
     def initial(self) -> int:
@@ -258,39 +258,39 @@ def nested(depth: int) -> int:
     return 1 if depth == 0 else nested(depth - 1)
 
 
-def moody(what: str, depth: int = 0) -> tuple[int, Any]:
-    subject = Moody()
+def raising(what: str, depth: int = 0) -> tuple[int, Any]:
+    subject = Raising()
     state, result = subject.run(7, subject.encode(Do(what, depth)))
     return state, subject.decode_result(result)
 
 
 def test_an_apply_that_raises_is_a_result_and_changes_nothing() -> None:
-    assert moody("refuse") == (7, MachineError("Refused", "not today"))
-    assert moody("other") == (8, "done")
+    assert raising("refuse") == (7, MachineError("Refused", "not today"))
+    assert raising("other") == (8, "done")
 
 
 def test_an_error_message_is_bounded_and_holds_no_address() -> None:
-    assert moody("address")[1].message == "strange <object object at 0x...>"
-    assert len(moody("long")[1].message) == ERROR_LENGTH_MAX
-    assert moody("surrogate")[1] == MachineError("ValueError", "?")
+    assert raising("address")[1].message == "strange <object object at 0x...>"
+    assert len(raising("long")[1].message) == ERROR_LENGTH_MAX
+    assert raising("surrogate")[1] == MachineError("ValueError", "?")
 
 
 def test_a_result_that_does_not_encode_is_an_error_and_changes_nothing() -> None:
-    state, result = moody("list")
+    state, result = raising("list")
     assert (state, result.type) == (7, "TypeError")
 
 
 def test_deep_recursion_gives_the_same_result_however_deep_the_caller_is() -> None:
     limit = sys.getrecursionlimit()
     depths = limit // 2, limit * 2
-    outcomes = [moody("nest", depth) for depth in depths]
+    outcomes = [raising("nest", depth) for depth in depths]
     assert outcomes[0] == (8, "survived")
     assert outcomes[1] == (7, MachineError("RecursionError", "nested too deeply"))
 
     def below(frames: int) -> list[Any]:
         if frames:
             return below(frames - 1)
-        return [moody("nest", depth) for depth in depths]
+        return [raising("nest", depth) for depth in depths]
 
     found: list[Any] = []
     thread = threading.Thread(target=lambda: found.append(below(limit * 3 // 5)))
@@ -299,11 +299,11 @@ def test_deep_recursion_gives_the_same_result_however_deep_the_caller_is() -> No
     assert found == [outcomes]
 
 
-def test_what_depends_on_the_host_is_no_result_but_stops_the_node() -> None:
+def test_host_dependent_errors_stop_the_node() -> None:
     with pytest.raises(MemoryError):
-        moody("memory")
+        raising("memory")
     with pytest.raises(SystemExit):
-        moody("exit")
+        raising("exit")
 
 
 @ALL
@@ -356,7 +356,7 @@ def test_a_bound_holds_for_a_client_that_does_not_check() -> None:
     assert state == store.initial()
 
 
-def test_appends_are_refused_by_type_and_total_length() -> None:
+def test_appends_are_rejected_by_type_and_total_length() -> None:
     full = kv.Put("k", "v" * kv.VALUE_LENGTH_MAX)
     results = replies(
         kv.KeyValue(), kv.Put("n", 1), kv.Append("n", "x"), full, kv.Append("k", "x"), kv.Get("k")
@@ -414,7 +414,7 @@ def test_results_come_back_with_their_types(result: Any) -> None:
 
 
 @pytest.mark.parametrize("result", [0.5, [1], {1: 2}, {1}, object(), 1 << 63, (1, [2])])
-def test_other_results_are_refused(result: Any) -> None:
+def test_other_results_are_rejected(result: Any) -> None:
     with pytest.raises(BadInput, match="result of kv"):
         kv.KeyValue().encode_result(result)
 
@@ -441,11 +441,11 @@ def test_an_unknown_event_is_bad_input(subject: Machine[Any, Any]) -> None:
         subject.command("no-such-operation", "k", None)
 
 
-def test_large_bodies_are_not_remembered() -> None:
+def test_large_bodies_are_not_cached() -> None:
     store = kv.KeyValue()
-    store.run(store.initial(), store.encode(kv.Put("k", "v" * MEMO_BYTES_MAX)))
+    store.run(store.initial(), store.encode(kv.Put("k", "v" * CACHED_BYTES_MAX)))
     store.run(store.initial(), store.encode(kv.Put("k", "v")))
-    assert store._remember.cache_info().currsize == 1  # type: ignore[attr-defined]
+    assert store._cached_decode.cache_info().currsize == 1  # type: ignore[attr-defined]
 
 
 # --- names ----------------------------------------------------------------------------------------
@@ -469,7 +469,7 @@ def test_an_unknown_machine_lists_the_names() -> None:
         machine("memcached")
 
 
-def test_commands_that_cannot_be_told_apart_are_bad_input() -> None:
+def test_untagged_command_types_are_bad_input() -> None:
     class Plain(msgspec.Struct):
         value: int
 

@@ -1,4 +1,4 @@
-"""The Redis machine does what Redis does, and lets time pass as the log says."""
+"""The Redis machine matches Redis, and takes its time from the log."""
 
 import time
 from collections.abc import Callable
@@ -90,12 +90,12 @@ def test_numbers_are_added_to(value: bytes, sum_: int) -> None:
     "value",
     [b"", b"01", b"+1", b" 1", b"1 ", b"-0", b"1_0", b"1.0", b"x", b"9" * 19, b"9" * 5000],
 )
-def test_what_redis_does_not_take_for_a_number_is_refused(value: bytes) -> None:
+def test_invalid_integers_are_rejected_as_in_redis(value: bytes) -> None:
     refused = results(Set(b"n", value), IncrBy(b"n", 1))[1]
     assert refused == MachineError("Refused", "value is not an integer or out of range")
 
 
-def test_a_sum_beyond_64_bits_is_refused_and_changes_nothing() -> None:
+def test_a_sum_beyond_64_bits_is_rejected_and_changes_nothing() -> None:
     _, refused, kept = results(Set(b"n", b"9223372036854775807"), IncrBy(b"n", 1), Get(b"n"))
     assert refused == MachineError("Refused", "increment or decrement would overflow")
     assert kept == b"9223372036854775807"
@@ -302,7 +302,7 @@ def test_keys_are_listed_in_order_and_matched() -> None:
 def test_patterns_are_those_of_redis(
     pattern: bytes, matching: list[bytes], other: list[bytes]
 ) -> None:
-    assert [key for key in matching + other if glob(pattern).fits(key)] == matching
+    assert [key for key in matching + other if glob(pattern).matches(key)] == matching
 
 
 def naive(pattern: bytes, key: bytes) -> bool:
@@ -318,7 +318,7 @@ def naive(pattern: bytes, key: bytes) -> bool:
 @settings(max_examples=500)
 @given(st.text("ab*?", max_size=8), st.text("ab", max_size=8))
 def test_a_match_is_what_trying_everything_finds(pattern: str, key: str) -> None:
-    assert glob(pattern.encode()).fits(key.encode()) == naive(pattern.encode(), key.encode())
+    assert glob(pattern.encode()).matches(key.encode()) == naive(pattern.encode(), key.encode())
 
 
 @pytest.mark.parametrize(
@@ -342,13 +342,13 @@ def test_matching_takes_as_long_as_it_costs_and_no_longer(pattern: bytes) -> Non
     fit = Glob(pattern)
     key = b"a" * KEY_LENGTH_MAX
     begun = time.process_time()
-    fit.fits(key)
+    fit.matches(key)
     seconds = time.process_time() - begun
     print(f"{pattern[:8]!r}: {seconds * 1000:.2f} ms, cost {fit.cost(key):,}")
     assert seconds < 0.05 + fit.cost(key) * 100e-9
 
 
-def test_comparing_too_much_is_refused_by_keys_and_done_in_steps_by_scan() -> None:
+def test_comparing_too_much_is_rejected_by_keys_and_done_in_steps_by_scan() -> None:
     state = REDIS.initial()
     keys = [b"%d" % number + b"a" * 50_000 for number in range(10)]
     for key in keys:
@@ -390,7 +390,7 @@ def test_a_transaction_walks_over_the_keys_a_few_times_at_most() -> None:
     ],
     ids=["m-set", "delete", "exec of many", "exec of a long one"],
 )
-def test_a_command_that_writes_names_so_many_keys_whoever_sends_it(command: Any) -> None:
+def test_the_machine_limits_the_keys_of_a_write(command: Any) -> None:
     """Clients other than the gateway ask the machine, too."""
     keys = tuple(b"%d" % number for number in range(WRITTEN_MAX + 1))
     [done] = results(command(keys[:-1]))
@@ -417,12 +417,12 @@ def test_a_transaction_gives_each_result_and_goes_on_after_errors() -> None:
     assert isinstance(inner[4], MachineError)
 
 
-def test_a_transaction_in_a_transaction_is_refused() -> None:
+def test_a_transaction_in_a_transaction_is_rejected() -> None:
     inner = REDIS.encode(Exec((REDIS.encode(Set(b"a", b"")),)))
     assert results(Exec((REDIS.encode(Set(b"b", b"")), inner)), DbSize())[1] == 0
 
 
-def test_a_transaction_reads_if_all_of_it_does() -> None:
+def test_a_transaction_is_read_only_if_all_its_commands_are() -> None:
     get, put = REDIS.encode(Get(b"a")), REDIS.encode(Set(b"a", b""))
     assert REDIS.read_only(Exec((get, get)))
     assert not REDIS.read_only(Exec((get, put)))
@@ -456,13 +456,13 @@ def test_what_is_out_of_bounds_is_bad_input_before_it_is_sent(command: Any) -> N
     assert state == REDIS.initial()
 
 
-def test_an_append_that_would_be_too_long_is_refused() -> None:
+def test_an_append_that_would_be_too_long_is_rejected() -> None:
     refused = results(Set(b"k", b"x" * LENGTH_MAX), Append(b"k", b"y"), StrLen(b"k"))
     assert isinstance(refused[1], MachineError)
     assert refused[2] == LENGTH_MAX
 
 
-def test_a_reply_that_would_be_too_long_is_refused() -> None:
+def test_a_reply_that_would_be_too_long_is_rejected() -> None:
     refused = results(Set(b"k", b"x" * LENGTH_MAX), MGet((b"k",) * 4), MGet((b"k",) * 5))
     assert len(refused[1]) == 4
     assert refused[2].message == "the reply would be longer than 33554432 bytes"
@@ -488,7 +488,7 @@ PLAIN = (
 
 
 @pytest.mark.parametrize("model", ["kv", "redis"])
-def test_a_plain_history_can_be_held_against_kv(model: str) -> None:
+def test_a_plain_history_can_be_checked_against_kv(model: str) -> None:
     def lie(command: Any, result: Any) -> Any:
         return b"4" if result == b"12" else result
 

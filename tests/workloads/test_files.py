@@ -1,4 +1,4 @@
-"""Traces and YCSB files are read as people save them, and nothing is dropped without a note."""
+"""Traces and YCSB files are read in all common forms, and anything ignored gets a note."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""A user's own operations are asked as the file says, and a wrong file is one clear line."""
+"""`Recorded` replays a trace as written, and rejects a bad file with a one-line error."""
 
 import json
 import pickle
@@ -193,7 +193,7 @@ def test_without_clients_a_region_gets_clients_by_its_share_of_requests(write: A
     assert [[c.key for c in commands(load, i, 3)] for i in (1, 2)] == [["0", "2"], ["1", "3"]]
 
 
-def test_what_is_overdue_is_asked_at_once(write: Any) -> None:
+def test_an_overdue_request_is_sent_at_once(write: Any) -> None:
     script = workload(write("f,key,time_s\nget,k,0\nget,k,1\n")).client(0, 1, 1)
     assert [script.next_command(5_000_000_000, None) for _ in range(3)] == [
         (0, kv.Get("k")),
@@ -210,7 +210,7 @@ def test_first_reads_so_many_and_no_more(write: Any) -> None:
 # --- other shapes --------------------------------------------------------------------------------
 
 
-def test_invocations_of_a_history_are_asked_again(write: Any, tmp_path: Path) -> None:
+def test_invocations_of_a_history_are_replayed(write: Any, tmp_path: Path) -> None:
     run = Simulation(Unreplicated(), replicas=1, clients=3, seed=1)
     asked = run.run("mixed:think_s=0.01", seconds=0.2).history_
     from concur.histories.formats.jsonl import write_jsonl
@@ -295,7 +295,7 @@ def test_files_run_from_the_command_line(write: Any, tmp_path: Path) -> None:
     assert "is not the one of the run" in refused("replay", trace)
 
 
-def test_a_wrong_file_is_refused_before_anything_is_written(write: Any, tmp_path: Path) -> None:
+def test_a_wrong_file_is_rejected_before_anything_is_written(write: Any, tmp_path: Path) -> None:
     path = write("f,key\nget,a\nfly,a\n")
     report, trace = tmp_path / "report.html", tmp_path / "run.trace"
     complaint = f"workload file {path}, line 3: operation 'fly' beside get"
@@ -401,7 +401,7 @@ def test_wrong_parameters_of_a_file_are_one_clear_line(
         workload(f"{path}:{parameters}")
 
 
-def test_a_file_that_is_none_is_one_clear_line(tmp_path: Path) -> None:
+def test_an_unreadable_file_is_one_clear_line(tmp_path: Path) -> None:
     folder = tmp_path / "folder.csv"
     folder.mkdir()
     binary = tmp_path / "binary.csv"

@@ -1,4 +1,4 @@
-"""Workloads do what their name says, the same for the same seed, whatever other clients do."""
+"""Workloads match their descriptions, are reproducible, and keep clients independent."""
 
 import os
 import pickle
@@ -61,7 +61,7 @@ def test_a_client_does_the_same_for_the_same_seed_and_something_else_for_another
 
 
 @NAMES
-def test_a_client_does_not_depend_on_how_often_others_are_asked(name: str) -> None:
+def test_a_client_does_not_depend_on_the_progress_of_others(name: str) -> None:
     load = workload(name)
     alone = load.client(0, 3, 1)
     crowd = [load.client(index, 3, 1) for index in range(3)]
@@ -304,7 +304,7 @@ def test_some_compare_and_sets_of_the_mixed_workload_succeed_and_some_fail() -> 
         assert min(outcomes[True], outcomes[False]) > 30, (name, outcomes)
 
 
-def test_the_lock_workload_gets_on_even_if_answers_are_lost() -> None:
+def test_the_lock_workload_makes_progress_when_replies_are_lost() -> None:
     load = workload("lock")
     machine = load.machine()
     state = machine.initial()
@@ -367,7 +367,7 @@ def test_records_that_clients_write_first_are_not_preloaded() -> None:
     assert len(list(workload("twitter-mixed:written_first=false").preload())) == 1000
 
 
-def test_the_rate_does_not_change_what_is_asked_for() -> None:
+def test_the_rate_does_not_change_the_commands() -> None:
     closed, open_ = workload("hot-key"), workload("hot-key", rate=5.0)
     assert commands(closed, 100) == commands(open_, 100)
 
@@ -383,7 +383,7 @@ def test_every_machine_has_a_default_workload(machine: Any) -> None:
 
 
 @pytest.mark.parametrize("machine", [bad.Good(), bad.bank, "tests.machines.bad_machines:bank"])
-def test_any_other_machine_has_one_too(machine: Any) -> None:
+def test_a_custom_machine_has_a_default_workload(machine: Any) -> None:
     load = default_workload(machine)
     kinds = {load.machine().event(command)[0] for command in commands(load, 100)}
     assert len(kinds) == 2

@@ -33,7 +33,7 @@ def in_processes(
     try:
         order, batch = ("generator", "auto") if ordered else ("generator_unordered", 1)
         pool = Parallel(n_jobs=jobs, return_as=order, batch_size=batch)
-        results = pool(delayed(_deaf)(work, item, os.getpid()) for item in items)
+        results = pool(delayed(_run_in_worker)(work, item, os.getpid()) for item in items)
     finally:
         if main:
             signal.signal(signal.SIGINT, handler)
@@ -44,7 +44,9 @@ def in_processes(
         results.close()
 
 
-ENDING = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
+TERMINATING_SIGNALS = tuple(
+    getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name)
+)
 """Signals whose default action terminates the process without running any clean-up."""
 
 
@@ -57,25 +59,27 @@ def unwinding() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    mine = [number for number in ENDING if signal.getsignal(number) is signal.SIG_DFL]
-    for number in mine:
-        signal.signal(number, _leave)
+    unhandled = [
+        number for number in TERMINATING_SIGNALS if signal.getsignal(number) is signal.SIG_DFL
+    ]
+    for number in unhandled:
+        signal.signal(number, _exit_on_signal)
     try:
         yield
     finally:
-        for number in mine:
+        for number in unhandled:
             signal.signal(number, signal.SIG_DFL)
 
 
-def _leave(number: int, _: Any) -> None:
+def _exit_on_signal(number: int, _: Any) -> None:
     sys.exit(128 + number)  # the shell convention for termination by a signal
 
 
-def _deaf(work: Callable[[T], R], item: T, parent: int) -> R:
+def _run_in_worker(work: Callable[[T], R], item: T, parent: int) -> R:
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
     if os.getppid() == parent:
-        _end_with(parent)
+        _exit_with_parent(parent)
     return work(item)
 
 
@@ -84,7 +88,7 @@ WATCH_S = 1.0
 
 
 @cache
-def _end_with(parent: int) -> None:
+def _exit_with_parent(parent: int) -> None:
     """Start a thread that exits this worker if its parent dies without shutting it down."""
 
     def watch() -> None:

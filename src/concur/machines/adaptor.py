@@ -1,6 +1,6 @@
 """`Adaptor`: replicate an ordinary mutable Python object as a state machine.
 
-The object is updated in place, so a state is only a `Ticket`: a handle to one version of one
+The object is updated in place, so a state is only a `Handle`: a handle to one version of one
 object. If `apply` raises, the adaptor undoes any partial update by restoring the last checkpoint
 and replaying the commands applied since.
 """
@@ -30,7 +30,7 @@ class Replicable(Protocol):
     def restore(self, data: bytes, /) -> None: ...
 
 
-class Ticket:
+class Handle:
     """The state of an `Adaptor`: a handle to version `number` of the object in `cell`."""
 
     __slots__ = ("cell", "number")
@@ -58,7 +58,7 @@ class _Cell:
         self.checkpoint = target.snapshot() if checkpoint is None else checkpoint
 
 
-class Adaptor(Machine[Ticket, Any]):
+class Adaptor(Machine[Handle, Any]):
     """A state machine that wraps an ordinary mutable object.
 
     The object needs three methods. `apply(command)` returns None, a bool, int, str or bytes, or a
@@ -142,7 +142,7 @@ class Adaptor(Machine[Ticket, Any]):
         for needed in ("apply", "snapshot", "restore"):
             if isinstance(factory, type) and not callable(getattr(factory, needed, None)):
                 raise BadInput(f"machine {label}: {factory.__name__} has no {needed}() method")
-        self.commands = self._kinds()  # type: ignore[misc]
+        self.commands = self._command_types()  # type: ignore[misc]
         self.read_only_ = tuple(read_only)
         known = {kind.__struct_config__.tag: kind for kind in self.commands}
         self._reads = set()
@@ -156,10 +156,10 @@ class Adaptor(Machine[Ticket, Any]):
             self._reads.add(tag)
         self._decoder  # noqa: B018 - reports bad types now
 
-    def initial(self) -> Ticket:
-        return Ticket(_Cell(self.factory()), 0)
+    def initial(self) -> Handle:
+        return Handle(_Cell(self.factory()), 0)
 
-    def apply(self, state: Ticket, command: Any) -> tuple[Ticket, Any]:
+    def apply(self, state: Handle, command: Any) -> tuple[Handle, Any]:
         cell = state.cell
         if cell.number != state.number:
             raise RolledBack(
@@ -170,7 +170,7 @@ class Adaptor(Machine[Ticket, Any]):
             result = cell.target.apply(command)
             self.encode_result(result)
         except BaseException:
-            self._repair(cell)
+            self._undo(cell)
             raise
         if self.read_only(command):
             return state, result
@@ -179,18 +179,18 @@ class Adaptor(Machine[Ticket, Any]):
         if len(cell.since) >= CHECKPOINT_COMMANDS_MAX:
             cell.checkpoint = cell.target.snapshot()
             cell.since.clear()
-        return Ticket(cell, cell.number), result
+        return Handle(cell, cell.number), result
 
     def is_command(self, command: object) -> bool:
         return True  # `decode` checks the command, and an invalid one gets an error result
 
     def read_only(self, command: Any) -> bool:
-        return self._label(command) in self._reads
+        return self._tag_of(command) in self._reads
 
     # --- commands as tuples or Structs ------------------------------------------------------------
 
     def decode(self, body: bytes) -> Any:
-        return self._given(super().decode(body))
+        return self._as_declared(super().decode(body))
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
         if isinstance(command, tuple):
@@ -198,20 +198,20 @@ class Adaptor(Machine[Ticket, Any]):
         return super().event(command)
 
     def command(self, f: str, key: Any, value: Any) -> Any:
-        return self._given(super().command(f, key, value))
+        return self._as_declared(super().command(f, key, value))
 
-    def _given(self, command: Any) -> Any:
+    def _as_declared(self, command: Any) -> Any:
         """Convert a decoded command to a tuple if the commands were declared by a mapping."""
         if isinstance(self.declared, dict) and not isinstance(command, tuple):
-            return (self._label(command), *msgspec.structs.astuple(command))
+            return (self._tag_of(command), *msgspec.structs.astuple(command))
         return command
 
-    def _label(self, command: Any) -> str:
+    def _tag_of(self, command: Any) -> str:
         if isinstance(command, tuple):
             return str(command[0])
         return str(type(command).__struct_config__.tag)
 
-    def _kinds(self) -> tuple[type[msgspec.Struct], ...]:
+    def _command_types(self) -> tuple[type[msgspec.Struct], ...]:
         if not isinstance(self.declared, dict):
             return self.declared
         kinds = []
@@ -229,21 +229,21 @@ class Adaptor(Machine[Ticket, Any]):
 
     # --- snapshots --------------------------------------------------------------------------------
 
-    def snapshot(self, state: Ticket) -> bytes:
+    def snapshot(self, state: Handle) -> bytes:
         if state.cell.number != state.number:
             raise RolledBack(f"machine {self.name}: no snapshot of a state that is gone: {state!r}")
         return state.cell.target.snapshot()
 
-    def restore(self, data: bytes) -> Ticket:
-        return Ticket(_Cell(self.factory(), data), 0)
+    def restore(self, data: bytes) -> Handle:
+        return Handle(_Cell(self.factory(), data), 0)
 
-    def capture(self, state: Ticket) -> bytes:
+    def capture(self, state: Handle) -> bytes:
         return self.snapshot(state)
 
-    def release(self, captured: Any) -> Ticket:
+    def release(self, captured: Any) -> Handle:
         return self.restore(captured)
 
-    def _repair(self, cell: _Cell) -> None:
+    def _undo(self, cell: _Cell) -> None:
         cell.target = self.factory()
         cell.target.restore(cell.checkpoint)
         for command in cell.since:

@@ -47,8 +47,8 @@ INT_MAX = (1 << 63) - 1
 ERROR_LENGTH_MAX = 200
 """Maximum number of characters of an exception's message that a result keeps."""
 
-MEMO_BODIES_MAX = 256
-MEMO_BYTES_MAX = 4096
+CACHED_COMMANDS_MAX = 256
+CACHED_BYTES_MAX = 4096
 """Limits of the cache of decoded commands: entries, and bytes per entry (1 MiB in total).
 
 In a simulation, clients and replicas decode the same bodies in quick succession. A larger cache
@@ -142,7 +142,7 @@ class Machine(Generic[S, C]):
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         if "commands" in cls.__dict__:
-            refuse_kinds(getattr(cls, "name", cls.__name__), cls.commands)
+            check_command_types(getattr(cls, "name", cls.__name__), cls.commands)
 
     # --- semantics --------------------------------------------------------------------------------
 
@@ -218,7 +218,7 @@ class Machine(Generic[S, C]):
 
     def recall(self, body: bytes) -> C:
         """Like `decode`, but with a cache of recently decoded commands."""
-        return self._remember(body) if len(body) <= MEMO_BYTES_MAX else self.decode(body)
+        return self._cached_decode(body) if len(body) <= CACHED_BYTES_MAX else self.decode(body)
 
     def run(self, state: S, body: bytes) -> tuple[S, bytes]:
         """Decode `body`, apply it to `state`, and return the new state and the encoded result.
@@ -257,9 +257,9 @@ class Machine(Generic[S, C]):
         """
         if isinstance(result, MachineError):
             return _encode(msgspec.msgpack.Ext(_ERROR_CODE, _encode(result)))
-        wrong = refuse_result(result)
-        if wrong:
-            raise BadInput(f"result of {self.name}: {wrong}")
+        problem = result_error(result)
+        if problem:
+            raise BadInput(f"result of {self.name}: {problem}")
         return _encode(result)
 
     def decode_result(self, data: bytes) -> Any:
@@ -275,12 +275,12 @@ class Machine(Generic[S, C]):
     def encode_error(self, error: BaseException) -> bytes:
         """Encode `error` as a `MachineError` result that is identical in every process."""
         try:
-            words = str(error)
+            text = str(error)
         except Exception:
-            words = ""
-        words = re.sub(r"0x[0-9a-fA-F]+", "0x...", words)[:ERROR_LENGTH_MAX]
-        words = words.encode("utf-8", "replace").decode()
-        return self.encode_result(MachineError(type(error).__name__, words))
+            text = ""
+        text = re.sub(r"0x[0-9a-fA-F]+", "0x...", text)[:ERROR_LENGTH_MAX]
+        text = text.encode("utf-8", "replace").decode()
+        return self.encode_result(MachineError(type(error).__name__, text))
 
     # --- conversion to and from history events ----------------------------------------------------
 
@@ -342,7 +342,7 @@ class Machine(Generic[S, C]):
 
     @cached_property
     def _union(self) -> Any:
-        refuse_kinds(self.name, self.commands)
+        check_command_types(self.name, self.commands)
         return Union[tuple(self.commands)]  # noqa: UP007 - of a computed tuple
 
     @cached_property
@@ -353,9 +353,9 @@ class Machine(Generic[S, C]):
             raise BadInput(f"machine {self.name}: commands: {error}") from None
 
     @cached_property
-    def _remember(self) -> Callable[[bytes], C]:
+    def _cached_decode(self) -> Callable[[bytes], C]:
         self._decoder  # noqa: B018 - bad command types are reported here, not as a result
-        return lru_cache(MEMO_BODIES_MAX)(self.decode)
+        return lru_cache(CACHED_COMMANDS_MAX)(self.decode)
 
     @cached_property
     def _state_type(self) -> Any:
@@ -385,17 +385,17 @@ class Machine(Generic[S, C]):
         thread = threading.Thread(target=attempt)
         thread.start()
         thread.join()
-        ended = outcome[0]
-        if not isinstance(ended, BaseException):
-            return ended
-        if isinstance(ended, RecursionError):
+        first = outcome[0]
+        if not isinstance(first, BaseException):
+            return first
+        if isinstance(first, RecursionError):
             return state, self.encode_error(RecursionError("nested too deeply"))
-        if isinstance(ended, Exception) and not isinstance(ended, MemoryError | RolledBack):
-            return state, self.encode_error(ended)
-        raise ended
+        if isinstance(first, Exception) and not isinstance(first, MemoryError | RolledBack):
+            return state, self.encode_error(first)
+        raise first
 
     def __getstate__(self) -> dict[str, Any]:
-        derived = ("_union", "_decoder", "_remember", "_state_type")
+        derived = ("_union", "_decoder", "_cached_decode", "_state_type")
         return {key: value for key, value in self.__dict__.items() if key not in derived}
 
     def __eq__(self, other: object) -> bool:
@@ -410,7 +410,7 @@ class Machine(Generic[S, C]):
         return f"{type(self).__name__}()"
 
 
-def refuse_kinds(name: str, kinds: tuple[type[msgspec.Struct], ...]) -> None:
+def check_command_types(name: str, kinds: tuple[type[msgspec.Struct], ...]) -> None:
     """Raise BadInput unless `kinds` is a non-empty tuple of frozen, tagged, array-like Structs."""
     if not kinds:
         raise BadInput(f"machine {name}: no commands, expected at least one Struct type")
@@ -432,33 +432,33 @@ def refuse_scalar(value: Any, length_max: int) -> str | None:
     """Return why `value` is not a scalar of at most `length_max` characters or bytes, or None."""
     kind = type(value)
     if kind is str or kind is bytes:
-        return refuse_length(value, length_max)
+        return length_error(value, length_max)
     if kind is int:
-        return refuse_int(value)
+        return int_error(value)
     if value is None or kind is bool:
         return None
     return f"a {kind.__name__}, expected None, bool, int, str or bytes"
 
 
-def refuse_length(value: str | bytes, length_max: int) -> str | None:
+def length_error(value: str | bytes, length_max: int) -> str | None:
     if len(value) <= length_max:
         return None
     unit = "characters" if type(value) is str else "bytes"
     return f"{len(value)} {unit}, expected at most {length_max}"
 
 
-def refuse_int(value: int) -> str | None:
+def int_error(value: int) -> str | None:
     if INT_MIN <= value <= INT_MAX:
         return None
     return f"an integer of {value.bit_length()} bits, expected 64 bits with sign"
 
 
-def refuse_result(result: Any) -> str | None:
+def result_error(result: Any) -> str | None:
     """Return why `result` would not survive encoding and decoding unchanged, or None."""
     if type(result) is tuple:
-        return next(filter(None, map(refuse_result, result)), None)
+        return next(filter(None, map(result_error, result)), None)
     if type(result) is int:
-        return refuse_int(result)
+        return int_error(result)
     if result is None or type(result) in (bool, str, bytes):
         return None
     return f"a {type(result).__name__}, expected None, bool, int, str, bytes or tuples of such"
@@ -487,5 +487,5 @@ def _tag(kind: type[msgspec.Struct]) -> str:
 
 
 def _short(value: Any) -> str:
-    words = repr(value)
-    return words if len(words) <= 80 else words[:77] + "..."
+    text = repr(value)
+    return text if len(text) <= 80 else text[:77] + "..."

@@ -32,7 +32,7 @@ COMMANDS_MAX = 1 << 16
 RESULT_BYTES_MAX = 1 << 20
 """Total size of results at which a batch stops. The last result may exceed it."""
 
-RECALLED_MAX = 2
+CACHED_BATCHES_MAX = 2
 """Number of decoded batches to cache. A replica usually executes the batch that its co-located
 client has just decoded.
 """
@@ -69,7 +69,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
         self.name = f"{inner.name}-batch"  # type: ignore[misc]
         self.commands = inner.commands  # type: ignore[misc]
         self.pure = inner.pure  # type: ignore[misc]
-        self._recalled: deque[tuple[bytes, tuple[Any, ...]]] = deque(maxlen=RECALLED_MAX)
+        self._cache: deque[tuple[bytes, tuple[Any, ...]]] = deque(maxlen=CACHED_BATCHES_MAX)
 
     @staticmethod
     def join(bodies: Sequence[bytes]) -> bytes:
@@ -138,9 +138,9 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
         Raises BadInput if `body` is not an array or has too many commands.
         """
-        commands = self._at_once(body)
+        commands = self._decode_whole(body)
         if commands is None:
-            commands = self._one_by_one(body)
+            commands = self._decode_each(body)
         if len(commands) > COMMANDS_MAX:
             raise BadInput(f"command {self.name}: {len(commands)}, expected {COMMANDS_MAX} at most")
         return commands
@@ -149,26 +149,26 @@ class Batch(Machine[S, tuple[Any, ...]]):
         """Decode with a cache keyed by identity: comparing large bodies costs as much as
         decoding.
         """
-        for known, commands in self._recalled:
+        for known, commands in self._cache:
             if known is body:
                 return commands
         commands = self.decode(body)
-        self._recalled.append((body, commands))
+        self._cache.append((body, commands))
         return commands
 
-    def _at_once(self, body: bytes) -> tuple[Any, ...] | None:
+    def _decode_whole(self, body: bytes) -> tuple[Any, ...] | None:
         """Decode in one call. Return None if a command is invalid or `inner` overrides `decode`."""
         inner = self.inner
         if type(inner).decode is not Machine.decode:
             return None
         try:
-            commands: tuple[Any, ...] = self._whole.decode(body)
+            commands: tuple[Any, ...] = self._batch_decoder.decode(body)
             inner.validate_all(commands)
         except (BadInput, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return None
         return commands
 
-    def _one_by_one(self, body: bytes) -> tuple[Any, ...]:
+    def _decode_each(self, body: bytes) -> tuple[Any, ...]:
         try:
             elements = _elements(body)
         except (msgspec.DecodeError, RecursionError):
@@ -179,12 +179,12 @@ class Batch(Machine[S, tuple[Any, ...]]):
         for element in elements:
             try:
                 commands.append(self.inner.decode(bytes(element)))
-            except BadInput as wrong:
-                commands.append(Malformed(str(wrong)))
+            except BadInput as error:
+                commands.append(Malformed(str(error)))
         return tuple(commands)
 
     @cached_property
-    def _whole(self) -> "msgspec.msgpack.Decoder[Any]":
+    def _batch_decoder(self) -> "msgspec.msgpack.Decoder[Any]":
         command: Any = self.inner._union
         return msgspec.msgpack.Decoder(tuple[command, ...])
 

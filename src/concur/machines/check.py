@@ -93,8 +93,8 @@ def check_machine(
     for number, (left, right) in enumerate(zip(reports[0].traces, reports[1].traces, strict=True)):
         _compare(subject, sequences[number], left, right, where)
     for report in reports:
-        if report.late:
-            raise CheckFailed(f"{where}: {report.late}")
+        if report.deferred:
+            raise CheckFailed(f"{where}: {report.deferred}")
 
 
 def _compare(

@@ -12,7 +12,7 @@ from concur.machines.base import (
     MachineCommand,
     MachineError,
     Refused,
-    refuse_int,
+    int_error,
 )
 
 AMOUNT_MAX = 1 << 31
@@ -65,8 +65,8 @@ class Counter(Machine[int, CounterCommand]):
         if type(command.amount) is not int:
             raise BadInput(f"counter amount: {command.amount!r}, expected an integer")
         if not -AMOUNT_MAX <= command.amount <= AMOUNT_MAX:
-            wrong = refuse_int(command.amount) or str(command.amount)
-            raise BadInput(f"counter amount: {wrong}, expected {AMOUNT_MAX} at most, either way")
+            problem = int_error(command.amount) or str(command.amount)
+            raise BadInput(f"counter amount: {problem}, expected {AMOUNT_MAX} at most, either way")
 
     def read_only(self, command: CounterCommand) -> bool:
         return type(command) is Read
@@ -80,17 +80,17 @@ class Counter(Machine[int, CounterCommand]):
         return ("add" if isinstance(command, Add) else "fetch-add"), None, command.amount
 
     def command(self, f: str, key: Any, value: Any) -> CounterCommand:
-        made: CounterCommand
+        command: CounterCommand
         if f == "read":
             return Read()
         if f == "add":
-            made = Add(value)
+            command = Add(value)
         elif f == "fetch-add":
-            made = FetchAdd(value)
+            command = FetchAdd(value)
         else:
             raise self.unknown_event(f, key, value)
-        self.validate(made)
-        return made
+        self.validate(command)
+        return command
 
     def completion(self, command: CounterCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the amount for an add, and the result for a read or fetch-add."""

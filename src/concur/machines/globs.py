@@ -20,21 +20,21 @@ class Glob:
     __slots__ = ("_all", "_begin", "_end", "_end_length", "_searched", "_starred")
 
     def __init__(self, pattern: bytes) -> None:
-        first, *rest = _pieces(pattern)
-        middle = [piece for piece in rest[:-1] if piece]  # the segments between two stars
+        first, *rest = _segments(pattern)
+        middle = [segment for segment in rest[:-1] if segment]  # the segments between two stars
         begin = b"".join(first) + b"".join(b"(?>.*?" + b"".join(p) + b")" for p in middle)
         end = rest[-1] if rest else []
         self._starred = bool(rest)
         self._begin = re.compile(begin, re.DOTALL)
         self._end = re.compile(b"".join(end), re.DOTALL)
         self._end_length = len(end)
-        self._searched = max((sum(map(_cost, piece)) for piece in middle), default=0)
+        self._searched = max((sum(map(_cost, segment)) for segment in middle), default=0)
         self._all = pattern.strip(b"*") == b"" != pattern
 
     def matching(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        return keys if self._all else list(filter(self.fits, keys))
+        return keys if self._all else list(filter(self.matches, keys))
 
-    def fits(self, key: bytes) -> bool:
+    def matches(self, key: bytes) -> bool:
         if not self._starred:
             return self._begin.fullmatch(key) is not None
         begun = self._begin.match(key)
@@ -61,29 +61,29 @@ def _cost(character: bytes) -> int:
     return 3 if character[:1] == b"[" else 1
 
 
-def _pieces(pattern: bytes) -> list[list[bytes]]:
+def _segments(pattern: bytes) -> list[list[bytes]]:
     """Split a pattern at its stars into segments, each a list of single-character regexes."""
-    pieces: list[list[bytes]] = [[]]
+    segments: list[list[bytes]] = [[]]
     at = 0
     while at < len(pattern):
         char = pattern[at : at + 1]
         at += 1
         if char == b"*":
-            pieces.append([])
+            segments.append([])
         elif char == b"?":
-            pieces[-1].append(b".")
+            segments[-1].append(b".")
         elif char == b"[":
-            expression, at = _choice(pattern, at)
-            pieces[-1].append(expression)
+            expression, at = _character_class(pattern, at)
+            segments[-1].append(expression)
         else:
             if char == b"\\" and at < len(pattern):
                 char = pattern[at : at + 1]
                 at += 1
-            pieces[-1].append(re.escape(char))
-    return pieces
+            segments[-1].append(re.escape(char))
+    return segments
 
 
-def _choice(pattern: bytes, at: int) -> tuple[bytes, int]:
+def _character_class(pattern: bytes, at: int) -> tuple[bytes, int]:
     """Parse the character class that starts at `at`, just after `[`.
 
     Return its regex and the position after it. An unclosed class extends to the end of the pattern.

@@ -3,7 +3,7 @@
 A keyspace is immutable: `bind` and `unbind` return a new one. It has two indexes, each of which
 maps a bucket number to a sorted tuple of keys:
 
-* `places` buckets all keys by checksum. SCAN visits the buckets in order, so its cursor is a plain
+* `by_hash` buckets all keys by checksum. SCAN visits the buckets in order, so its cursor is a plain
   number, needs no server-side state, and misses no key that exists throughout the scan.
 * `agenda` buckets the keys that have a TTL by expiry time.
 
@@ -24,12 +24,12 @@ import msgspec
 from concur.messages import decode, encode
 from concur.values import Map
 
-PLACES = 4096
+SCAN_BUCKETS = 4096
 """Number of scan buckets. It is small enough to scan an empty store quickly. With a million keys a
 bucket holds about 250, which is then the smallest step of a scan.
 """
 
-AGENDA_SHIFT = 6
+EXPIRY_SHIFT = 6
 """Keys that expire within the same 64 ms are swept together."""
 
 SWEEP_MAX = 1000
@@ -40,7 +40,7 @@ STALE_MS = 60_000
 checks.
 """
 
-Groups = Map[int, tuple[bytes, ...]]
+Index = Map[int, tuple[bytes, ...]]
 """Sorted keys by bucket number. Empty buckets are removed."""
 
 
@@ -55,8 +55,8 @@ class Keyspace(msgspec.Struct, frozen=True, array_like=True):
     """The values and their indexes. `horizon` is the first expiry bucket not yet fully swept."""
 
     values: Map[bytes, bytes | Expiring] = Map()
-    places: Groups = Map()
-    agenda: Groups = Map()
+    by_hash: Index = Map()
+    agenda: Index = Map()
     now_ms: int = 0
     horizon: int = 0
 
@@ -77,35 +77,35 @@ def expiry_at(space: Keyspace, key: bytes) -> int | None:
 
 def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) -> Keyspace:
     """Return a keyspace with `key` set to `value`, expiring at `at_ms` if that is given."""
-    values, places, agenda, now_ms, horizon = (
-        space.values, space.places, space.agenda, space.now_ms, space.horizon,
+    values, by_hash, agenda, now_ms, horizon = (
+        space.values, space.by_hash, space.agenda, space.now_ms, space.horizon,
     )  # fmt: skip
     old = values.get(key)
     if at_ms is None and type(old) is bytes:  # fast path: overwrite without a TTL
-        return Keyspace(values.put(key, value), places, agenda, now_ms, horizon)
+        return Keyspace(values.put(key, value), by_hash, agenda, now_ms, horizon)
     if at_ms is not None and at_ms <= now_ms:
         return unbind(space, key)
     if old is None:
-        places = _enter(places, _place(key), key)
+        by_hash = _add(by_hash, _scan_bucket(key), key)
     elif type(old) is Expiring:
-        agenda = _leave(agenda, old.at_ms >> AGENDA_SHIFT, key)
+        agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
     if at_ms is not None:
-        agenda = _enter(agenda, at_ms >> AGENDA_SHIFT, key)
-        return Keyspace(values.put(key, Expiring(value, at_ms)), places, agenda, now_ms, horizon)
-    return Keyspace(values.put(key, value), places, agenda, now_ms, horizon)
+        agenda = _add(agenda, at_ms >> EXPIRY_SHIFT, key)
+        return Keyspace(values.put(key, Expiring(value, at_ms)), by_hash, agenda, now_ms, horizon)
+    return Keyspace(values.put(key, value), by_hash, agenda, now_ms, horizon)
 
 
 def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
     """Return a keyspace with all `pairs` set, without TTLs."""
     values, before = space.values.exchange(pairs)  # type: ignore[arg-type]
-    places, agenda = space.places, space.agenda
+    by_hash, agenda = space.by_hash, space.agenda
     if set(map(type, before)) != {bytes}:
         for key, old in zip(pairs, before, strict=True):
             if old is None:
-                places = _enter(places, _place(key), key)
+                by_hash = _add(by_hash, _scan_bucket(key), key)
             elif type(old) is Expiring:
-                agenda = _leave(agenda, old.at_ms >> AGENDA_SHIFT, key)
-    return Keyspace(values, places, agenda, space.now_ms, space.horizon)
+                agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
+    return Keyspace(values, by_hash, agenda, space.now_ms, space.horizon)
 
 
 def unbind(space: Keyspace, key: bytes) -> Keyspace:
@@ -115,9 +115,9 @@ def unbind(space: Keyspace, key: bytes) -> Keyspace:
         return space
     agenda = space.agenda
     if type(old) is Expiring:
-        agenda = _leave(agenda, old.at_ms >> AGENDA_SHIFT, key)
-    places = _leave(space.places, _place(key), key)
-    return Keyspace(space.values.remove(key), places, agenda, space.now_ms, space.horizon)
+        agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
+    by_hash = _remove(space.by_hash, _scan_bucket(key), key)
+    return Keyspace(space.values.remove(key), by_hash, agenda, space.now_ms, space.horizon)
 
 
 def cleared(space: Keyspace) -> Keyspace:
@@ -134,19 +134,19 @@ def advance(space: Keyspace, now_ms: int) -> Keyspace:
     The time does not go back while any key has a TTL.
     """
     if not len(space.agenda):
-        return Keyspace(space.values, space.places, space.agenda, now_ms, now_ms >> AGENDA_SHIFT)
+        return Keyspace(space.values, space.by_hash, space.agenda, now_ms, now_ms >> EXPIRY_SHIFT)
     now_ms = max(now_ms, space.now_ms)
-    end = now_ms >> AGENDA_SHIFT
+    end = now_ms >> EXPIRY_SHIFT
     horizon, left = end, SWEEP_MAX
-    for number in _past(space, end):
-        group = space.agenda[number]
-        for key in group[:left]:
+    for number in _buckets_before(space, end):
+        bucket = space.agenda[number]
+        for key in bucket[:left]:
             space = unbind(space, key)
-        left -= len(group)
+        left -= len(bucket)
         if left < 0:
             horizon = number
             break
-    return Keyspace(space.values, space.places, space.agenda, now_ms, max(horizon, space.horizon))
+    return Keyspace(space.values, space.by_hash, space.agenda, now_ms, max(horizon, space.horizon))
 
 
 def due(space: Keyspace, now_ms: int) -> bool:
@@ -154,10 +154,10 @@ def due(space: Keyspace, now_ms: int) -> bool:
     if not len(space.agenda):
         return False
     late = now_ms - space.now_ms >= STALE_MS
-    return late or any(True for _ in _past(space, now_ms >> AGENDA_SHIFT))
+    return late or any(True for _ in _buckets_before(space, now_ms >> EXPIRY_SHIFT))
 
 
-def _past(space: Keyspace, end: int) -> Iterator[int]:
+def _buckets_before(space: Keyspace, end: int) -> Iterator[int]:
     """Iterate over the numbers of the non-empty expiry buckets before `end`, in order."""
     agenda, begin = space.agenda, space.horizon
     numbers: Iterable[int]
@@ -173,10 +173,10 @@ def _past(space: Keyspace, end: int) -> Iterator[int]:
 
 def walk(space: Keyspace, cursor: int) -> Iterator[tuple[int, tuple[bytes, ...]]]:
     """Yield the number and the unexpired keys of each scan bucket from `cursor` on."""
-    group = space.places.get
+    bucket = space.by_hash.get
     some_expire = len(space.agenda) > 0
-    for number in range(cursor, PLACES):
-        keys = group(number)
+    for number in range(cursor, SCAN_BUCKETS):
+        keys = bucket(number)
         if keys is None:
             continue
         if some_expire:
@@ -187,38 +187,38 @@ def walk(space: Keyspace, cursor: int) -> Iterator[tuple[int, tuple[bytes, ...]]
 # --- snapshots ------------------------------------------------------------------------------------
 
 
-class _Image(msgspec.Struct, frozen=True, array_like=True):
+class _Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """The contents of a snapshot. The indexes are rebuilt from it."""
 
     now_ms: int
     horizon: int
-    lasting: tuple[tuple[bytes, bytes], ...]
+    persistent: tuple[tuple[bytes, bytes], ...]
     expiring: tuple[tuple[bytes, bytes, int], ...]
 
 
-def image(space: Keyspace) -> bytes:
+def to_snapshot(space: Keyspace) -> bytes:
     items = space.values.items()
-    lasting = tuple([(k, v) for k, v in items if type(v) is bytes])
+    persistent = tuple([(k, v) for k, v in items if type(v) is bytes])
     expiring = tuple([(k, v.value, v.at_ms) for k, v in items if type(v) is Expiring])
-    return encode(_Image(space.now_ms, space.horizon, lasting, expiring))
+    return encode(_Snapshot(space.now_ms, space.horizon, persistent, expiring))
 
 
-def keyspace(data: bytes) -> Keyspace:
+def from_snapshot(data: bytes) -> Keyspace:
     """Rebuild a keyspace from a snapshot. Raises BadInput if `data` is malformed."""
-    plain: _Image = decode(data, _Image)
-    lasting, expiring = plain.lasting, plain.expiring
-    values: dict[bytes, bytes | Expiring] = dict(lasting)
+    plain: _Snapshot = decode(data, _Snapshot)
+    persistent, expiring = plain.persistent, plain.expiring
+    values: dict[bytes, bytes | Expiring] = dict(persistent)
     values.update((key, Expiring(value, at_ms)) for key, value, at_ms in expiring)
     return Keyspace(
         Map(values),
-        _groups((_place(key), key) for key in sorted(values)),
-        _groups((at_ms >> AGENDA_SHIFT, key) for key, _, at_ms in expiring),
+        _build_index((_scan_bucket(key), key) for key in sorted(values)),
+        _build_index((at_ms >> EXPIRY_SHIFT, key) for key, _, at_ms in expiring),
         plain.now_ms,
         plain.horizon,
     )
 
 
-def _groups(pairs: Iterable[tuple[int, bytes]]) -> Groups:
+def _build_index(pairs: Iterable[tuple[int, bytes]]) -> Index:
     """Build an index from (bucket number, key) pairs that are sorted by key."""
     gathered: dict[int, list[bytes]] = {}
     for number, key in pairs:
@@ -226,21 +226,21 @@ def _groups(pairs: Iterable[tuple[int, bytes]]) -> Groups:
     return Map({number: tuple(keys) for number, keys in gathered.items()})
 
 
-def _place(key: bytes) -> int:
-    return crc32(key) % PLACES
+def _scan_bucket(key: bytes) -> int:
+    return crc32(key) % SCAN_BUCKETS
 
 
-def _enter(groups: Groups, number: int, key: bytes) -> Groups:
-    group = groups.get(number)
-    if group is None:
-        return groups.put(number, (key,))
-    at = bisect_left(group, key)
-    return groups.put(number, (*group[:at], key, *group[at:]))
+def _add(index: Index, number: int, key: bytes) -> Index:
+    bucket = index.get(number)
+    if bucket is None:
+        return index.put(number, (key,))
+    at = bisect_left(bucket, key)
+    return index.put(number, (*bucket[:at], key, *bucket[at:]))
 
 
-def _leave(groups: Groups, number: int, key: bytes) -> Groups:
-    group = groups[number]
-    if len(group) == 1:
-        return groups.remove(number)
-    at = bisect_left(group, key)
-    return groups.put(number, group[:at] + group[at + 1 :])
+def _remove(index: Index, number: int, key: bytes) -> Index:
+    bucket = index[number]
+    if len(bucket) == 1:
+        return index.remove(number)
+    at = bisect_left(bucket, key)
+    return index.put(number, bucket[:at] + bucket[at + 1 :])

@@ -15,7 +15,7 @@ from concur.machines.base import (
     MachineError,
     Refused,
     Scalar,
-    refuse_length,
+    length_error,
     refuse_scalar,
     same,
 )
@@ -129,7 +129,7 @@ class KeyValue(Machine[KvState, KvCommand]):
         kind = type(command)
         key = command.start if kind is Scan else command.key  # type: ignore[union-attr]
         if len(key) > KEY_LENGTH_MAX:
-            raise BadInput(f"kv key: {refuse_length(key, KEY_LENGTH_MAX)}")
+            raise BadInput(f"kv key: {length_error(key, KEY_LENGTH_MAX)}")
         if kind is Get or kind is Delete:
             return
         if type(command) is Scan:
@@ -142,9 +142,9 @@ class KeyValue(Machine[KvState, KvCommand]):
         else:
             values = (command.value,)  # type: ignore[union-attr]
         for value in values:
-            wrong = refuse_scalar(value, VALUE_LENGTH_MAX)
-            if wrong:
-                raise BadInput(f"kv value: {wrong}")
+            problem = refuse_scalar(value, VALUE_LENGTH_MAX)
+            if problem:
+                raise BadInput(f"kv value: {problem}")
         if kind is Append and type(values[0]) not in (str, bytes):
             raise BadInput(f"kv append: {values[0]!r}, expected a str or bytes")
 
@@ -179,26 +179,26 @@ class KeyValue(Machine[KvState, KvCommand]):
         return "delete", command.key, None
 
     def command(self, f: str, key: Any, value: Any) -> KvCommand:
-        made: KvCommand
+        command: KvCommand
         pair = tuple(value) if isinstance(value, tuple | list) and len(value) == 2 else None
         if f == "scan" and pair and type(pair[0]) is str and type(pair[1]) is int:
-            made = Scan(*pair)
+            command = Scan(*pair)
         elif type(key) is not str:
             raise self.unknown_event(f, key, value)
         elif f == "get":
-            made = Get(key)
+            command = Get(key)
         elif f == "put":
-            made = Put(key, value)
+            command = Put(key, value)
         elif f == "append":
-            made = Append(key, value)
+            command = Append(key, value)
         elif f == "delete":
-            made = Delete(key)
+            command = Delete(key)
         elif f == "cas" and pair:
-            made = Cas(key, *pair)
+            command = Cas(key, *pair)
         else:
             raise self.unknown_event(f, key, value)
-        self.validate(made)
-        return made
+        self.validate(command)
+        return command
 
     def completion(self, command: KvCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the written value for a put or append, and the result for a get or scan."""

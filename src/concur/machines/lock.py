@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.machines.base import Machine, MachineCommand, refuse_int, refuse_length
+from concur.machines.base import Machine, MachineCommand, int_error, length_error
 
 OWNER_LENGTH_MAX = 256
 """Maximum characters in an owner's name."""
@@ -75,15 +75,15 @@ class Lock(Machine[LockState, LockCommand]):
             return
         if type(command.owner) is not str:
             raise BadInput(f"lock owner: {command.owner!r}, expected a string")
-        wrong = refuse_length(command.owner, OWNER_LENGTH_MAX)
-        if wrong:
-            raise BadInput(f"lock owner: {wrong}")
+        problem = length_error(command.owner, OWNER_LENGTH_MAX)
+        if problem:
+            raise BadInput(f"lock owner: {problem}")
         if isinstance(command, Release):
             if type(command.token) is not int:
                 raise BadInput(f"lock token: {command.token!r}, expected an integer")
-            wrong = refuse_int(command.token)
-            if wrong:
-                raise BadInput(f"lock token: {wrong}")
+            problem = int_error(command.token)
+            if problem:
+                raise BadInput(f"lock token: {problem}")
 
     def read_only(self, command: LockCommand) -> bool:
         return type(command) is Holder
@@ -96,14 +96,14 @@ class Lock(Machine[LockState, LockCommand]):
         return "holder", None, None
 
     def command(self, f: str, key: Any, value: Any) -> LockCommand:
-        made: LockCommand
+        command: LockCommand
         if f == "holder":
             return Holder()
         if f == "acquire":
-            made = Acquire(value)
+            command = Acquire(value)
         elif f == "release" and isinstance(value, tuple | list) and len(value) == 2:
-            made = Release(*value)
+            command = Release(*value)
         else:
             raise self.unknown_event(f, key, value)
-        self.validate(made)
-        return made
+        self.validate(command)
+        return command

@@ -18,14 +18,14 @@ import msgspec
 from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.logs import Log
-from concur.machines.base import Machine, MachineError, refuse_result
+from concur.machines.base import Machine, MachineError, result_error
 from concur.machines.load import load
 from concur.values import Map, Set
 
 PAIRS_MAX = 400
 """Number of command pairs per sequence that are applied in both orders."""
 
-MISTAKES = (NameError, AttributeError, TypeError, ImportError)
+BUG_ERRORS = (NameError, AttributeError, TypeError, ImportError)
 """Exceptions that indicate a bug in `apply` if a command type always raises one of them."""
 
 
@@ -39,12 +39,12 @@ class Trace(msgspec.Struct):
 class Report(msgspec.Struct):
     """The outcome of one subprocess.
 
-    `late` is a failure to report only if the processes agree, because a difference between them
+    `deferred` is a failure to report only if the processes agree, because a difference between them
     explains the defect better.
     """
 
     failure: str | None
-    late: str | None = None
+    deferred: str | None = None
     traces: list[Trace] = []
 
 
@@ -54,7 +54,7 @@ class Failure(Exception):
 
 def main() -> None:
     """Read a job from stdin and write a report to stdout. Other output is redirected to stderr."""
-    answers = os.fdopen(os.dup(1), "wb")
+    report_pipe = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     job = pickle.load(sys.stdin.buffer)  # trusted: written by the parent process
     sys.path[:] = job["path"]
@@ -67,11 +67,11 @@ def main() -> None:
         probe = Probe(load(source))
         report.traces = [probe.sequence(bodies) for bodies in job["sequences"]]
         probe.finish()
-        report.late = probe.late
+        report.deferred = probe.deferred
     except (Failure, BadInput) as failure:
         report.failure = str(failure)
-    with answers:
-        answers.write(msgspec.msgpack.encode(report))
+    with report_pipe:
+        report_pipe.write(msgspec.msgpack.encode(report))
 
 
 class Probe:
@@ -80,39 +80,39 @@ class Probe:
     def __init__(self, machine: Machine[Any, Any]) -> None:
         self.machine = machine
         self.raised: dict[str, list[BaseException | None]] = {}
-        self.late: str | None = None
+        self.deferred: str | None = None
 
     def sequence(self, bodies: list[bytes]) -> Trace:
         """Apply one sequence of encoded commands, running every check, and return its trace."""
         machine = self.machine
         trace = Trace([], [])
-        commands = [self.encoding(body) for body in bodies]
+        commands = [self.check_encoding(body) for body in bodies]
         for command in commands:
-            self.event(command)
+            self.check_event(command)
         state = self.start()
         half: Any = None
         past: list[tuple[Any, Any, str]] = []  # (state, its frozen copy, the command applied)
         for number, command in enumerate(commands):
             if number == len(bodies) // 2:
                 half = machine.snapshot(state)
-            before = picture(state) if machine.pure else machine.snapshot(state)
+            before = freeze(state) if machine.pure else machine.snapshot(state)
             after, result = self.apply(state, command)
             what = f"after command {number}, {show(command)}"
             if machine.pure:
-                self.unchanged(state, before, command)
+                self.check_unchanged(state, before, command)
                 again, second = self.apply(state, command)
-                if picture(again) != picture(after) or picture(second) != picture(result):
+                if freeze(again) != freeze(after) or freeze(second) != freeze(result):
                     raise Failure(
                         f"apply({show(command)}) is not a function of state and command: applied "
                         f"twice to the same state, it gave {show(result)} and {show(second)}, "
-                        f"states {show(after)} and {show(again)}. {HIDDEN}"
+                        f"states {show(after)} and {show(again)}. {HIDDEN_INPUT_HINT}"
                     )
-                self.state(after, what, commands)
+                self.check_state(after, what, commands)
                 if len(past) < PAIRS_MAX:
                     past.append((state, before, show(command)))
-            self.completion(command, result)
+            self.check_completion(command, result)
             if machine.read_only(command) and not isinstance(result, MachineError):
-                now = picture(after) if machine.pure else machine.snapshot(after)
+                now = freeze(after) if machine.pure else machine.snapshot(after)
                 if now != before:
                     raise Failure(
                         f"read_only({show(command)}) is True, but applying it changed the state "
@@ -121,67 +121,67 @@ class Probe:
             state = after
             trace.results.append(machine.encode_result(result))
             if number % 10 == 9 or number == len(bodies) - 1:
-                trace.snapshots.append(self.snapshot(state, what))
+                trace.snapshots.append(self.check_snapshot(state, what))
         for earlier, before, given in past:
-            if picture(earlier) != before:
+            if freeze(earlier) != before:
                 raise Failure(
                     f"the state that {given} was applied to was changed in place by a later "
-                    f"command; it is now {show(earlier)}. {FROZEN}"
+                    f"command; it is now {show(earlier)}. {MUTATION_HINT}"
                 )
         if half is not None:
             try:
-                self.resume(half, commands, trace)
+                self.check_resume(half, commands, trace)
             except Failure as failure:
-                self.late = self.late or str(failure)
+                self.deferred = self.deferred or str(failure)
         if machine.pure:
-            self.pairs(commands, past)
+            self.check_pairs(commands, past)
         return trace
 
     def start(self) -> Any:
         state = self.machine.initial()
-        if self.machine.pure and picture(self.machine.initial()) != picture(state):
-            raise Failure(f"initial() gave two different states. {HIDDEN}")
-        self.snapshot(state, "initial()")
+        if self.machine.pure and freeze(self.machine.initial()) != freeze(state):
+            raise Failure(f"initial() gave two different states. {HIDDEN_INPUT_HINT}")
+        self.check_snapshot(state, "initial()")
         return state
 
     def apply(self, state: Any, command: Any) -> tuple[Any, Any]:
         """Apply a command and detect hidden inputs. An error becomes a result, as in `run`."""
         machine = self.machine
-        before = picture(state) if machine.pure else None
+        before = freeze(state) if machine.pure else None
         outcomes = self.raised.setdefault(kind_of(command), [])
-        watch = Watch()
+        detector = InputDetector()
         try:
-            with watch:
-                answer = machine.apply(state, command)
+            with detector:
+                returned = machine.apply(state, command)
         except Exception as error:
-            watch.complain(f"apply({show(command)})")
+            detector.raise_if_seen(f"apply({show(command)})")
             outcomes.append(error)
             if before is not None:
-                self.unchanged(state, before, command)
+                self.check_unchanged(state, before, command)
             return state, machine.decode_result(machine.encode_error(error))
         except BaseException as error:
             raise Failure(
                 f"apply({show(command)}) raised {type(error).__name__}, which stops a process. "
                 "Raise an ordinary exception, such as concur.machines.Refused."
             ) from None
-        watch.complain(f"apply({show(command)})")
+        detector.raise_if_seen(f"apply({show(command)})")
         outcomes.append(None)
-        if not isinstance(answer, tuple) or len(answer) != 2:
+        if not isinstance(returned, tuple) or len(returned) != 2:
             raise Failure(
-                f"apply({show(command)}) returned {show(answer)}. Return the pair (state, result)."
+                f"apply({show(command)}) returned {show(returned)}. Return the pair (state, result)."
             )
-        wrong = refuse_result(answer[1])
-        if wrong:
+        problem = result_error(returned[1])
+        if problem:
             raise Failure(
-                f"the result of {show(command)} does not encode: {wrong}, got {show(answer[1])}. "
+                f"the result of {show(command)} does not encode: {problem}, got {show(returned[1])}. "
                 "Return one of those; a tuple(sorted(...)) where there is a set, a list or a dict."
             )
-        return answer
+        return returned
 
     def finish(self) -> None:
         """Fail if some command type always raised an exception that indicates a bug."""
         for kind, outcomes in sorted(self.raised.items()):
-            if len(outcomes) >= 5 and all(isinstance(error, MISTAKES) for error in outcomes):
+            if len(outcomes) >= 5 and all(isinstance(error, BUG_ERRORS) for error in outcomes):
                 error = outcomes[0]
                 raise Failure(
                     f"every {kind} raised, first {type(error).__name__}: {error}. "
@@ -190,7 +190,7 @@ class Probe:
 
     # --- individual checks ------------------------------------------------------------------------
 
-    def encoding(self, body: bytes) -> Any:
+    def check_encoding(self, body: bytes) -> Any:
         command = self.machine.decode(body)
         try:
             hash(command)
@@ -204,26 +204,26 @@ class Probe:
             raise Failure(f"decode(encode({show(command)})) encodes differently from the original.")
         return command
 
-    def event(self, command: Any) -> None:
+    def check_event(self, command: Any) -> None:
         event = self.machine.event(command)
         if not isinstance(event, tuple) or len(event) != 3 or not isinstance(event[0], str):
             raise Failure(
                 f"event({show(command)}) gave {show(event)}. Return (f, key, value), f a string."
             )
         f, key, value = event
-        for given, how in ((value, ""), (lists(value), ", its tuples read back as lists,")):
+        for given, how in ((value, ""), (as_lists(value), ", its tuples read back as lists,")):
             try:
                 back: Any = self.machine.command(f, key, given)
             except Exception as error:
                 back = error
-            if picture(back) != picture(command):
+            if freeze(back) != freeze(command):
                 raise Failure(
                     f"command() is not the inverse of event(): event({show(command)}) gave "
                     f"{show(event)}, from which{how} command() made {show(back)}. Make the event "
                     "hold every field of the command, and command() put them back."
                 )
 
-    def completion(self, command: Any, result: Any) -> None:
+    def check_completion(self, command: Any, result: Any) -> None:
         completion = self.machine.completion(command, result)
         if (
             not isinstance(completion, tuple)
@@ -236,25 +236,25 @@ class Probe:
                 'Return ("ok" or "fail", value, error or None).'
             )
 
-    def unchanged(self, state: Any, before: Any, command: Any) -> None:
-        if picture(state) != before:
+    def check_unchanged(self, state: Any, before: Any, command: Any) -> None:
+        if freeze(state) != before:
             raise Failure(
                 f"apply({show(command)}) changed the state it was given in place; it is now "
-                f"{show(state)}. {FROZEN}"
+                f"{show(state)}. {MUTATION_HINT}"
             )
 
-    def state(self, state: Any, what: str, commands: list[Any]) -> None:
-        wrong = refuse_state(state)
-        if wrong:
+    def check_state(self, state: Any, what: str, commands: list[Any]) -> None:
+        problem = state_error(state)
+        if problem:
             state = self.machine.initial()
             for command in commands:  # report in-place mutation first; it is the worse defect
-                before = picture(state)
+                before = freeze(state)
                 after, _ = self.apply(state, command)
-                self.unchanged(state, before, command)
+                self.check_unchanged(state, before, command)
                 state = after
-            raise Failure(f"the state {what} holds {wrong}")
+            raise Failure(f"the state {what} holds {problem}")
 
-    def snapshot(self, state: Any, what: str) -> bytes:
+    def check_snapshot(self, state: Any, what: str) -> bytes:
         """Return the snapshot of `state`, after checking that it survives a round trip."""
         machine = self.machine
         try:
@@ -275,7 +275,7 @@ class Probe:
                 "It has to take whatever snapshot() gives (the default needs the type of the state "
                 "as the return annotation of initial())."
             ) from None
-        if again != data or (machine.pure and picture(back) != picture(state)):
+        if again != data or (machine.pure and freeze(back) != freeze(state)):
             raise Failure(
                 f"restore(snapshot()) {what} is not the same state: {show(state)} became "
                 f"{show(back)}, snapshots {show(data)} and {show(again)}. Put all of the state "
@@ -283,7 +283,7 @@ class Probe:
             )
         return data
 
-    def resume(self, half: bytes, commands: list[Any], trace: Trace) -> None:
+    def check_resume(self, half: bytes, commands: list[Any], trace: Trace) -> None:
         """Check that a replica restored from the halfway snapshot reaches the same final state."""
         state = self.machine.restore(half)
         for number in range(len(commands) // 2, len(commands)):
@@ -302,20 +302,20 @@ class Probe:
                 "canonical order."
             )
 
-    def pairs(self, commands: list[Any], past: list[tuple[Any, Any, str]]) -> None:
+    def check_pairs(self, commands: list[Any], past: list[tuple[Any, Any, str]]) -> None:
         """Check on sampled pairs that `conflicts` is symmetric and independent commands commute."""
         machine = self.machine
         stream = Stream(len(commands), "pairs of commands")
         for _ in range(min(PAIRS_MAX, len(commands) ** 2)):
             a, b = stream.choice(commands), stream.choice(commands)
-            forth, back = machine.conflicts(a, b), machine.conflicts(b, a)
-            if bool(forth) != bool(back):
+            forward, back = machine.conflicts(a, b), machine.conflicts(b, a)
+            if bool(forward) != bool(back):
                 raise Failure(
-                    f"conflicts() is not symmetric: {forth} for {show(a)}, {show(b)} and {back} "
+                    f"conflicts() is not symmetric: {forward} for {show(a)}, {show(b)} and {back} "
                     "the other way round. Make it give the same for both orders."
                 )
-            apart = self.apart(a, b)
-            if forth and not apart:
+            disjoint = self.disjoint(a, b)
+            if forward and not disjoint:
                 continue
             state = past[stream.below(len(past))][0]
             middle, a_first = self.apply(state, a)
@@ -327,30 +327,30 @@ class Probe:
                 (a_first, a_second, f"the result of {show(a)}"),
                 (b_second, b_first, f"the result of {show(b)}"),
             ):
-                if picture(left) == picture(right):
+                if freeze(left) == freeze(right):
                     continue
                 claim = (
                     f"have different key()s, {show(machine.key(a))} and {show(machine.key(b))},"
-                    if forth
+                    if forward
                     else "do not conflict according to conflicts()"
                 )
-                fix = "give key() None for one" if forth else "make conflicts() True"
+                fix = "give key() None for one" if forward else "make conflicts() True"
                 raise Failure(
                     f"{show(a)} and {show(b)} {claim} but do not commute: from {show(state)}, "
                     f"{what} is {show(left)} in that order and {show(right)} in the other. "
                     f"If in doubt, {fix}."
                 )
 
-    def apart(self, a: Any, b: Any) -> bool:
+    def disjoint(self, a: Any, b: Any) -> bool:
         one, other = self.machine.key(a), self.machine.key(b)
-        return one is not None and other is not None and picture(one) != picture(other)
+        return one is not None and other is not None and freeze(one) != freeze(other)
 
 
-HIDDEN = (
+HIDDEN_INPUT_HINT = (
     "Something hidden takes part: an attribute of the machine or of a module, a clock, dice. "
     "Keep everything in the state, and let the client put times and random numbers in the command."
 )
-FROZEN = (
+MUTATION_HINT = (
     "Build a new state instead: Map.put and Set.add return new collections, frozen Structs have "
     "msgspec.structs.replace, tuples are rebuilt."
 )
@@ -359,19 +359,19 @@ FROZEN = (
 # --- detection of hidden inputs -------------------------------------------------------------------
 
 _CLOCK = "Times differ between replicas. Let the client put the time into the command."
-_DICE = "Draws differ between replicas. Let the client put the random number into the command."
-_WORLD = "Hosts differ. Let the client put what is needed into the command."
+_RANDOM = "Draws differ between replicas. Let the client put the random number into the command."
+_IO = "Hosts differ. Let the client put what is needed into the command."
 _ADDRESS = "Addresses and string hashes differ between processes. Compare or hash the value itself."
 
 _MODULES = {
     "time": _CLOCK,
-    "posix": _WORLD,
-    "nt": _WORLD,
-    "io": _WORLD,
-    "_io": _WORLD,
-    "socket": _WORLD,
-    "_socket": _WORLD,
-    "_uuid": _DICE,
+    "posix": _IO,
+    "nt": _IO,
+    "io": _IO,
+    "_io": _IO,
+    "socket": _IO,
+    "_socket": _IO,
+    "_uuid": _RANDOM,
 }
 _HARMLESS = {
     ("time", "gmtime"),
@@ -386,7 +386,7 @@ _HARMLESS = {
 _DATES = ("now", "utcnow", "today")
 
 
-class Watch:
+class InputDetector:
     """A context manager that records calls to clocks, random number generators and I/O."""
 
     def __init__(self) -> None:
@@ -398,7 +398,7 @@ class Watch:
     def __exit__(self, *error: object) -> None:
         sys.setprofile(None)
 
-    def complain(self, where: str) -> None:
+    def raise_if_seen(self, where: str) -> None:
         if self.seen:
             what, fix = self.seen[0]
             raise Failure(f"{where} calls {what}. {fix}")
@@ -436,7 +436,7 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
         import random
 
         if owner is random._inst or isinstance(owner, random.SystemRandom):
-            return f"random.{name}()", _DICE
+            return f"random.{name}()", _RANDOM
         return None
     if module == "builtins":
         if name == "id":
@@ -444,12 +444,12 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
         if name == "hash":
             return "hash()", _ADDRESS
         if name in ("open", "input"):
-            return f"{name}()", _WORLD
+            return f"{name}()", _IO
         return None
     if (module, name) in _HARMLESS or module not in _MODULES:
         return None
     if name in ("urandom", "getrandom"):
-        return "os.urandom()", _DICE
+        return "os.urandom()", _RANDOM
     shown = {"posix": "os", "nt": "os", "_io": "io", "_socket": "socket", "_uuid": "uuid"}
     return f"{shown.get(module, module)}.{name}()", _MODULES[module]
 
@@ -457,41 +457,41 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
 # --- inspection of values -------------------------------------------------------------------------
 
 
-def picture(value: Any) -> Any:
+def freeze(value: Any) -> Any:
     """Return an immutable deep copy of `value`, including its types, for later comparison."""
-    return _picture(value, 0)
+    return _freeze(value, 0)
 
 
-def _picture(value: Any, depth: int) -> Any:
+def _freeze(value: Any, depth: int) -> Any:
     if value is None or isinstance(value, bool | int | float | str | bytes):
         return type(value).__name__, value if value == value else "nan"
     if depth > 50:
         return "deep", repr(type(value))
     down = depth + 1
     if isinstance(value, tuple | list):
-        return type(value).__name__, tuple(_picture(item, down) for item in value)
+        return type(value).__name__, tuple(_freeze(item, down) for item in value)
     if isinstance(value, dict | Map):
         pairs = value.items()
         return type(value).__name__, tuple(
-            (_picture(key, down), _picture(item, down)) for key, item in pairs
+            (_freeze(key, down), _freeze(item, down)) for key, item in pairs
         )
     if isinstance(value, set | frozenset | Set):
-        return type(value).__name__, tuple(sorted(repr(_picture(item, down)) for item in value))
+        return type(value).__name__, tuple(sorted(repr(_freeze(item, down)) for item in value))
     if isinstance(value, Log):
         return "Log", hash(value)
     if isinstance(value, msgspec.Struct):
         names = value.__struct_fields__
-        return type(value).__name__, tuple(_picture(getattr(value, name), down) for name in names)
+        return type(value).__name__, tuple(_freeze(getattr(value, name), down) for name in names)
     fields = getattr(value, "__dict__", None)
     if fields is not None:
-        return type(value).__name__, _picture(dict(fields), down)
+        return type(value).__name__, _freeze(dict(fields), down)
     try:
         return type(value).__name__, copy.deepcopy(value)
     except Exception:
         return type(value).__name__, repr(value)
 
 
-def refuse_state(value: Any) -> str | None:
+def state_error(value: Any) -> str | None:
     """Return why a state may not hold `value` and what to use instead, or None if it may."""
     if value is None or isinstance(value, bool | int | str | bytes | Log):
         return None
@@ -520,18 +520,18 @@ def refuse_state(value: Any) -> str | None:
             f"a {kind}: {show(value)}. Use None, bool, int, str, bytes, tuples, frozen Structs, "
             "Map, Set or Log; or wrap a mutable object in concur.machines.Adaptor."
         )
-    return next(filter(None, map(refuse_state, parts)), None)
+    return next(filter(None, map(state_error, parts)), None)
 
 
-def lists(value: Any) -> Any:
-    return [lists(item) for item in value] if isinstance(value, tuple) else value
+def as_lists(value: Any) -> Any:
+    return [as_lists(item) for item in value] if isinstance(value, tuple) else value
 
 
 def show(value: Any) -> str:
     if isinstance(value, BaseException):
         return f"{type(value).__name__}: {value}"
-    words = repr(value)
-    return words if len(words) <= 120 else words[:117] + "..."
+    text = repr(value)
+    return text if len(text) <= 120 else text[:117] + "..."
 
 
 def kind_of(command: Any) -> str:

@@ -15,7 +15,7 @@ from concur.machines.base import (
     MachineError,
     Refused,
     Scalar,
-    refuse_length,
+    length_error,
     refuse_scalar,
 )
 from concur.values import Map
@@ -113,15 +113,15 @@ class Queue(Machine[QueueState, QueueCommand]):
         return state.put(name, rest), oldest
 
     def validate(self, command: QueueCommand) -> None:
-        wrong = refuse_length(command.queue, NAME_LENGTH_MAX)
-        if wrong:
-            raise BadInput(f"queue name: {wrong}")
+        problem = length_error(command.queue, NAME_LENGTH_MAX)
+        if problem:
+            raise BadInput(f"queue name: {problem}")
         if isinstance(command, Enqueue):
             if command.value is None:
                 raise BadInput("queue value: None, expected a value; None tells that it is empty")
-            wrong = refuse_scalar(command.value, VALUE_LENGTH_MAX)
-            if wrong:
-                raise BadInput(f"queue value: {wrong}")
+            problem = refuse_scalar(command.value, VALUE_LENGTH_MAX)
+            if problem:
+                raise BadInput(f"queue value: {problem}")
 
     def read_only(self, command: QueueCommand) -> bool:
         return isinstance(command, Peek | Length)
@@ -141,22 +141,22 @@ class Queue(Machine[QueueState, QueueCommand]):
 
     def command(self, f: str, key: Any, value: Any) -> QueueCommand:
         """Return the command for an event. An event without a key refers to the queue named ""."""
-        made: QueueCommand
+        command: QueueCommand
         name = "" if key is None else key
         if type(name) is not str:
             raise self.unknown_event(f, key, value)
         if f == "enqueue":
-            made = Enqueue(name, value)
+            command = Enqueue(name, value)
         elif f == "dequeue":
-            made = Dequeue(name)
+            command = Dequeue(name)
         elif f == "peek":
-            made = Peek(name)
+            command = Peek(name)
         elif f == "length":
-            made = Length(name)
+            command = Length(name)
         else:
             raise self.unknown_event(f, key, value)
-        self.validate(made)
-        return made
+        self.validate(command)
+        return command
 
     def completion(self, command: QueueCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the enqueued value for an enqueue, and the result for other commands."""

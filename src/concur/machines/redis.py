@@ -34,8 +34,8 @@ from concur.machines.keyspace import (
     bind_all,
     cleared,
     expiry_at,
-    image,
-    keyspace,
+    from_snapshot,
+    to_snapshot,
     unbind,
     value_at,
     walk,
@@ -164,7 +164,7 @@ class Redis(Machine[Keyspace, Any]):
     def read_only(self, command: Any) -> bool:
         kind = type(command)
         if kind is Exec:
-            return all(map(self._reads, command.bodies))
+            return all(map(self._body_is_read_only, command.bodies))
         return kind in _READS
 
     def conflicts(self, a: Any, b: Any) -> bool:
@@ -185,10 +185,10 @@ class Redis(Machine[Keyspace, Any]):
         try:
             self._decoder.decode(body)
         except msgspec.ValidationError as error:
-            words, _, place = str(error).partition(" - at ")
+            message, _, place = str(error).partition(" - at ")
             at = re.match(r"`\$\[(\d+)\]", place)  # element 0 is the tag; the fields follow
             field = f".{command.__struct_fields__[int(at[1]) - 1]}" if at else ""
-            raise BadInput(f"command redis: {type(command).__name__}{field}: {words}") from None
+            raise BadInput(f"command redis: {type(command).__name__}{field}: {message}") from None
         return body
 
     def validate(self, command: Any) -> None:
@@ -209,27 +209,27 @@ class Redis(Machine[Keyspace, Any]):
         kind = type(command)
         if kind is Delete and len(command.keys) == 1:
             return "delete", command.keys[0], None
-        word = _WORDS.get(kind) or str(kind.__struct_config__.tag)
+        name = _EVENT_NAMES.get(kind) or str(kind.__struct_config__.tag)
         fields = msgspec.structs.astuple(command)
         if kind.__struct_fields__[:1] != ("key",):
-            return word, None, fields
+            return name, None, fields
         key, *rest = fields
-        return word, key, rest[0] if len(rest) == 1 else tuple(rest) or None
+        return name, key, rest[0] if len(rest) == 1 else tuple(rest) or None
 
     def command(self, f: str, key: Any, value: Any) -> Any:
         if f == "delete" and key is not None:
-            return self._made(f, key, value, ((key,),))
+            return self._build(f, key, value, ((key,),))
         kind = _KINDS.get(f)
         if kind is None or (key is None) == (kind.__struct_fields__[:1] == ("key",)):
             raise self.unknown_event(f, key, value)
         fields = kind.__struct_fields__
         if key is None:
-            return self._made(f, key, value, value)
+            return self._build(f, key, value, value)
         if len(fields) == 2:
             value = (value,)
-        return self._made(f, key, value, (key, *(value or ())))
+        return self._build(f, key, value, (key, *(value or ())))
 
-    def _made(self, f: str, key: Any, value: Any, fields: Any) -> Any:
+    def _build(self, f: str, key: Any, value: Any, fields: Any) -> Any:
         try:
             made = _KINDS[f](*map(_frozen, fields))
             return self.decode(self.encode(made))
@@ -245,22 +245,22 @@ class Redis(Machine[Keyspace, Any]):
     # --- snapshots --------------------------------------------------------------------------------
 
     def snapshot(self, state: Keyspace) -> bytes:
-        return image(state)
+        return to_snapshot(state)
 
     def restore(self, data: bytes) -> Keyspace:
-        return keyspace(data)
+        return from_snapshot(data)
 
     def capture(self, state: Keyspace) -> Keyspace:
         state.values.settle()
         return state
 
-    def _reads(self, body: bytes) -> bool:
+    def _body_is_read_only(self, body: bytes) -> bool:
         try:
             return body[1:6] != _EXEC and self.read_only(self.recall(body))
         except BadInput:
             return True  # a malformed command gets an error result and changes nothing
 
-    def _named(self, body: bytes) -> int:
+    def _key_count(self, body: bytes) -> int:
         """Return the number of keys that a command counts toward the limit of a transaction."""
         try:
             command = self.recall(body)
@@ -278,7 +278,7 @@ class Redis(Machine[Keyspace, Any]):
         for body in command.bodies:
             if body[1:6] == _EXEC:
                 raise Refused("EXEC inside of EXEC")
-            keys_left -= self._named(body)
+            keys_left -= self._key_count(body)
             if keys_left < 0:
                 raise Refused(f"more than {WRITTEN_MAX} keys in a transaction")
             state, result = self.run(state, body)
@@ -289,8 +289,10 @@ class Redis(Machine[Keyspace, Any]):
         return state, tuple(results)
 
 
-_WORDS: dict[Any, str] = {Set: "put", Delete: "delete-all"}
-_KINDS = {_WORDS.get(kind) or str(kind.__struct_config__.tag): kind for kind in Redis.commands}
+_EVENT_NAMES: dict[Any, str] = {Set: "put", Delete: "delete-all"}
+_KINDS = {
+    _EVENT_NAMES.get(kind) or str(kind.__struct_config__.tag): kind for kind in Redis.commands
+}
 _KINDS["delete"] = Delete
 _EXEC = b"\xa4exec"  # the encoded tag, which follows the one-byte array header of a body
 _WALKS = (b"\xa9keys", b"\xa4scan")  # the first bytes of the tags "keys-like" and "scan"
@@ -330,30 +332,30 @@ def _size(state: Keyspace, c: DbSize) -> tuple[Keyspace, Any]:
 
 
 def _scan(state: Keyspace, c: Scan) -> tuple[Keyspace, Any]:
-    fit = glob(c.match)
+    pattern = glob(c.match)
     left = MATCH_COST_MAX
     found: list[bytes] = []
-    looked, count = 0, min(c.count, KEYS_MAX)
+    examined, count = 0, min(c.count, KEYS_MAX)
     for cursor, keys in walk(state, c.cursor):
-        cost = sum(map(fit.cost, keys))
-        if looked and (looked >= count or cost > left):
+        cost = sum(map(pattern.cost, keys))
+        if examined and (examined >= count or cost > left):
             return state, (cursor, *_bounded(tuple(found)))
         if cost > left:
             raise Refused(_TOO_COSTLY)
         left -= cost
-        looked += len(keys)
-        found += fit.matching(keys)
+        examined += len(keys)
+        found += pattern.matching(keys)
     return state, (0, *_bounded(tuple(found)))
 
 
 def _keys(state: Keyspace, c: KeysLike) -> tuple[Keyspace, Any]:
     if len(state.values) > KEYS_MAX:
         raise Refused(f"KEYS in a store of more than {KEYS_MAX} keys, use SCAN")
-    fit = glob(c.match)
+    pattern = glob(c.match)
     keys = [key for _, group in walk(state, 0) for key in group]
-    if sum(map(fit.cost, keys)) > MATCH_COST_MAX:
+    if sum(map(pattern.cost, keys)) > MATCH_COST_MAX:
         raise Refused(f"{_TOO_COSTLY}, use SCAN or a simpler one")
-    return state, _bounded(tuple(sorted(fit.matching(keys))))
+    return state, _bounded(tuple(sorted(pattern.matching(keys))))
 
 
 def _bounded(found: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -422,7 +424,7 @@ def _expire(state: Keyspace, c: Expire) -> tuple[Keyspace, Any]:
     at_ms = c.at_ms if c.ttl_ms is None else state.now_ms + c.ttl_ms
     if at_ms is None and old is None:
         return state, False
-    if c.only and not _FITS[c.only](old, at_ms):
+    if c.only and not _EXPIRE_CONDITIONS[c.only](old, at_ms):
         return state, False
     return bind(state, c.key, value, at_ms), True
 
@@ -456,7 +458,7 @@ def _end(at_ms: int | None) -> int:
     return TIME_MAX * 4 if at_ms is None else at_ms
 
 
-_FITS: dict[str, Callable[[int | None, int | None], bool]] = {
+_EXPIRE_CONDITIONS: dict[str, Callable[[int | None, int | None], bool]] = {
     "nx": lambda old, new: old is None,
     "xx": lambda old, new: old is not None,
     "gt": lambda old, new: _end(new) > _end(old),

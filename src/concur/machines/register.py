@@ -64,9 +64,9 @@ class Register(Machine[Scalar, RegisterCommand]):
             return
         values = (command.value,) if isinstance(command, Write) else (command.old, command.new)
         for value in values:
-            wrong = refuse_scalar(value, VALUE_LENGTH_MAX)
-            if wrong:
-                raise BadInput(f"register value: {wrong}")
+            problem = refuse_scalar(value, VALUE_LENGTH_MAX)
+            if problem:
+                raise BadInput(f"register value: {problem}")
 
     def read_only(self, command: RegisterCommand) -> bool:
         return type(command) is Read
@@ -79,17 +79,17 @@ class Register(Machine[Scalar, RegisterCommand]):
         return "read", None, None
 
     def command(self, f: str, key: Any, value: Any) -> RegisterCommand:
-        made: RegisterCommand
+        command: RegisterCommand
         if f == "read":
             return Read()
         if f == "write":
-            made = Write(value)
+            command = Write(value)
         elif f == "cas" and isinstance(value, tuple | list) and len(value) == 2:
-            made = Cas(*value)
+            command = Cas(*value)
         else:
             raise self.unknown_event(f, key, value)
-        self.validate(made)
-        return made
+        self.validate(command)
+        return command
 
     def completion(self, command: RegisterCommand, result: Any) -> tuple[str, Any, str | None]:
         if type(result) is MachineError:

@@ -35,17 +35,17 @@ class Sampler:
 
     def draw(self, stream: Stream) -> Any:
         """Return a command that passes the machine's validation."""
-        wrong = BadInput("")
+        problem = BadInput("")
         for _ in range(TRIES_MAX):
             try:
-                made = self._makers[stream.below(len(self._makers))](stream)
+                command = self._makers[stream.below(len(self._makers))](stream)
                 # Encode and decode, to get the command as a replica would see it.
-                return self.machine.decode(msgspec.msgpack.encode(made))
+                return self.machine.decode(msgspec.msgpack.encode(command))
             except BadInput as error:
-                wrong = error
+                problem = error
         raise BadInput(
             f"machine {self.machine.name}: no acceptable command in {TRIES_MAX} draws from the "
-            f"field types, expected explicit commands ({wrong})"
+            f"field types, expected explicit commands ({problem})"
         )
 
     def commands(self, stream: Stream) -> Iterator[Any]:

@@ -74,7 +74,7 @@ _PRESETS: dict[str, tuple[type[Workload], dict[str, Any]]] = {
     "redis": (RedisMix, {}),
 }
 
-PACE_S = 0.01
+DEFAULT_THINK_S = 0.01
 """Think time of the default workloads. Ten clients then send under 1,000 commands per second, so a
 ten-second run with faults is cheap to simulate and still completes thousands of commands.
 """
@@ -186,21 +186,21 @@ def default_workload(machine: str | Machine[Any, Any]) -> Workload:
     else:
         preset = _DEFAULTS.get(machine.name) if machine in all_machines() else None
     if preset is not None:
-        return workload(preset, think_s=PACE_S)
+        return workload(preset, think_s=DEFAULT_THINK_S)
     if isinstance(machine, str) and ":" not in machine:
         raise BadInput(
             f"default workload of machine {machine!r}: unknown, expected one of "
             f"{', '.join(_DEFAULTS)}, package.module:Class, or a Machine"
         )
-    return Drawn(name="drawn", of=machine, think_s=PACE_S)
+    return Drawn(name="drawn", of=machine, think_s=DEFAULT_THINK_S)
 
 
 def _make(name: str, given: dict[str, Any]) -> Workload:
     kind, parameters = _PRESETS[name]
-    return kind(**{"name": name, **parameters, **_clean(name, kind, given)})
+    return kind(**{"name": name, **parameters, **_convert(name, kind, given)})
 
 
-def _clean(
+def _convert(
     name: str, kind: type[Workload], given: dict[str, Any], fixed: tuple[str, ...] = ()
 ) -> dict[str, Any]:
     """Convert parameters to their declared types. Raises BadInput for unknown or invalid ones."""
@@ -253,7 +253,7 @@ def _from_file(
                 head = [] if re.match(r"[^=!]*[,;{]", first) else text.head
                 toml = any(map(_TOML.match, head))
                 if not toml and (is_ycsb(head) or path.lower().endswith(".properties")):
-                    return Mix(name=path, **read_ycsb(text, _clean(path, Mix, given))), text.notes
+                    return Mix(name=path, **read_ycsb(text, _convert(path, Mix, given))), text.notes
         except OSError as error:
             raise BadInput(f"{where}: {error.strerror}, expected a readable file") from None
     elif not _has_ending(path):
@@ -262,7 +262,7 @@ def _from_file(
         return _from_toml(path, where, given), []
     if on is not None:
         given["of"] = on.name if on in all_machines() else on
-    found = Recorded(name=path, file=path, **_clean(path, Recorded, given, ("file", "digest")))
+    found = Recorded(name=path, file=path, **_convert(path, Recorded, given, ("file", "digest")))
     return found, found.recording().notes
 
 

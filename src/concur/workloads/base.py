@@ -202,7 +202,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.summary} ({', '.join(given)})" if given else self.summary
 
 
-class Values:
+class UniqueValues:
     """Generates unique values of the form `client.counter`, padded to `size` characters.
 
     Unique values let a checker identify the write that a read observed. A value exceeds `size` if
@@ -221,7 +221,7 @@ class Values:
         return f"{self._prefix}{self._count}".ljust(self._size, "-")
 
 
-class Written(Workload, frozen=True, kw_only=True):
+class WritingWorkload(Workload, frozen=True, kw_only=True):
     """Base class of workloads that write values of `value_bytes` bytes."""
 
     value_bytes: int = 16

@@ -31,8 +31,8 @@ from concur.machines.kv import (
 from concur.workloads.base import (
     KEYS_MAX,
     ClientScript,
-    Values,
-    Written,
+    UniqueValues,
+    WritingWorkload,
     decimal_exponent,
     threshold,
 )
@@ -80,7 +80,7 @@ class MixScript(ClientScript):
     def __init__(self, workload: "Mix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = stream = Stream(seed, "workload", "commands", index)
-        self._values = Values(index, workload.value_bytes)
+        self._values = UniqueValues(index, workload.value_bytes)
         self._index, self._clients, self._keys = index, clients, workload.keys
         self._latest = workload.keys_drawn == "latest"
         if workload.keys_drawn == "uniform":
@@ -145,7 +145,7 @@ _TWITTER = tuple(
 )
 
 
-class Mix(Written, frozen=True, kw_only=True):
+class Mix(WritingWorkload, frozen=True, kw_only=True):
     """A YCSB-style mix of operations on the key-value store.
 
     Parameters
@@ -236,7 +236,7 @@ class Mix(Written, frozen=True, kw_only=True):
     def preload(self) -> Iterator[Any]:
         if self.written_first:
             return iter(())
-        values = Values("preload", self.value_bytes)
+        values = UniqueValues("preload", self.value_bytes)
         return (Put(key_name(number, self.key_bytes), values.next()) for number in range(self.keys))
 
     def notes(self) -> tuple[str, ...]:
@@ -268,7 +268,7 @@ class HotKeyScript(ClientScript):
     def __init__(self, workload: "HotKey", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = Stream(seed, "workload", "commands", index)
-        self._values = Values(index, workload.value_bytes)
+        self._values = UniqueValues(index, workload.value_bytes)
         self._conflict = threshold(workload.conflict)
         self._reads = threshold(workload.reads)
         self._private = f"private-{index}"
@@ -279,7 +279,7 @@ class HotKeyScript(ClientScript):
         return Get(key) if next(stream) < self._reads else Put(key, self._values.next())
 
 
-class HotKey(Written, frozen=True, kw_only=True):
+class HotKey(WritingWorkload, frozen=True, kw_only=True):
     """A workload in which commands access either one shared key or the client's private key.
 
     This is the usual benchmark for leaderless protocols (EPaxos, SOSP 2013, section 7).
@@ -308,27 +308,27 @@ class HotKey(Written, frozen=True, kw_only=True):
 
 
 class MixedScript(ClientScript):
-    __slots__ = ("_asked", "_names", "_seen", "_stream", "_values")
+    __slots__ = ("_names", "_pending", "_seen", "_stream", "_values")
 
     def __init__(self, workload: "Mixed", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = Stream(seed, "workload", "commands", index)
-        self._values = Values(index, workload.value_bytes)
+        self._values = UniqueValues(index, workload.value_bytes)
         self._names = _names(workload.keys, False)
         self._seen: dict[str, Any] = {}  # last known value of each key, for the next cas
-        self._asked: str | None = None
+        self._pending: str | None = None
 
     def choose(self, result: bytes | None) -> Any:
-        if self._asked is not None:
+        if self._pending is not None:
             if result is not None:
-                self._seen[self._asked] = _decode_result(result)
-            self._asked = None
+                self._seen[self._pending] = _decode_result(result)
+            self._pending = None
         stream = self._stream
         names = self._names
         key = names[next(stream) * len(names) >> 32]
         kind = next(stream) * 100 >> 32
         if kind < 35:
-            self._asked = key
+            self._pending = key
             return Get(key)
         if kind < 90:
             value = self._values.next()
@@ -342,7 +342,7 @@ class MixedScript(ClientScript):
         return Delete(key)
 
 
-class Mixed(Written, frozen=True, kw_only=True):
+class Mixed(WritingWorkload, frozen=True, kw_only=True):
     """A key-value workload for testing, with few keys and unique written values.
 
     It has 35% gets, 25% puts, 15% appends, 15% compare-and-sets and 10% deletes. A compare-and-set

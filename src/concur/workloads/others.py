@@ -9,25 +9,25 @@ from concur.errors import BadInput
 from concur.machines import Machine, MachineError, counter, lock, queue, register
 from concur.machines.load import load
 from concur.machines.sampling import Sampler
-from concur.workloads.base import ClientScript, Values, Workload, Written
+from concur.workloads.base import ClientScript, UniqueValues, Workload, WritingWorkload
 
 
 class RegisterScript(ClientScript):
-    __slots__ = ("_asked", "_decode", "_seen", "_stream", "_values")
+    __slots__ = ("_decode", "_pending", "_seen", "_stream", "_values")
 
     def __init__(self, workload: "RegisterMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = Stream(seed, "workload", "commands", index)
-        self._values = Values(index, workload.value_bytes)
+        self._values = UniqueValues(index, workload.value_bytes)
         self._decode = workload.machine().decode_result
         self._seen: Any = None
-        self._asked = False
+        self._pending = False
 
     def choose(self, result: bytes | None) -> Any:
-        if self._asked and result is not None:
+        if self._pending and result is not None:
             self._seen = self._decode(result)
         kind = next(self._stream) * 100 >> 32
-        self._asked = kind < 50
+        self._pending = kind < 50
         if kind < 50:
             return register.Read()
         value = self._values.next()
@@ -37,7 +37,7 @@ class RegisterScript(ClientScript):
         return register.Cas(self._seen, value)
 
 
-class RegisterMix(Written, frozen=True, kw_only=True):
+class RegisterMix(WritingWorkload, frozen=True, kw_only=True):
     """A register workload: 50% reads, 30% writes and 20% compare-and-sets of the last value seen.
 
     Parameters
@@ -93,33 +93,33 @@ class CounterMix(Workload, frozen=True, kw_only=True):
 class LockScript(ClientScript):
     """Tries to acquire the lock, then releases it. After a lost reply, queries the holder."""
 
-    __slots__ = ("_asked", "_decode", "_owner", "_stream")
+    __slots__ = ("_decode", "_owner", "_pending", "_stream")
 
     def __init__(self, workload: "LockCycle", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = Stream(seed, "workload", "commands", index)
         self._decode = workload.machine().decode_result
         self._owner = f"client-{index}"
-        self._asked = ""
+        self._pending = ""
 
     def choose(self, result: bytes | None) -> Any:
-        asked, self._asked = self._asked, "acquire"
+        pending, self._pending = self._pending, "acquire"
         if result is None:
-            if asked:
-                self._asked = "holder"
+            if pending:
+                self._pending = "holder"
                 return lock.Holder()
             return lock.Acquire(self._owner)
-        answer = self._decode(result)
-        if isinstance(answer, MachineError):
-            answer = None
-        if asked == "acquire" and answer is not None:
-            self._asked = "release"
-            return lock.Release(self._owner, answer)
-        if asked == "holder" and answer is not None and answer[0] == self._owner:
-            self._asked = "release"
-            return lock.Release(self._owner, answer[1])
+        reply = self._decode(result)
+        if isinstance(reply, MachineError):
+            reply = None
+        if pending == "acquire" and reply is not None:
+            self._pending = "release"
+            return lock.Release(self._owner, reply)
+        if pending == "holder" and reply is not None and reply[0] == self._owner:
+            self._pending = "release"
+            return lock.Release(self._owner, reply[1])
         if next(self._stream) * 4 >> 32 == 0:
-            self._asked = "holder"
+            self._pending = "holder"
             return lock.Holder()
         return lock.Acquire(self._owner)
 
@@ -147,7 +147,7 @@ class QueueScript(ClientScript):
     def __init__(self, workload: "QueueMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = Stream(seed, "workload", "commands", index)
-        self._values = Values(index, workload.value_bytes)
+        self._values = UniqueValues(index, workload.value_bytes)
         self._queues = workload.queues
 
     def choose(self, result: bytes | None) -> Any:
@@ -160,7 +160,7 @@ class QueueScript(ClientScript):
         return queue.Peek(name) if kind < 96 else queue.Length(name)
 
 
-class QueueMix(Written, frozen=True, kw_only=True):
+class QueueMix(WritingWorkload, frozen=True, kw_only=True):
     """A queue workload: 40% enqueues, 48% dequeues, 8% peeks and 4% length queries.
 
     Dequeues slightly outnumber enqueues, so queues stay short and are sometimes empty.

@@ -4,32 +4,32 @@ from typing import Any
 
 from concur._internal.rng import Stream
 from concur.machines import redis
-from concur.workloads.base import ClientScript, Values, Written
+from concur.workloads.base import ClientScript, UniqueValues, WritingWorkload
 
 
 class RedisScript(ClientScript):
-    __slots__ = ("_asked", "_decode", "_keys", "_seen", "_stream", "_values")
+    __slots__ = ("_decode", "_keys", "_pending", "_seen", "_stream", "_values")
 
     def __init__(self, workload: "RedisMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._stream = Stream(seed, "workload", "commands", index)
-        self._values = Values(index, workload.value_bytes)
+        self._values = UniqueValues(index, workload.value_bytes)
         self._decode = workload.machine().decode_result
         self._keys = workload.keys
         self._seen: dict[bytes, Any] = {}  # last known value of each key, for the next cas
-        self._asked: bytes | None = None
+        self._pending: bytes | None = None
 
     def choose(self, result: bytes | None) -> Any:
-        if self._asked is not None and result is not None:
-            self._seen[self._asked] = self._decode(result)
-        self._asked = None
+        if self._pending is not None and result is not None:
+            self._seen[self._pending] = self._decode(result)
+        self._pending = None
         number = 1 + (next(self._stream) * self._keys >> 32)
         kind = next(self._stream) * 100 >> 32
         if kind < 20:
             return redis.IncrBy(b"counter-%d" % number, 1 + kind % 3)
         key = b"key-%d" % number
         if kind < 50:
-            self._asked = key
+            self._pending = key
             return redis.Get(key)
         if kind >= 90:
             self._seen[key] = None
@@ -43,7 +43,7 @@ class RedisScript(ClientScript):
         return redis.Cas(key, self._seen.get(key), value)
 
 
-class RedisMix(Written, frozen=True, kw_only=True):
+class RedisMix(WritingWorkload, frozen=True, kw_only=True):
     """A workload for the Redis machine, with few keys and unique written values.
 
     It has 30% gets, 20% increments, 15% sets, 10% appends, 10% deletes, and 15% compare-and-sets of

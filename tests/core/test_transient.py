@@ -21,7 +21,7 @@ back = st.sampled_from([0, 0, 0, 1, 2, 5])
 
 @settings(deadline=None, max_examples=300)
 @given(st.lists(st.tuples(verbs, back, keys, pairs), max_size=25), st.booleans())
-def test_every_version_stays_what_it_was_whatever_is_done_to_any_other(
+def test_no_operation_changes_an_existing_version(
     steps: list[tuple[str, int, int, dict[int, Any]]], oldest_first: bool
 ) -> None:
     versions: list[tuple[Map[int, Any], dict[int, Any]]] = [(Map(), {})]
@@ -53,12 +53,12 @@ def test_every_version_stays_what_it_was_whatever_is_done_to_any_other(
         assert pickle.loads(pickle.dumps(map_)) == plain
 
 
-def test_to_put_what_is_there_gives_the_map_itself() -> None:
+def test_putting_the_current_value_returns_the_same_map() -> None:
     map_, _ = Map[int, int]().exchange({0: 1})
     assert map_.put(0, 1) is map_
 
 
-def test_a_version_very_many_exchanges_ago_is_found_again_and_let_go() -> None:
+def test_a_very_old_version_is_rebuilt_and_freed_without_recursion() -> None:
     first, _ = Map[int, int]().exchange({0: 0})
     newest = first
     for number in range(1, 100_000):

@@ -106,7 +106,7 @@ def test_below_is_unbiased_where_words_do_not_divide() -> None:
 
 
 @pytest.mark.parametrize("n", [0, -1, -(2**40)])
-def test_below_refuses_an_empty_range(n: int) -> None:
+def test_below_rejects_an_empty_range(n: int) -> None:
     with pytest.raises(ValueError, match="below"):
         Stream(0).below(n)
 
