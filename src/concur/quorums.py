@@ -33,6 +33,7 @@ from functools import lru_cache
 
 import msgspec
 
+from concur._internal.plural import counted
 from concur.errors import BadInput
 
 
@@ -188,7 +189,7 @@ class Grid(Quorums, frozen=True):
         if n == 1:
             return _alone(self.members)
         return (
-            f"{n} members in {_many(rows, 'row')} of {columns}: a command needs all of a column, "
+            f"{n} members in {counted(rows, 'row')} of {columns}: a command needs all of a column, "
             f"{_of(rows, n)}; {_may_crash(columns - 1, n)} under a leader that stays. A new leader "
             f"needs all of a row, {_of(columns, n)}; {_may_crash(rows - 1, n)} when it has to be "
             "replaced"
@@ -460,7 +461,7 @@ def _grid(members: tuple[str, ...], rows: int, columns: int | None) -> Grid:
         raise BadInput(f"impossible grid of {rows!r} rows: expected a whole number of at least 1")
     wide = n // rows if columns is None else columns
     if type(wide) is not int or wide < 1 or rows * wide != n:
-        shape = _many(rows, "row") + (f" of {columns}" if columns is not None else "")
+        shape = counted(rows, "row") + (f" of {columns}" if columns is not None else "")
         shapes = ", ".join(f"{r} x {n // r}" for r in range(1, n + 1) if n % r == 0)
         raise BadInput(f"impossible grid of {n} members in {shape}: expected one of {shapes}")
     return Grid(tuple(members[wide * row : wide * (row + 1)] for row in range(rows)))
@@ -534,10 +535,6 @@ def _sorted(members: Iterable[str]) -> tuple[str, ...]:
 
 def _alone(members: tuple[str, ...]) -> str:
     return f"1 member, {members[0]}, decides alone; it may not crash"
-
-
-def _many(n: int, thing: str) -> str:
-    return f"{n} {thing}" if n == 1 else f"{n} {thing}s"
 
 
 def _of(size: int, n: int) -> str:

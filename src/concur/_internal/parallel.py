@@ -44,7 +44,7 @@ def in_processes(
         results.close()
 
 
-TERMINATING_SIGNALS = tuple(
+EXIT_SIGNALS = tuple(
     getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name)
 )
 """Signals whose default action terminates the process without running any clean-up."""
@@ -59,9 +59,7 @@ def unwinding() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    unhandled = [
-        number for number in TERMINATING_SIGNALS if signal.getsignal(number) is signal.SIG_DFL
-    ]
+    unhandled = [number for number in EXIT_SIGNALS if signal.getsignal(number) is signal.SIG_DFL]
     for number in unhandled:
         signal.signal(number, _exit_on_signal)
     try:

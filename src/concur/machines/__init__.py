@@ -9,14 +9,7 @@ from typing import Any
 
 from concur.errors import BadInput
 from concur.machines.adaptor import Adaptor
-from concur.machines.base import (
-    Machine,
-    MachineCommand,
-    MachineError,
-    Refused,
-    RolledBack,
-    Scalar,
-)
+from concur.machines.base import Machine, MachineCommand, MachineError, Refused, RolledBack, Scalar
 from concur.machines.batch import Batch
 from concur.machines.check import CheckFailed, check_machine
 from concur.machines.counter import Counter

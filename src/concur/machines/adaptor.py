@@ -6,7 +6,7 @@ and replaying the commands applied since.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Protocol, cast
+from typing import Any, Protocol
 
 import msgspec
 
@@ -266,4 +266,4 @@ class Adaptor(Machine[Handle, Any]):
         return f"Adaptor({getattr(self.factory, '__name__', self.factory)}, {shown})"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Adaptor, (self.factory, cast(Any, self.declared), self.read_only_, self.name)
+        return Adaptor, (self.factory, self.declared, self.read_only_, self.name)

@@ -257,8 +257,7 @@ class Machine(Generic[S, C]):
         """
         if isinstance(result, MachineError):
             return _encode(msgspec.msgpack.Ext(_ERROR_CODE, _encode(result)))
-        problem = result_error(result)
-        if problem:
+        if problem := result_error(result):
             raise BadInput(f"result of {self.name}: {problem}")
         return _encode(result)
 

@@ -140,8 +140,7 @@ def _sequences(
 
 
 def _job(machine: Machine[Any, Any], sequences: list[list[bytes]]) -> bytes:
-    main = sys.modules.get("__main__")
-    main_file = getattr(main, "__file__", None)
+    main_file = getattr(sys.modules.get("__main__"), "__file__", None)
     try:
         pickled = pickle.dumps(machine)
         pickle.loads(pickled)
@@ -156,14 +155,9 @@ def _job(machine: Machine[Any, Any], sequences: list[list[bytes]]) -> bytes:
             f"machine {machine.name}: defined in an interactive session, which other processes "
             "cannot import, expected a class in a module file"
         )
-    return pickle.dumps(
-        {
-            "path": [os.path.abspath(entry) for entry in sys.path],
-            "main": main_file if uses_main else None,
-            "machine": pickled,
-            "sequences": sequences,
-        }
-    )
+    path = [os.path.abspath(entry) for entry in sys.path]
+    main = main_file if uses_main else None
+    return pickle.dumps({"path": path, "main": main, "machine": pickled, "sequences": sequences})
 
 
 def _run(job: bytes, where: str, timeout_s: float) -> list[Report]:
@@ -183,7 +177,6 @@ def _run(job: bytes, where: str, timeout_s: float) -> list[Report]:
                 env=environment,
             )
             children.append(child)
-            assert child.stdin is not None
         outputs = _communicate(children, job, where, timeout_s)
     finally:
         for child in children:

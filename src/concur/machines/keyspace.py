@@ -91,8 +91,8 @@ def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) ->
         agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
     if at_ms is not None:
         agenda = _add(agenda, at_ms >> EXPIRY_SHIFT, key)
-        return Keyspace(values.put(key, Expiring(value, at_ms)), by_hash, agenda, now_ms, horizon)
-    return Keyspace(values.put(key, value), by_hash, agenda, now_ms, horizon)
+    stored = value if at_ms is None else Expiring(value, at_ms)
+    return Keyspace(values.put(key, stored), by_hash, agenda, now_ms, horizon)
 
 
 def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:

@@ -142,8 +142,7 @@ class KeyValue(Machine[KvState, KvCommand]):
         else:
             values = (command.value,)  # type: ignore[union-attr]
         for value in values:
-            problem = refuse_scalar(value, VALUE_LENGTH_MAX)
-            if problem:
+            if problem := refuse_scalar(value, VALUE_LENGTH_MAX):
                 raise BadInput(f"kv value: {problem}")
         if kind is Append and type(values[0]) not in (str, bytes):
             raise BadInput(f"kv append: {values[0]!r}, expected a str or bytes")

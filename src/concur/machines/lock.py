@@ -75,14 +75,12 @@ class Lock(Machine[LockState, LockCommand]):
             return
         if type(command.owner) is not str:
             raise BadInput(f"lock owner: {command.owner!r}, expected a string")
-        problem = length_error(command.owner, OWNER_LENGTH_MAX)
-        if problem:
+        if problem := length_error(command.owner, OWNER_LENGTH_MAX):
             raise BadInput(f"lock owner: {problem}")
         if isinstance(command, Release):
             if type(command.token) is not int:
                 raise BadInput(f"lock token: {command.token!r}, expected an integer")
-            problem = int_error(command.token)
-            if problem:
+            if problem := int_error(command.token):
                 raise BadInput(f"lock token: {problem}")
 
     def read_only(self, command: LockCommand) -> bool:

@@ -58,20 +58,21 @@ def main() -> None:
     os.dup2(2, 1)
     job = pickle.load(sys.stdin.buffer)  # trusted: written by the parent process
     sys.path[:] = job["path"]
-    report = Report(None)
-    try:
-        main_file = job["main"]
-        if main_file:
-            _import_main(main_file)
-        source = pickle.loads(job["machine"])
-        probe = Probe(load(source))
-        report.traces = [probe.sequence(bodies) for bodies in job["sequences"]]
-        probe.finish()
-        report.deferred = probe.deferred
-    except (Failure, BadInput) as failure:
-        report.failure = str(failure)
+    if job["main"]:
+        _import_main(job["main"])
     with report_pipe:
-        report_pipe.write(msgspec.msgpack.encode(report))
+        report_pipe.write(msgspec.msgpack.encode(run(job["machine"], job["sequences"])))
+
+
+def run(pickled_machine: bytes, sequences: list[list[bytes]]) -> Report:
+    """Run all single-process checks on each sequence of encoded commands."""
+    try:
+        probe = Probe(load(pickle.loads(pickled_machine)))
+        traces = [probe.sequence(bodies) for bodies in sequences]
+        probe.finish()
+    except (Failure, BadInput) as failure:
+        return Report(str(failure))
+    return Report(None, probe.deferred, traces)
 
 
 class Probe:
@@ -152,7 +153,7 @@ class Probe:
         detector = InputDetector()
         try:
             with detector:
-                returned = machine.apply(state, command)
+                pair = machine.apply(state, command)
         except Exception as error:
             detector.raise_if_seen(f"apply({show(command)})")
             outcomes.append(error)
@@ -166,17 +167,16 @@ class Probe:
             ) from None
         detector.raise_if_seen(f"apply({show(command)})")
         outcomes.append(None)
-        if not isinstance(returned, tuple) or len(returned) != 2:
+        if not isinstance(pair, tuple) or len(pair) != 2:
             raise Failure(
-                f"apply({show(command)}) returned {show(returned)}. Return the pair (state, result)."
+                f"apply({show(command)}) returned {show(pair)}. Return the pair (state, result)."
             )
-        problem = result_error(returned[1])
-        if problem:
+        if problem := result_error(pair[1]):
             raise Failure(
-                f"the result of {show(command)} does not encode: {problem}, got {show(returned[1])}. "
+                f"the result of {show(command)} does not encode: {problem}, got {show(pair[1])}. "
                 "Return one of those; a tuple(sorted(...)) where there is a set, a list or a dict."
             )
-        return returned
+        return pair
 
     def finish(self) -> None:
         """Fail if some command type always raised an exception that indicates a bug."""
@@ -244,8 +244,7 @@ class Probe:
             )
 
     def check_state(self, state: Any, what: str, commands: list[Any]) -> None:
-        problem = state_error(state)
-        if problem:
+        if problem := state_error(state):
             state = self.machine.initial()
             for command in commands:  # report in-place mutation first; it is the worse defect
                 before = freeze(state)
@@ -365,23 +364,13 @@ _ADDRESS = "Addresses and string hashes differ between processes. Compare or has
 
 _MODULES = {
     "time": _CLOCK,
-    "posix": _IO,
-    "nt": _IO,
-    "io": _IO,
-    "_io": _IO,
-    "socket": _IO,
-    "_socket": _IO,
     "_uuid": _RANDOM,
+    **dict.fromkeys(("posix", "nt", "io", "_io", "socket", "_socket"), _IO),
 }
 _HARMLESS = {
-    ("time", "gmtime"),
-    ("time", "mktime"),
-    ("time", "strftime"),
-    ("time", "strptime"),
-    ("time", "asctime"),
-    ("posix", "fspath"),
-    ("io", "BytesIO"),
-    ("io", "StringIO"),
+    "time": ("gmtime", "mktime", "strftime", "strptime", "asctime"),
+    "posix": ("fspath",),
+    "io": ("BytesIO", "StringIO"),
 }
 _DATES = ("now", "utcnow", "today")
 
@@ -432,21 +421,19 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
         if owner.__module__ == "datetime" and name in _DATES:
             return f"{owner.__name__}.{name}()", _CLOCK
         return None
-    if type(owner).__module__ == "random" or type(owner).__module__ == "_random":
+    if type(owner).__module__ in ("random", "_random"):
         import random
 
         if owner is random._inst or isinstance(owner, random.SystemRandom):
             return f"random.{name}()", _RANDOM
         return None
     if module == "builtins":
-        if name == "id":
-            return "id()", _ADDRESS
-        if name == "hash":
-            return "hash()", _ADDRESS
+        if name in ("id", "hash"):
+            return f"{name}()", _ADDRESS
         if name in ("open", "input"):
             return f"{name}()", _IO
         return None
-    if (module, name) in _HARMLESS or module not in _MODULES:
+    if module not in _MODULES or name in _HARMLESS.get(module, ()):
         return None
     if name in ("urandom", "getrandom"):
         return "os.urandom()", _RANDOM
@@ -457,34 +444,28 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
 # --- inspection of values -------------------------------------------------------------------------
 
 
-def freeze(value: Any) -> Any:
+def freeze(value: Any, depth: int = 0) -> Any:
     """Return an immutable deep copy of `value`, including its types, for later comparison."""
-    return _freeze(value, 0)
-
-
-def _freeze(value: Any, depth: int) -> Any:
     if value is None or isinstance(value, bool | int | float | str | bytes):
         return type(value).__name__, value if value == value else "nan"
     if depth > 50:
         return "deep", repr(type(value))
     down = depth + 1
     if isinstance(value, tuple | list):
-        return type(value).__name__, tuple(_freeze(item, down) for item in value)
+        return type(value).__name__, tuple(freeze(item, down) for item in value)
     if isinstance(value, dict | Map):
-        pairs = value.items()
-        return type(value).__name__, tuple(
-            (_freeze(key, down), _freeze(item, down)) for key, item in pairs
-        )
+        pairs = tuple((freeze(key, down), freeze(item, down)) for key, item in value.items())
+        return type(value).__name__, pairs
     if isinstance(value, set | frozenset | Set):
-        return type(value).__name__, tuple(sorted(repr(_freeze(item, down)) for item in value))
+        return type(value).__name__, tuple(sorted(repr(freeze(item, down)) for item in value))
     if isinstance(value, Log):
         return "Log", hash(value)
     if isinstance(value, msgspec.Struct):
         names = value.__struct_fields__
-        return type(value).__name__, tuple(_freeze(getattr(value, name), down) for name in names)
+        return type(value).__name__, tuple(freeze(getattr(value, name), down) for name in names)
     fields = getattr(value, "__dict__", None)
     if fields is not None:
-        return type(value).__name__, _freeze(dict(fields), down)
+        return type(value).__name__, freeze(dict(fields), down)
     try:
         return type(value).__name__, copy.deepcopy(value)
     except Exception:

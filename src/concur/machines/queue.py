@@ -113,14 +113,12 @@ class Queue(Machine[QueueState, QueueCommand]):
         return state.put(name, rest), oldest
 
     def validate(self, command: QueueCommand) -> None:
-        problem = length_error(command.queue, NAME_LENGTH_MAX)
-        if problem:
+        if problem := length_error(command.queue, NAME_LENGTH_MAX):
             raise BadInput(f"queue name: {problem}")
         if isinstance(command, Enqueue):
             if command.value is None:
                 raise BadInput("queue value: None, expected a value; None tells that it is empty")
-            problem = refuse_scalar(command.value, VALUE_LENGTH_MAX)
-            if problem:
+            if problem := refuse_scalar(command.value, VALUE_LENGTH_MAX):
                 raise BadInput(f"queue value: {problem}")
 
     def read_only(self, command: QueueCommand) -> bool:

@@ -20,12 +20,7 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.machines.base import (
-    INT_MAX,
-    INT_MIN,
-    Machine,
-    Refused,
-)
+from concur.machines.base import INT_MAX, INT_MIN, Machine, Refused
 from concur.machines.globs import glob
 from concur.machines.keyspace import (
     Keyspace,

@@ -3,14 +3,7 @@
 from typing import Any
 
 from concur.errors import BadInput
-from concur.machines.base import (
-    Machine,
-    MachineCommand,
-    MachineError,
-    Scalar,
-    refuse_scalar,
-    same,
-)
+from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, refuse_scalar, same
 
 VALUE_LENGTH_MAX = 1 << 20
 """Maximum characters or bytes in a value. A value must fit in one message."""
@@ -64,8 +57,7 @@ class Register(Machine[Scalar, RegisterCommand]):
             return
         values = (command.value,) if isinstance(command, Write) else (command.old, command.new)
         for value in values:
-            problem = refuse_scalar(value, VALUE_LENGTH_MAX)
-            if problem:
+            if problem := refuse_scalar(value, VALUE_LENGTH_MAX):
                 raise BadInput(f"register value: {problem}")
 
     def read_only(self, command: RegisterCommand) -> bool:

@@ -13,9 +13,9 @@ import msgspec
 from concur._internal.inputs import read_toml
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines
-from concur.tables.cells import shown
+from concur.tables.cells import one_line, shown
 from concur.tables.text import is_decoration, open_text, warn
-from concur.workloads.base import ClientScript, Workload, one_line
+from concur.workloads.base import ClientScript, Workload
 from concur.workloads.kv import HotKey, Mix, Mixed
 from concur.workloads.others import CounterMix, Drawn, LockCycle, QueueMix, RegisterMix
 from concur.workloads.recorded import ENDINGS, Recorded
@@ -79,14 +79,8 @@ DEFAULT_THINK_S = 0.01
 ten-second run with faults is cheap to simulate and still completes thousands of commands.
 """
 
-_DEFAULTS = {
-    "kv": "mixed",
-    "register": "register",
-    "counter": "counter",
-    "lock": "lock",
-    "queue": "queue",
-    "redis": "redis",
-}
+_DEFAULTS = {known.name: known.name for known in all_machines()} | {"kv": "mixed"}
+"""The default preset of each built-in machine."""
 
 
 def presets() -> tuple[str, ...]:
@@ -223,7 +217,7 @@ def _convert(
         except msgspec.ValidationError as error:
             choices = ", ".join(map(str, get_args(types[parameter])))
             expected = _EXPECTED.get(types[parameter], f"one of {choices}" if choices else "")
-            why = f", expected {expected}" if expected else f": {one_line(error)}"
+            why = f", expected {expected}" if expected else f": {one_line(str(error), 200)}"
             raise BadInput(f"workload {name}: {parameter}={shown(value)}{why}") from None
     return clean
 

@@ -12,7 +12,6 @@ the other clients send.
   better than it is (coordinated omission).
 """
 
-import re
 from collections.abc import Callable, Iterator
 from typing import Any, ClassVar
 
@@ -49,9 +48,10 @@ class ClientScript:
         The seed of the run.
     """
 
-    __slots__ = ("_gap", "_think_ns")
+    __slots__ = ("_gap", "_stream", "_think_ns")
 
     def __init__(self, workload: "Workload", index: int, clients: int, seed: int) -> None:
+        self._stream = Stream(seed, "workload", "commands", index)
         self._think_ns = round(workload.think_s * SECOND_NS)
         self._gap: Callable[[], int] | None = None
         rate = workload.rate if workload.rate_total is None else workload.rate_total / clients
@@ -239,18 +239,9 @@ class WritingWorkload(Workload, frozen=True, kw_only=True):
         self.require(parameter, 1 <= getattr(self, parameter) <= KEYS_MAX, f"1 to {KEYS_MAX}")
 
 
-def decimal_exponent(value: float) -> str:
-    """Return an exponent as the decimal string that the user typed, so that tables are exact."""
-    return repr(value)
-
-
 def threshold(share: float) -> int:
     """Return the bound below which the fraction `share` of 32-bit draws falls.
 
     A share within rounding error of 1, such as a sum of shares, covers all draws.
     """
     return round(share * WORD) if share < 1 - 1e-9 else WORD
-
-
-def one_line(error: Exception) -> str:
-    return re.sub(r"\s+", " ", str(error)).strip()

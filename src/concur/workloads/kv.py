@@ -28,14 +28,7 @@ from concur.machines.kv import (
     Put,
     Scan,
 )
-from concur.workloads.base import (
-    KEYS_MAX,
-    ClientScript,
-    UniqueValues,
-    WritingWorkload,
-    decimal_exponent,
-    threshold,
-)
+from concur.workloads.base import KEYS_MAX, ClientScript, UniqueValues, WritingWorkload, threshold
 from concur.workloads.tables import zipf
 
 _decode_result = KeyValue().decode_result
@@ -72,14 +65,13 @@ class MixScript(ClientScript):
         "_names",
         "_rank",
         "_scan",
-        "_stream",
         "_values",
         "_written",
     )
 
     def __init__(self, workload: "Mix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = stream = Stream(seed, "workload", "commands", index)
+        stream = self._stream
         self._values = UniqueValues(index, workload.value_bytes)
         self._index, self._clients, self._keys = index, clients, workload.keys
         self._latest = workload.keys_drawn == "latest"
@@ -87,7 +79,7 @@ class MixScript(ClientScript):
             keys = workload.keys
             self._rank: Callable[[], int] = lambda: next(stream) * keys >> 32
         else:
-            self._rank = zipf(stream, workload.keys, decimal_exponent(workload.zipf))
+            self._rank = zipf(stream, workload.keys, repr(workload.zipf))
         self._key_bytes = workload.key_bytes
         scrambled = workload.keys_drawn == "zipf" and workload.scrambled
         self._names = _names(workload.keys, scrambled, workload.key_bytes)
@@ -263,11 +255,10 @@ class Mix(WritingWorkload, frozen=True, kw_only=True):
 
 
 class HotKeyScript(ClientScript):
-    __slots__ = ("_conflict", "_private", "_reads", "_stream", "_values")
+    __slots__ = ("_conflict", "_private", "_reads", "_values")
 
     def __init__(self, workload: "HotKey", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._values = UniqueValues(index, workload.value_bytes)
         self._conflict = threshold(workload.conflict)
         self._reads = threshold(workload.reads)
@@ -308,11 +299,10 @@ class HotKey(WritingWorkload, frozen=True, kw_only=True):
 
 
 class MixedScript(ClientScript):
-    __slots__ = ("_names", "_pending", "_seen", "_stream", "_values")
+    __slots__ = ("_names", "_pending", "_seen", "_values")
 
     def __init__(self, workload: "Mixed", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._values = UniqueValues(index, workload.value_bytes)
         self._names = _names(workload.keys, False)
         self._seen: dict[str, Any] = {}  # last known value of each key, for the next cas

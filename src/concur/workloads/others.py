@@ -13,11 +13,10 @@ from concur.workloads.base import ClientScript, UniqueValues, Workload, WritingW
 
 
 class RegisterScript(ClientScript):
-    __slots__ = ("_decode", "_pending", "_seen", "_stream", "_values")
+    __slots__ = ("_decode", "_pending", "_seen", "_values")
 
     def __init__(self, workload: "RegisterMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._values = UniqueValues(index, workload.value_bytes)
         self._decode = workload.machine().decode_result
         self._seen: Any = None
@@ -54,11 +53,10 @@ class RegisterMix(WritingWorkload, frozen=True, kw_only=True):
 
 
 class CounterScript(ClientScript):
-    __slots__ = ("_amount", "_stream")
+    __slots__ = ("_amount",)
 
     def __init__(self, workload: "CounterMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._amount = workload.amount_max
 
     def choose(self, result: bytes | None) -> Any:
@@ -93,11 +91,10 @@ class CounterMix(Workload, frozen=True, kw_only=True):
 class LockScript(ClientScript):
     """Tries to acquire the lock, then releases it. After a lost reply, queries the holder."""
 
-    __slots__ = ("_decode", "_owner", "_pending", "_stream")
+    __slots__ = ("_decode", "_owner", "_pending")
 
     def __init__(self, workload: "LockCycle", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._decode = workload.machine().decode_result
         self._owner = f"client-{index}"
         self._pending = ""
@@ -142,11 +139,10 @@ class LockCycle(Workload, frozen=True, kw_only=True):
 
 
 class QueueScript(ClientScript):
-    __slots__ = ("_queues", "_stream", "_values")
+    __slots__ = ("_queues", "_values")
 
     def __init__(self, workload: "QueueMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._values = UniqueValues(index, workload.value_bytes)
         self._queues = workload.queues
 
@@ -187,11 +183,10 @@ class QueueMix(WritingWorkload, frozen=True, kw_only=True):
 
 
 class DrawnScript(ClientScript):
-    __slots__ = ("_sampler", "_stream")
+    __slots__ = ("_sampler",)
 
     def __init__(self, workload: "Drawn", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._sampler = Sampler(workload.machine())
 
     def choose(self, result: bytes | None) -> Any:

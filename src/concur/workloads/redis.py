@@ -2,17 +2,15 @@
 
 from typing import Any
 
-from concur._internal.rng import Stream
 from concur.machines import redis
 from concur.workloads.base import ClientScript, UniqueValues, WritingWorkload
 
 
 class RedisScript(ClientScript):
-    __slots__ = ("_decode", "_keys", "_pending", "_seen", "_stream", "_values")
+    __slots__ = ("_decode", "_keys", "_pending", "_seen", "_values")
 
     def __init__(self, workload: "RedisMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._stream = Stream(seed, "workload", "commands", index)
         self._values = UniqueValues(index, workload.value_bytes)
         self._decode = workload.machine().decode_result
         self._keys = workload.keys

@@ -22,6 +22,7 @@ _UNIT = 1 << 32
 def zipf_table(keys: int, exponent: str) -> tuple[int, ...]:
     """Return the cumulative weights of ranks 1..keys, where rank i has weight i ** -exponent.
 
+    `exponent` is a decimal string, so that it is exact.
     The last entry is 2 ** 32, so `bisect_right(table, next(stream))` samples a zero-based rank.
     """
     power = Decimal(exponent)
