@@ -132,7 +132,7 @@ class Codec:
         self.kinds: dict[str, type[Message]] = {}
         for kind in kinds:
             if self.kinds.setdefault(kind.__name__, kind) is not kind:
-                raise TypeError(f"two messages called {kind.__name__}: on a wire they look alike")
+                raise TypeError(f"two messages called {kind.__name__}, expected unique class names")
         self.message_bytes_max = message_bytes_max
         self._union: Any = Union[tuple(self.kinds.values())] if self.kinds else None  # noqa: UP007
 
@@ -141,7 +141,7 @@ class Codec:
     def decode(self, data: bytes) -> Message:
         if len(data) > self.message_bytes_max:
             raise BadInput(
-                f"message of {len(data)} bytes refused: at most {self.message_bytes_max} expected"
+                f"message of {len(data)} bytes: too large, expected at most {self.message_bytes_max}"
             )
         try:
             return self._decoder.decode(data)

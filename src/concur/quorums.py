@@ -124,9 +124,9 @@ class QuorumSystem(Quorums, frozen=True):
         else:
             text = (
                 f"{n} members: a command needs {_of(self.phase2_size, n)}; "
-                f"{_may_crash(n - self.phase2_size, n)} under a leader that stays. "
+                f"{_may_crash(n - self.phase2_size, n)} under a stable leader. "
                 f"A new leader needs {_of(self.phase1_size, n)}; "
-                f"{_may_crash(n - self.phase1_size, n)} when it has to be replaced"
+                f"{_may_crash(n - self.phase1_size, n)} during an election"
             )
         if self.fast_size:
             text += f". The fast path needs {_of(self.fast_size, n)}; "
@@ -190,9 +190,8 @@ class Grid(Quorums, frozen=True):
             return _alone(self.members)
         return (
             f"{n} members in {counted(rows, 'row')} of {columns}: a command needs all of a column, "
-            f"{_of(rows, n)}; {_may_crash(columns - 1, n)} under a leader that stays. A new leader "
-            f"needs all of a row, {_of(columns, n)}; {_may_crash(rows - 1, n)} when it has to be "
-            "replaced"
+            f"{_of(rows, n)}; {_may_crash(columns - 1, n)} under a stable leader. A new leader "
+            f"needs all of a row, {_of(columns, n)}; {_may_crash(rows - 1, n)} during an election"
         )
 
     def explain(self, votes: Iterable[str]) -> str:
@@ -244,7 +243,7 @@ class Weighted(Quorums, frozen=True):
         if first + second <= total:
             raise BadInput(
                 f"impossible quorums: a phase 1 weight of {first} and a phase 2 weight of {second} "
-                f"of {total} may share nobody, so a new leader can miss a chosen command; expected "
+                f"of {total} may be disjoint, so a new leader can miss a chosen command; expected "
                 f"weights whose sum is above {total}"
             )
         weight_of = dict(self.weights)
@@ -297,8 +296,8 @@ class Weighted(Quorums, frozen=True):
             )
         return (
             f"{text}a command needs votes of weight {second}; {self._may_crash(second)} under a "
-            f"leader that stays. A new leader needs votes of weight {first}; "
-            f"{self._may_crash(first)} when it has to be replaced"
+            f"stable leader. A new leader needs votes of weight {first}; "
+            f"{self._may_crash(first)} during an election"
         )
 
     def _may_crash(self, needed: int) -> str:
@@ -364,8 +363,8 @@ class Joint(Quorums, frozen=True):
     def describe(self) -> str:
         n = len(self.members)
         return (
-            f"{n} members, while they change: what needs a quorum needs one of the old members and "
-            f"one of the new; {_may_crash(self.crash_tolerance(), n)}. "
+            f"{n} members, during a membership change: a quorum needs both an old and a new "
+            f"quorum; {_may_crash(self.crash_tolerance(), n)}. "
             f"Old: {self.old.describe()}. New: {self.new.describe()}"
         )
 
@@ -502,13 +501,13 @@ def _check(members: tuple[str, ...], phase1: int, phase2: int, fast: int) -> Non
     if phase1 + phase2 <= n:
         raise BadInput(
             f"impossible quorums: phase 1 of {phase1} and phase 2 of {phase2} among {n} members "
-            f"may share nobody, so a new leader can miss a chosen command; "
+            f"may be disjoint, so a new leader can miss a chosen command; "
             f"expected sizes whose sum is above {n}"
         )
     if fast and phase1 + 2 * fast <= 2 * n:
         raise BadInput(
             f"impossible quorums: phase 1 of {phase1} and two fast quorums of {fast} among {n} "
-            f"members may share nobody, so a new leader cannot tell which value was chosen; "
+            f"members may not intersect, so a new leader cannot tell which value was chosen; "
             f"expected a fast quorum of at least {(2 * n - phase1) // 2 + 1}"
         )
 

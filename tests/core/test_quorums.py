@@ -98,7 +98,7 @@ def test_flexible_quorums_that_only_touch_are_rejected() -> None:  # mutant P3
     with pytest.raises(BadInput) as caught:
         flexible(FIVE, 3, 2)
     assert str(caught.value) == (
-        "impossible quorums: phase 1 of 3 and phase 2 of 2 among 5 members may share nobody, "
+        "impossible quorums: phase 1 of 3 and phase 2 of 2 among 5 members may be disjoint, "
         "so a new leader can miss a chosen command; expected sizes whose sum is above 5"
     )
 
@@ -205,9 +205,8 @@ def test_explain_draws_a_fast_quorum() -> None:
         ),
         (
             flexible(FIVE, 4, 2),
-            "5 members: a command needs 2 of 5 votes; any 3 of 5 may crash under a leader that "
-            "stays. A new leader needs 4 of 5 votes; any 1 of 5 may crash when it has to be "
-            "replaced",
+            "5 members: a command needs 2 of 5 votes; any 3 of 5 may crash under a stable "
+            "leader. A new leader needs 4 of 5 votes; any 1 of 5 may crash during an election",
         ),
         (
             fast(ids(3)),
@@ -267,9 +266,9 @@ def subsets(members: tuple[str, ...]) -> list[frozenset[str]]:
 
 def tolerated(members: tuple[str, ...], *phases: Callable[[frozenset[str]], bool]) -> int:
     """The largest t such that every set of t members can be down; by trying all."""
-    everybody = frozenset(members)
+    all_members = frozenset(members)
     for t in range(1, len(members) + 1):
-        up = [everybody.difference(down) for down in combinations(members, t)]
+        up = [all_members.difference(down) for down in combinations(members, t)]
         if not all(phase(votes) for votes in up for phase in phases):
             return t - 1
     return len(members)
@@ -279,9 +278,9 @@ def tolerated(members: tuple[str, ...], *phases: Callable[[frozenset[str]], bool
 @settings(max_examples=300, deadline=None)
 def test_every_phase_1_and_every_phase_2_quorum_intersect(system: Quorums) -> None:
     # The complement of a set is all that a set disjoint from it may contain.
-    everybody = frozenset(system.members)
+    all_members = frozenset(system.members)
     for votes in subsets(system.members):
-        assert not (system.is_phase1(votes) and system.is_phase2(everybody - votes))
+        assert not (system.is_phase1(votes) and system.is_phase2(all_members - votes))
 
 
 @given(ANY)
@@ -318,14 +317,14 @@ def test_describe_tells_how_many_may_crash(system: Quorums) -> None:
         assert text == "1 member, r1, decides alone; it may not crash"
         return
 
-    def told(t: int) -> bool:
+    def mentions(t: int) -> bool:
         if t == 0:
             return "may not crash" in text or "none may crash" in text
         return f"any {t} of {n} may crash" in text
 
     assert text.startswith(f"{n} members")
-    assert told(tolerated(system.members, system.is_phase1))
-    assert told(tolerated(system.members, system.is_phase2))
+    assert mentions(tolerated(system.members, system.is_phase1))
+    assert mentions(tolerated(system.members, system.is_phase2))
 
 
 @given(ANY, st.data())
@@ -373,8 +372,8 @@ def test_a_row_elects_and_a_column_chooses() -> None:
 def test_twenty_members_choose_with_four_votes() -> None:
     assert grid(ids(20), 4).describe() == (
         "20 members in 4 rows of 5: a command needs all of a column, 4 of 20 votes; any 4 of 20 "
-        "may crash under a leader that stays. A new leader needs all of a row, 5 of 20 votes; any "
-        "3 of 20 may crash when it has to be replaced"
+        "may crash under a stable leader. A new leader needs all of a row, 5 of 20 votes; any "
+        "3 of 20 may crash during an election"
     )
 
 
@@ -446,9 +445,9 @@ def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(
     old: Quorums, new: Quorums
 ) -> None:
     system = joint(old, new)
-    everybody = frozenset(system.members)
+    all_members = frozenset(system.members)
     for votes in subsets(system.members):
-        rest = everybody - votes
+        rest = all_members - votes
         for other in (old, new):
             assert not (system.is_phase1(votes) and other.is_phase2(rest))
             assert not (other.is_phase1(votes) and system.is_phase2(rest))
@@ -462,8 +461,8 @@ def test_old_and_new_majorities_may_be_disjoint() -> None:
 
 def test_describe_tells_both_sides_of_a_change() -> None:
     assert joint(majority(("r1", "r2", "r3")), majority(("r2", "r3", "r4"))).describe() == (
-        "4 members, while they change: what needs a quorum needs one of the old members and one of "
-        "the new; any 1 of 4 may crash. Old: 3 members: a command and a new leader each need 2 of "
+        "4 members, during a membership change: a quorum needs both an old and a new quorum; "
+        "any 1 of 4 may crash. Old: 3 members: a command and a new leader each need 2 of "
         "3 votes; any 1 of 3 may crash. New: 3 members: a command and a new leader each need 2 of "
         "3 votes; any 1 of 3 may crash"
     )

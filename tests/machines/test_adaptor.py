@@ -90,7 +90,7 @@ def test_a_malformed_command_never_reaches_the_object() -> None:
 def test_going_back_stops_the_node_instead_of_diverging() -> None:
     first = bad.bank.initial()
     second, _ = run(bad.bank, first, ("deposit", "ann", 3))
-    with pytest.raises(RolledBack, match="cannot go back, use a pure Machine"):
+    with pytest.raises(RolledBack, match="cannot roll back, use a pure Machine"):
         run(bad.bank, first, ("balance", "ann"))
     with pytest.raises(RolledBack):
         bad.bank.capture(first)

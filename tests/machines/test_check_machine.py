@@ -30,7 +30,7 @@ def test_explicit_commands_are_used() -> None:
 DEFECTS = [
     (bad.ReadsTheClock, r"calls time\.time\(\).*client put the time"),
     (bad.ReadsTheDate, r"calls datetime\.now\(\)"),
-    (bad.UsesRandomness, r"calls random\.\w+\(\).*random number into the command"),
+    (bad.UsesRandomness, r"calls random\.\w+\(\).*Random numbers differ"),
     (bad.MakesIdentifiers, r"calls os\.urandom\(\)"),
     (bad.ReadsTheEnvironment, r"differs between two processes.*environment"),
     (bad.ReadsAFile, r"calls \S*open\(\)"),
@@ -40,7 +40,7 @@ DEFECTS = [
     (bad.ChangesTheStateInPlace, r"changed the state it was given in place.*Map\.put"),
     (bad.HoldsADict, r"holds a dict.*Use concur\.values\.Map"),
     (bad.HoldsAStructThatIsNotFrozen, r"not frozen.*frozen=True"),
-    (bad.KeepsHiddenState, r"not a function of state and command.*Something hidden"),
+    (bad.KeepsHiddenState, r"not a function of state and command.*hidden input"),
     (bad.ForgetsInTheSnapshot, r"restore\(snapshot\(\)\).*not the same state.*all of the state"),
     (bad.SnapshotWithoutOrder, r"(snapshot|restore).*"),
     (bad.RestoresNothing, r"not the same state"),
@@ -49,11 +49,11 @@ DEFECTS = [
     (bad.ReturnsNoPair, r"Return the pair \(state, result\)"),
     (bad.ReadOnlyThatWrites, r"read_only\(Add.*changed the state"),
     (bad.ConflictsOneWay, r"conflicts\(\) is not symmetric"),
-    (bad.ClaimsToCommute, r"do not commute.*make conflicts\(\) True"),
-    (bad.KeyTooNarrow, r"different key\(\)s.*do not commute.*give key\(\) None"),
+    (bad.ClaimsToCommute, r"do not commute.*return True from conflicts\(\)"),
+    (bad.KeyTooNarrow, r"different key\(\)s.*do not commute.*return None from key\(\)"),
     (bad.EventLosesAField, r"command\(\) is not the inverse of event\(\)"),
     (bad.CompletionInvented, r'completion.*Return \("ok" or "fail"'),
-    (bad.Misspelt, r"every Add raised, first AttributeError.*mistake in apply"),
+    (bad.Misspelt, r"every Add raised, first AttributeError.*bug in apply"),
     (bad.EndsTheProcess, r"raised SystemExit, which stops a process"),
     (bad.KillsTheProcess, r"ended with status 3"),
     (bad.clock_bank, r"calls time\.time\(\)"),
@@ -74,7 +74,7 @@ def test_a_defect_is_caught_and_explained(machine: Any, message: str) -> None:
 
 
 def test_an_endless_apply_is_reported_and_leaves_no_process() -> None:
-    with pytest.raises(CheckFailed, match="loop without end"):
+    with pytest.raises(CheckFailed, match="infinite loop"):
         check_machine(bad.NeverReturns, seeds=[0], timeout_s=1.0)
 
 

@@ -473,7 +473,7 @@ def test_untagged_command_types_are_bad_input() -> None:
     class Plain(msgspec.Struct):
         value: int
 
-    with pytest.raises(BadInput, match="careless: command Plain is no frozen Struct with a tag"):
+    with pytest.raises(BadInput, match="careless: command Plain is not a frozen Struct with a tag"):
 
         class Careless(Machine[int, Any]):
             name = "careless"

@@ -255,7 +255,7 @@ def test_a_run_of_a_file_is_replayed_only_with_that_file(write: Any, tmp_path: P
     assert [op.return_ns is not None for op in run.history_.operations()] == [True, True]
     assert replay(trace).same
     write("f,key,value,time_s\nput,x,2,0\nget,x,,0.1\n")
-    with pytest.raises(BadInput, match="is not the one of the run") as caught:
+    with pytest.raises(BadInput, match="changed since the run") as caught:
         replay(trace)
     assert "\n" not in str(caught.value)
     Path(path).unlink()
@@ -292,7 +292,7 @@ def test_files_run_from_the_command_line(write: Any, tmp_path: Path) -> None:
     assert concur_json("simulate", *world, "--trace", trace)["commands"] == 2
     assert concur("replay", trace).exit_code == 0
     write("f,key\nlength,q\n")
-    assert "is not the one of the run" in refused("replay", trace)
+    assert "changed since the run" in refused("replay", trace)
 
 
 def test_a_wrong_file_is_rejected_before_anything_is_written(write: Any, tmp_path: Path) -> None:
@@ -408,7 +408,7 @@ def test_an_unreadable_file_is_one_clear_line(tmp_path: Path) -> None:
     binary.write_bytes(b"f,key\nget,\xff\n")
     for path, message in (
         (tmp_path / "none.csv", "No such file"),
-        (folder, "no ordinary file"),
+        (folder, "not a regular file"),
         (binary, "line 2: not UTF-8"),
         (f"{tmp_path}/a\0b.csv", "a bad name"),
     ):

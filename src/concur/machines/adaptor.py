@@ -150,7 +150,7 @@ class Adaptor(Machine[Handle, Any]):
             tag = item if isinstance(item, str) else item.__struct_config__.tag
             if tag not in known:
                 raise BadInput(
-                    f"machine {label}: read_only {item!r} is no command, expected one of "
+                    f"machine {label}: read_only {item!r} is not a command, expected one of "
                     f"{', '.join(map(str, known))}"
                 )
             self._reads.add(tag)
@@ -163,8 +163,8 @@ class Adaptor(Machine[Handle, Any]):
         cell = state.cell
         if cell.number != state.number:
             raise RolledBack(
-                f"machine {self.name}: state {state.number} is gone, the object is at "
-                f"{cell.number}; an adapted object cannot go back, use a pure Machine"
+                f"machine {self.name}: state {state.number} is outdated, the object is at "
+                f"{cell.number}; an Adaptor cannot roll back, use a pure Machine"
             )
         try:
             result = cell.target.apply(command)
@@ -231,7 +231,7 @@ class Adaptor(Machine[Handle, Any]):
 
     def snapshot(self, state: Handle) -> bytes:
         if state.cell.number != state.number:
-            raise RolledBack(f"machine {self.name}: no snapshot of a state that is gone: {state!r}")
+            raise RolledBack(f"machine {self.name}: cannot snapshot the outdated state {state!r}")
         return state.cell.target.snapshot()
 
     def restore(self, data: bytes) -> Handle:

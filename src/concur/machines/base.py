@@ -417,7 +417,7 @@ def check_command_types(name: str, kinds: tuple[type[msgspec.Struct], ...]) -> N
         config = getattr(kind, "__struct_config__", None)
         if not (config and config.frozen and config.array_like and config.tag is not None):
             raise BadInput(
-                f"machine {name}: command {getattr(kind, '__name__', kind)} is no frozen Struct "
+                f"machine {name}: command {getattr(kind, '__name__', kind)} is not a frozen Struct "
                 "with a tag, expected class ...(MachineCommand, frozen=True)"
             )
 

@@ -101,8 +101,8 @@ def _compare(
     machine: Machine[Any, Any], bodies: list[bytes], left: Any, right: Any, where: str
 ) -> None:
     cause = (
-        "Usually the order of a set (sort it, or use concur.values.Set), hash() or id() of "
-        "something, dice, a clock, or the environment."
+        "Likely causes: the iteration order of a set (sort it, or use concur.values.Set), "
+        "hash() or id(), randomness, a clock, or the environment."
     )
     for number, (one, other) in enumerate(zip(left.results, right.results, strict=True)):
         if one != other:
@@ -135,7 +135,7 @@ def _sequences(
             drawn = sampler.commands(Stream(seed, "check_machine", machine.name))
             sequences.append([machine.encode(c) for c in islice(drawn, SEQUENCE_COMMANDS)])
     if not any(sequences):
-        raise BadInput(f"machine {machine.name}: no commands to check it with, expected some")
+        raise BadInput(f"machine {machine.name}: no commands to check, expected at least one")
     return sequences
 
 
@@ -217,6 +217,6 @@ def _communicate(
         except subprocess.TimeoutExpired:
             raise CheckFailed(
                 f"{where}: applying the commands took longer than {timeout_s} s. "
-                "Look for a loop without end in apply."
+                "Look for an infinite loop in apply, or raise timeout_s."
             ) from None
     return outputs

@@ -174,7 +174,7 @@ class Probe:
         if problem := result_error(pair[1]):
             raise Failure(
                 f"the result of {show(command)} does not encode: {problem}, got {show(pair[1])}. "
-                "Return one of those; a tuple(sorted(...)) where there is a set, a list or a dict."
+                "Return one of those types; convert a set, list or dict with tuple(sorted(...))."
             )
         return pair
 
@@ -185,7 +185,7 @@ class Probe:
                 error = outcomes[0]
                 raise Failure(
                     f"every {kind} raised, first {type(error).__name__}: {error}. "
-                    "It looks like a mistake in apply; raise concur.machines.Refused to refuse."
+                    "This looks like a bug in apply. To reject a command, raise Refused."
                 )
 
     # --- individual checks ------------------------------------------------------------------------
@@ -271,7 +271,7 @@ class Probe:
         except Exception as error:
             raise Failure(
                 f"restore() of the snapshot {what} raised {type(error).__name__}: {error}. "
-                "It has to take whatever snapshot() gives (the default needs the type of the state "
+                "It must accept any result of snapshot() (the default needs the type of the state "
                 "as the return annotation of initial())."
             ) from None
         if again != data or (machine.pure and freeze(back) != freeze(state)):
@@ -311,7 +311,7 @@ class Probe:
             if bool(forward) != bool(back):
                 raise Failure(
                     f"conflicts() is not symmetric: {forward} for {show(a)}, {show(b)} and {back} "
-                    "the other way round. Make it give the same for both orders."
+                    "in the reverse order. Return the same value for both orders."
                 )
             disjoint = self.disjoint(a, b)
             if forward and not disjoint:
@@ -333,7 +333,7 @@ class Probe:
                     if forward
                     else "do not conflict according to conflicts()"
                 )
-                fix = "give key() None for one" if forward else "make conflicts() True"
+                fix = "return None from key()" if forward else "return True from conflicts()"
                 raise Failure(
                     f"{show(a)} and {show(b)} {claim} but do not commute: from {show(state)}, "
                     f"{what} is {show(left)} in that order and {show(right)} in the other. "
@@ -346,7 +346,7 @@ class Probe:
 
 
 HIDDEN_INPUT_HINT = (
-    "Something hidden takes part: an attribute of the machine or of a module, a clock, dice. "
+    "The machine uses a hidden input, such as its own attribute, a global, a clock or randomness. "
     "Keep everything in the state, and let the client put times and random numbers in the command."
 )
 MUTATION_HINT = (
@@ -358,8 +358,8 @@ MUTATION_HINT = (
 # --- detection of hidden inputs -------------------------------------------------------------------
 
 _CLOCK = "Times differ between replicas. Let the client put the time into the command."
-_RANDOM = "Draws differ between replicas. Let the client put the random number into the command."
-_IO = "Hosts differ. Let the client put what is needed into the command."
+_RANDOM = "Random numbers differ between replicas. Let the client put them into the command."
+_IO = "I/O differs between hosts. Let the client put the data into the command."
 _ADDRESS = "Addresses and string hashes differ between processes. Compare or hash the value itself."
 
 _MODULES = {
@@ -479,8 +479,8 @@ def state_error(value: Any) -> str | None:
     kind = type(value).__name__
     instead = {
         "dict": "concur.values.Map",
-        "set": "concur.values.Set, which has one order",
-        "frozenset": "concur.values.Set, which has one order",
+        "set": "concur.values.Set, whose order is deterministic",
+        "frozenset": "concur.values.Set, whose order is deterministic",
         "list": "a tuple",
         "bytearray": "bytes",
         "float": "an int, such as a number of cents or nanoseconds; float sums depend on the order",

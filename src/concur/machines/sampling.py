@@ -44,7 +44,7 @@ class Sampler:
             except BadInput as error:
                 problem = error
         raise BadInput(
-            f"machine {self.machine.name}: no acceptable command in {TRIES_MAX} draws from the "
+            f"machine {self.machine.name}: no valid command in {TRIES_MAX} samples of the "
             f"field types, expected explicit commands ({problem})"
         )
 
@@ -93,8 +93,8 @@ def _maker(info: inspect.Type, where: str) -> Draw:
     if isinstance(info, inspect.Metadata):
         return _maker(info.type, where)
     raise BadInput(
-        f"command field {where}: cannot draw a {type(info).__name__.removesuffix('Type').lower()}, "
-        "expected None, bool, int, str, bytes, tuples or Structs of such, or explicit commands"
+        f"command field {where}: unsupported {type(info).__name__}, "
+        "expected None, bool, int, str, bytes, tuples or Structs of these, or explicit commands"
     )
 
 

@@ -118,7 +118,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
             if (rate := getattr(self, parameter)) is not None:
                 self.require(parameter, 0 < rate <= most, f"commands/s above 0, at most {most:g}")
                 self.require(
-                    "think_s", self.think_s == 0, f"0 in an open loop, which `{parameter}` makes"
+                    "think_s", self.think_s == 0, f"0 in an open loop (`{parameter}` is set)"
                 )
         if self.needs_results:
             self.require_no_rate("its commands wait for results")

@@ -137,13 +137,13 @@ class Recorded(Workload, frozen=True, kw_only=True):
                 f"workload file {self.file}: {why}, expected a file of operations"
             ) from None
         if not stat.S_ISREG(status.st_mode):
-            raise BadInput(f"workload file {self.file}: no ordinary file, expected one")
+            raise BadInput(f"workload file {self.file}: not a regular file, expected a trace")
         version = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
         found = _recording(self.file, version, self.first, target)
         if self.digest and self.digest != found.digest:
             raise BadInput(
-                f"workload file {self.file}: is not the one of the run (its digest is "
-                f"{found.digest[:12]}), expected the file as it was ({self.digest[:12]})"
+                f"workload file {self.file}: changed since the run (its digest is "
+                f"{found.digest[:12]}), expected the original file ({self.digest[:12]})"
             )
         return found
 
