@@ -141,7 +141,7 @@ class Codec:
     def decode(self, data: bytes) -> Message:
         if len(data) > self.message_bytes_max:
             raise BadInput(
-                f"message of {len(data)} bytes: too large, expected at most {self.message_bytes_max}"
+                f"message of {len(data)} bytes: expected at most {self.message_bytes_max}"
             )
         try:
             return self._decoder.decode(data)
