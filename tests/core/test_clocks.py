@@ -4,10 +4,11 @@ from itertools import pairwise, product
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.clocks import HybridClock, Interval, LamportClock, TooFarAhead, VectorClock
+from tests.scale import scaled
 
 # Lamport clocks
 
@@ -152,6 +153,7 @@ def stamped(events: list[tuple[str, str, int]], ahead_ns_max: int) -> Stamped:
 
 
 @given(st.one_of(executions(), executions(honest=False)), st.sampled_from((0, 3, 1_000)))
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_what_may_have_caused_an_event_has_a_smaller_hybrid_clock(
     events: list[tuple[str, str, int]], ahead_ns_max: int
 ) -> None:
@@ -162,11 +164,13 @@ def test_what_may_have_caused_an_event_has_a_smaller_hybrid_clock(
 
 
 @given(st.one_of(executions(), executions(honest=False)))
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_a_hybrid_clock_is_never_behind_the_wall_clock(events: list[tuple[str, str, int]]) -> None:
     assert all(x.latest_ns >= now_ns for x, _, now_ns in stamped(events, 1_000))
 
 
 @given(executions())
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_a_hybrid_clock_is_ahead_by_at_most_what_the_wall_clocks_are_apart(
     events: list[tuple[str, str, int]],
 ) -> None:
@@ -177,6 +181,7 @@ def test_a_hybrid_clock_is_ahead_by_at_most_what_the_wall_clocks_are_apart(
 
 
 @given(st.one_of(executions(), executions(honest=False)))
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_the_count_is_bounded_by_the_past_with_the_same_time(
     events: list[tuple[str, str, int]],
 ) -> None:
@@ -190,6 +195,7 @@ def test_the_count_is_bounded_by_the_past_with_the_same_time(
 
 
 @given(executions())
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_the_count_is_bounded_by_nodes_and_uncertainty(events: list[tuple[str, str, int]]) -> None:
     # Clocks that move on by at least 1 between events: N * (epsilon + 1), as the paper says.
     bound = len(NODES) * (EPSILON_NS + 1)

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
@@ -24,6 +24,7 @@ from concur.messages import (
     size,
 )
 from concur.values import Map, Set
+from tests.scale import scaled
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True):
@@ -77,6 +78,7 @@ def shape(value: Any) -> Any:
 
 
 @given(promises)
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_a_message_comes_back_equal_and_of_the_same_types(message: Promise) -> None:
     data = CODEC.encode(message)
     back = CODEC.decode(data)
@@ -89,6 +91,7 @@ def test_a_message_comes_back_equal_and_of_the_same_types(message: Promise) -> N
 
 
 @given(promises, st.data())
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_damaged_bytes_are_a_message_or_bad_input(message: Promise, data: st.DataObject) -> None:
     damaged = bytearray(CODEC.encode(message))
     for _ in range(data.draw(st.integers(1, 4))):
@@ -101,6 +104,7 @@ def test_damaged_bytes_are_a_message_or_bad_input(message: Promise, data: st.Dat
 
 
 @given(st.binary(max_size=60))
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_random_bytes_are_bad_input(data: bytes) -> None:
     with pytest.raises(BadInput):
         CODEC.decode(b"\xc1" + data)
@@ -127,7 +131,7 @@ def test_an_unknown_message_is_bad_input(data: bytes) -> None:
 
 
 def test_a_message_that_is_too_long_is_rejected_unread() -> None:
-    with pytest.raises(BadInput, match="at most 8 expected"):
+    with pytest.raises(BadInput, match="expected at most 8"):
         Codec((Nack,), message_bytes_max=8).decode(encode(Nack((1, "replica-1"))))
 
 

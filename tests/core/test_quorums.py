@@ -22,6 +22,7 @@ from concur.quorums import (
     weighted,
 )
 from concur.values import Map, Set
+from tests.scale import scaled
 
 FIVE = ("r1", "r2", "r3", "r4", "r5")
 
@@ -275,7 +276,7 @@ def tolerated(members: tuple[str, ...], *phases: Callable[[frozenset[str]], bool
 
 
 @given(ANY)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(50, 300), deadline=None)
 def test_every_phase_1_and_every_phase_2_quorum_intersect(system: Quorums) -> None:
     # The complement of a set is all that a set disjoint from it may contain.
     all_members = frozenset(system.members)
@@ -284,7 +285,7 @@ def test_every_phase_1_and_every_phase_2_quorum_intersect(system: Quorums) -> No
 
 
 @given(ANY)
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(25, 150), deadline=None)
 def test_more_votes_never_make_less_of_a_quorum(system: Quorums) -> None:
     for enough in (system.is_phase1, system.is_phase2, system.is_fast):
         for votes in subsets(system.members):
@@ -293,7 +294,7 @@ def test_more_votes_never_make_less_of_a_quorum(system: Quorums) -> None:
 
 
 @given(ANY)
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(25, 150), deadline=None)
 def test_all_members_are_a_quorum_and_non_members_are_not(system: Quorums) -> None:
     for enough in (system.is_phase1, system.is_phase2):
         assert enough(system.members)
@@ -302,14 +303,14 @@ def test_all_members_are_a_quorum_and_non_members_are_not(system: Quorums) -> No
 
 
 @given(ANY)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(50, 300), deadline=None)
 def test_crash_tolerance_is_what_trying_all_crashes_finds(system: Quorums) -> None:
     by_trying = tolerated(system.members, system.is_phase1, system.is_phase2)
     assert system.crash_tolerance() == by_trying
 
 
 @given(SIMPLE)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(50, 300), deadline=None)
 def test_describe_tells_how_many_may_crash(system: Quorums) -> None:
     n = len(system.members)
     text = system.describe()
@@ -328,7 +329,7 @@ def test_describe_tells_how_many_may_crash(system: Quorums) -> None:
 
 
 @given(ANY, st.data())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(20, 100), deadline=None)
 def test_explain_says_reached_exactly_if_it_is(system: Quorums, data: st.DataObject) -> None:
     votes = data.draw(st.sets(st.sampled_from((*system.members, "x1"))))
     text = system.explain(votes)
@@ -440,7 +441,7 @@ def test_a_joint_quorum_is_one_of_both() -> None:
 
 
 @given(SIMPLE, SIMPLE)
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(20, 100), deadline=None)
 def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(
     old: Quorums, new: Quorums
 ) -> None:

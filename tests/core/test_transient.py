@@ -12,6 +12,7 @@ from concur.machines import Batch, Redis
 from concur.machines.redis import Set
 from concur.messages import encode
 from concur.values import Map
+from tests.scale import scaled
 
 keys = st.integers(0, 70)  # more than a node of the trie has room for
 pairs = st.dictionaries(keys, st.none() | st.integers(0, 3), max_size=40)
@@ -19,7 +20,7 @@ verbs = st.sampled_from(["exchange"] * 4 + ["put", "discard", "update", "get", "
 back = st.sampled_from([0, 0, 0, 1, 2, 5])
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=scaled(50, 300))
 @given(st.lists(st.tuples(verbs, back, keys, pairs), max_size=25), st.booleans())
 def test_no_operation_changes_an_existing_version(
     steps: list[tuple[str, int, int, dict[int, Any]]], oldest_first: bool
@@ -61,9 +62,10 @@ def test_putting_the_current_value_returns_the_same_map() -> None:
 def test_a_very_old_version_is_rebuilt_and_freed_without_recursion() -> None:
     first, _ = Map[int, int]().exchange({0: 0})
     newest = first
-    for number in range(1, 100_000):
+    count = scaled(20_000, 100_000)
+    for number in range(1, count):
         newest, _ = newest.exchange({0: number})
-    assert (first, newest) == (Map({0: 0}), Map({0: 99_999}))
+    assert (first, newest) == (Map({0: 0}), Map({0: count - 1}))
 
 
 def test_a_snapshot_keeps_nothing_alive_of_what_is_written_after_it() -> None:

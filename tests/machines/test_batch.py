@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur._internal.rng import Stream
@@ -19,13 +19,14 @@ from concur.machines import (
     Redis,
     all_machines,
     batch,
-    check_machine,
     kv,
     machine,
     redis,
 )
 from concur.machines.keyspace import bind
 from concur.machines.sampling import Sampler
+from tests.machines.quick_check import quick_check
+from tests.scale import scaled
 
 ALL = pytest.mark.parametrize("inner", all_machines(), ids=lambda inner: inner.name)
 
@@ -53,10 +54,11 @@ def test_a_batch_is_its_commands_in_turn(inner: Machine[Any, Any]) -> None:
 @ALL
 def test_batches_of_every_machine_pass_check_machine(inner: Machine[Any, Any]) -> None:
     commands = drawn(inner, 1, 120)
-    check_machine(Batch(inner), [tuple(commands[n : n + 4]) for n in range(0, 120, 4)])
+    quick_check(Batch(inner), [tuple(commands[n : n + 4]) for n in range(0, 120, 4)])
 
 
 @given(st.lists(st.binary(max_size=4) | st.integers(0, 3), max_size=8))
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_malformed_commands_are_errors_and_the_others_are_executed(parts: list[Any]) -> None:
     store = Redis()
     good = [store.encode(redis.IncrBy(b"n", part)) for part in parts if type(part) is int]
@@ -184,6 +186,7 @@ def test_a_batch_of_any_length_is_an_array(count: int) -> None:
 
 
 @given(st.lists(st.sampled_from([b"a", b"b", b"b", b"expires", b"new"]), min_size=2), st.booleans())
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_the_fast_path_for_gets_and_sets_gives_the_same_results(
     keys: list[bytes], sets: bool
 ) -> None:

@@ -1,5 +1,6 @@
 """`check_machine` accepts correct machines, and catches and explains each defect."""
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -7,24 +8,31 @@ import pytest
 from concur.errors import BadInput
 from concur.machines import CheckFailed, Machine, all_machines, check_machine, kv, lock
 from tests.machines import bad_machines as bad
+from tests.machines.quick_check import quick_check
+from tests.scale import scaled
+
+SEEDS = scaled((0,), (0, 1, 2))
 
 
 @pytest.mark.parametrize("machine", all_machines(), ids=lambda machine: machine.name)
 def test_built_in_machines_pass(machine: Machine[Any, Any]) -> None:
-    check_machine(machine)
+    if machine.name in ("kv", "queue", "redis"):  # their states hold hash maps
+        check_machine(machine, seeds=SEEDS)
+    else:
+        quick_check(machine)
 
 
 @pytest.mark.parametrize("machine", [bad.Good, bad.bank, bad.insertion_order_bank], ids=str)
 def test_a_correct_machine_passes(machine: Any) -> None:
-    check_machine(machine)
+    quick_check(machine)
 
 
 def test_a_machine_is_found_by_import_path() -> None:
-    check_machine("concur.machines.kv:KeyValue", seeds=[5])
+    check_machine("concur.machines.kv:KeyValue", scaled([kv.Get("k")], None), seeds=[5])
 
 
 def test_explicit_commands_are_used() -> None:
-    check_machine(lock.Lock(), [lock.Acquire("a"), lock.Release("a", 1), lock.Holder()])
+    quick_check(lock.Lock(), [lock.Acquire("a"), lock.Release("a", 1), lock.Holder()])
 
 
 DEFECTS = [
@@ -61,6 +69,14 @@ DEFECTS = [
     (bad.forgetful_bank, r"restored from the snapshot.*misses something"),
     (bad.writing_reader_bank, r"read_only.*changed the state"),
 ]
+NEED_PROCESSES = [
+    bad.ReadsTheEnvironment,
+    bad.OrderOfASetInTheResult,
+    bad.OrderOfASetInTheState,
+    bad.SnapshotWithoutOrder,
+    bad.KillsTheProcess,
+    bad.set_bank,
+]
 
 
 @pytest.mark.parametrize(
@@ -69,18 +85,19 @@ DEFECTS = [
     ids=[getattr(each, "__name__", repr(each)) for each, _ in DEFECTS],
 )
 def test_a_defect_is_caught_and_explained(machine: Any, message: str) -> None:
+    check = partial(check_machine, seeds=SEEDS) if machine in NEED_PROCESSES else quick_check
     with pytest.raises(CheckFailed, match=message):
-        check_machine(machine)
+        check(machine)
 
 
 def test_an_endless_apply_is_reported_and_leaves_no_process() -> None:
     with pytest.raises(CheckFailed, match="infinite loop"):
-        check_machine(bad.NeverReturns, seeds=[0], timeout_s=1.0)
+        check_machine(bad.NeverReturns, seeds=[0], timeout_s=scaled(0.3, 1.0))
 
 
 def test_a_failure_is_one_line_that_names_machine_and_command() -> None:
     with pytest.raises(CheckFailed) as caught:
-        check_machine(bad.ReadsTheClock)
+        quick_check(bad.ReadsTheClock)
     assert str(caught.value).startswith("machine totals: apply(")
     assert "\n" not in str(caught.value)
 

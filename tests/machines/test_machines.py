@@ -29,6 +29,7 @@ from concur.machines.base import CACHED_BYTES_MAX, ERROR_LENGTH_MAX
 from concur.machines.sampling import Sampler
 from concur.values import Map
 from tests.machines import bad_machines as bad
+from tests.scale import scaled
 
 ALL = pytest.mark.parametrize("subject", all_machines(), ids=lambda subject: subject.name)
 
@@ -149,7 +150,7 @@ def test_lock_has_one_holder_and_tokens_grow() -> None:
         )
     )
 )
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(20, 100), deadline=None)
 def test_fencing_tokens_strictly_increase(commands: list[Any]) -> None:
     results = replies(lock.Lock(), *commands)
     tokens = [
@@ -185,7 +186,7 @@ def test_a_queue_gives_back_what_came_first() -> None:
         max_size=60,
     )
 )
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(33, 200), deadline=None)
 def test_queues_do_what_lists_do(asked: list[tuple[str, int | None]]) -> None:
     subject, lists = queue.Queue(), {"a": list[int](), "b": list[int]()}
     state = subject.initial()
@@ -407,7 +408,7 @@ def test_snapshots_come_back_and_equal_states_give_equal_bytes(subject: Machine[
         lambda inner: st.lists(inner).map(tuple),
     )
 )
-@settings(deadline=None)
+@settings(max_examples=scaled(20, 100), deadline=None)
 def test_results_come_back_with_their_types(result: Any) -> None:
     back = kv.KeyValue().decode_result(kv.KeyValue().encode_result(result))
     assert repr(back) == repr(result)

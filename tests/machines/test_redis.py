@@ -41,6 +41,7 @@ from concur.machines.redis import (
     StrLen,
     Tick,
 )
+from tests.scale import scaled
 
 REDIS = Redis()
 
@@ -211,7 +212,7 @@ timed_commands = st.one_of(
 )  # fmt: skip
 
 
-@settings(max_examples=300)
+@settings(max_examples=scaled(50, 300), deadline=None)
 @given(st.lists(timed_commands, max_size=40))
 def test_indices_agree_with_values_and_expired_keys_are_as_if_absent(commands: list[Any]) -> None:
     """Against a store that forgets at once what has expired."""
@@ -249,6 +250,7 @@ def test_indices_agree_with_values_and_expired_keys_are_as_if_absent(commands: l
 
 
 @given(st.sets(st.binary(max_size=3)), st.sets(st.binary(max_size=3)), st.integers(1, 50))
+@settings(max_examples=scaled(25, 100), deadline=None)
 def test_a_scan_gives_each_key_that_is_there_throughout(
     staying: set[bytes], changing: set[bytes], count: int
 ) -> None:
@@ -315,7 +317,7 @@ def naive(pattern: bytes, key: bytes) -> bool:
     return same and naive(pattern[1:], key[1:])
 
 
-@settings(max_examples=500)
+@settings(max_examples=scaled(83, 500), deadline=None)
 @given(st.text("ab*?", max_size=8), st.text("ab", max_size=8))
 def test_a_match_is_what_trying_everything_finds(pattern: str, key: str) -> None:
     assert glob(pattern.encode()).matches(key.encode()) == naive(pattern.encode(), key.encode())

@@ -269,7 +269,7 @@ def test_a_run_that_has_begun_notices_another_file(write: Any) -> None:
     assert again == load
     assert commands(again) == [kv.Get("a")]
     write("f,key\nget,b2\n")
-    with pytest.raises(BadInput, match="expected the file as it was"):
+    with pytest.raises(BadInput, match="expected the original file"):
         load.client(0, 1, 1)
 
 

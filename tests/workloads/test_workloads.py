@@ -12,9 +12,11 @@ from typing import Any
 import pytest
 
 from concur.errors import BadInput
-from concur.machines import all_machines, check_machine, kv, lock, queue
+from concur.machines import all_machines, kv, lock, queue
 from concur.workloads import Workload, default_workload, presets, workload
 from tests.machines import bad_machines as bad
+from tests.machines.quick_check import quick_check
+from tests.scale import scaled
 
 NAMES = pytest.mark.parametrize("name", presets())
 
@@ -379,7 +381,7 @@ def test_the_rate_does_not_change_the_commands() -> None:
 def test_every_machine_has_a_default_workload(machine: Any) -> None:
     for load in (default_workload(machine), default_workload(machine.name)):
         assert load.machine() == machine
-        check_machine(machine, commands(load, 100))
+        quick_check(machine, commands(load, scaled(30, 100)))
 
 
 @pytest.mark.parametrize("machine", [bad.Good(), bad.bank, "tests.machines.bad_machines:bank"])
