@@ -1,4 +1,4 @@
-"""Transports for tests, the loops to run them on, and connections that behave badly."""
+"""Test transports, event loops to run them on, and raw connections that can misbehave."""
 
 import asyncio
 import logging
@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from concur.errors import BadInput
-from concur.serve.net.frames import Hello, Reader, control, header, heard
+from concur.serve.net.frames import Hello, Reader, control, decode_control, header
 from concur.serve.net.handshake import Identity
 from concur.serve.net.transport import Limits, Transport
 
 DEADLINE_S = 60.0
-"""For conditions that hold within milliseconds on a machine that has nothing else to do."""
+"""The deadline for conditions that hold within milliseconds on an idle machine."""
 
 QUICK = Limits(
     handshake_s=10.0, back_off_s=(0.01, 0.05), ping_s=0.05, silent_pings_max=200,
@@ -25,14 +25,14 @@ Play = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
 
 def playing_on(name: str) -> Play:
-    """Runs a story on an event loop of its own."""
+    """Return a function that runs a scenario on a new event loop of the named kind."""
 
-    def play(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    def play(scenario: Callable[[], Coroutine[Any, Any, None]]) -> None:
         factory = asyncio.new_event_loop
         if name == "uvloop":
             factory = pytest.importorskip("uvloop").new_event_loop
         with asyncio.Runner(loop_factory=factory) as runner:
-            runner.run(asyncio.wait_for(story(), DEADLINE_S))
+            runner.run(asyncio.wait_for(scenario(), DEADLINE_S))
 
     return play
 
@@ -43,18 +43,18 @@ on_each_loop = pytest.mark.parametrize(
 
 
 async def until(condition: Callable[[], Any]) -> None:
-    """Return once `condition` holds. Whoever runs the story gives up at the deadline."""
+    """Return once `condition` holds. The scenario's runner enforces the deadline."""
     while not condition():
         await asyncio.sleep(0.001)
 
 
 class Site:
-    """A transport that listens, and what it has received and heard of links."""
+    """A transport, with the frames and link events that it has received."""
 
     def __init__(self, *hosted: str, cluster: str = "test", **options: Any) -> None:
         self.received: list[Received] = []
         self.links: list[tuple[str, bool]] = []
-        self.refuses: str = ""
+        self.rejection: str = ""
         options.setdefault("limits", QUICK)
         self.transport = Transport(
             cluster=cluster,
@@ -73,8 +73,8 @@ class Site:
     def _receive(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
     ) -> None:
-        if self.refuses:
-            raise BadInput(self.refuses)
+        if self.rejection:
+            raise BadInput(self.rejection)
         self.received.append((group, source, target, path, bytes(message)))
 
     def dial(self, other: "Site") -> None:
@@ -83,7 +83,7 @@ class Site:
     def reaches(self, id: str) -> bool:
         return any(row.id == id and row.state != "dialling" for row in self.transport.links)
 
-    def say(self, to: str, *messages: bytes) -> list[bool]:
+    def send(self, to: str, *messages: bytes) -> list[bool]:
         """Send in one turn."""
         sent = [self.transport.send("", self.id, to, "", message) for message in messages]
         self.transport.flush()
@@ -102,7 +102,7 @@ class Site:
 
 
 async def pair(**options: Any) -> tuple[Site, Site]:
-    """Two that dial each other, once both can speak."""
+    """Return two sites that have dialled each other, once both links are up."""
     here, there = await Site("r1", **options).listen(), await Site("r2", **options).listen()
     here.dial(there)
     there.dial(here)
@@ -110,38 +110,38 @@ async def pair(**options: Any) -> tuple[Site, Site]:
     return here, there
 
 
-class Stranger:
-    """A connection made by hand, which says what a test wants it to say."""
+class RawPeer:
+    """A raw TCP connection to a site, on which a test sends arbitrary bytes."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
         self._frames = Reader(1 << 20)
 
     @classmethod
-    async def at(cls, site: Site) -> "Stranger":
+    async def at(cls, site: Site) -> "RawPeer":
         host, port = site.address.rsplit(":", 1)
         return cls(*await asyncio.open_connection(host, int(port)))
 
-    def say(self, *frames: bytes) -> None:
+    def send(self, *frames: bytes) -> None:
         if not self.writer.is_closing():  # by the other side; uvloop would complain
             self.writer.write(b"".join(frames))
 
-    def greet(self, *ids: str, to: str = "", process: bytes = b"") -> None:
-        self.say(control(hello(*ids, to=to, process=process)))
+    def send_hello(self, *ids: str, to: str = "", process: bytes = b"") -> None:
+        self.send(control(hello(*ids, to=to, process=process)))
 
-    async def hear(self) -> list[Any]:
-        """What the next chunk says, [] at the end."""
+    async def receive(self) -> list[Any]:
+        """Return the frames in the next chunk, or [] at the end of the stream."""
         try:
             chunk = await self.reader.read(1 << 16)
         except ConnectionError:
             chunk = b""
-        return [body if route else heard(body) for route, body in self._frames.feed(chunk)]
+        return [body if route else decode_control(body) for route, body in self._frames.feed(chunk)]
 
-    async def hear_all(self) -> list[Any]:
-        """What is said until they close."""
+    async def receive_all(self) -> list[Any]:
+        """Return all frames until the site closes the connection."""
         everything: list[Any] = []
-        while heard_now := await self.hear():
-            everything += heard_now
+        while received := await self.receive():
+            everything += received
         return everything
 
     def close(self) -> None:
@@ -157,7 +157,7 @@ def frame(route: int, body: bytes) -> bytes:
 
 
 def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
-    """What the transports of a test warned of, in order."""
+    """Return the transports' warnings, in order."""
     return [
         record.getMessage()
         for record in caplog.records

@@ -1,5 +1,7 @@
-"""A node whose disk is damaged begins as wiped and recovers from the others; nothing committed is
-lost, and a node of a protocol that cannot bear it refuses to start."""
+"""A node with a damaged disk starts as wiped and recovers from its peers without losing data.
+
+If its protocol cannot recover a wiped node, it does not start.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -75,7 +77,7 @@ def test_one_damaged_disk_after_the_other_loses_nothing(
     assert caplog.text.count("begins as wiped, and recovers from the others") == 4
 
 
-def test_where_nobody_else_knows_a_damaged_node_does_not_start(tmp_path: Path) -> None:
+def test_a_damaged_unreplicated_node_does_not_start(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
             nodes(tmp_path, Unreplicated()) as cluster,
@@ -84,8 +86,8 @@ def test_where_nobody_else_knows_a_damaged_node_does_not_start(tmp_path: Path) -
             await asyncio.gather(*[c.propose(Put(f"k{i}", i)) for i in range(50)])
             await cluster.crash("r1")
             damage(cluster, "r1", Stream(3, "damage"))
-            with pytest.raises(Damaged) as refused:
+            with pytest.raises(Damaged) as raised:
                 await cluster.start("r1")
-            assert "\n" not in str(refused.value)
+            assert "\n" not in str(raised.value)
 
     runs(main)

@@ -1,4 +1,4 @@
-"""Real files. What a crash leaves of them is in the tests of the journal."""
+"""`Disk` on real files. Crash behaviour is tested in test_journal.py."""
 
 import random
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Frames come out of a stream as they went in, however it is cut; nonsense is refused early."""
+"""Frames survive any splitting of the stream, and invalid headers are rejected early."""
 
 import contextlib
 
@@ -19,12 +19,12 @@ from concur.serve.net.frames import (
     Reader,
     Refused,
     control,
+    decode_control,
     header,
-    heard,
 )
 
 LIMIT = 1 << 16
-SAID = [
+CONTROL_MESSAGES = [
     Hello(VERSION, "c", ("r1", "c1"), b"p", "r2"),
     Refused("because"),
     Announce(1, "", "r1", "r2", "loglet-1"),
@@ -64,7 +64,7 @@ frames = st.lists(st.tuples(st.integers(0, 3), st.binary(max_size=300)), max_siz
 
 @given(frames, st.lists(st.integers(0, 1 << 20), max_size=40))
 @settings(deadline=None)
-def test_frames_come_out_as_they_went_in_wherever_the_stream_is_cut(
+def test_frames_round_trip_wherever_the_stream_is_split(
     sent: list[tuple[int, bytes]], places: list[int]
 ) -> None:
     made = reader(1, 2, 3)
@@ -92,7 +92,7 @@ def test_a_stream_that_breaks_off_gives_a_prefix_of_whole_frames(
 
 @given(st.lists(st.binary(max_size=400), max_size=10))
 @settings(deadline=None, max_examples=300)
-def test_garbage_is_refused_or_waited_for_and_never_piles_up(chunks: list[bytes]) -> None:
+def test_garbage_is_rejected_or_waited_for_and_never_piles_up(chunks: list[bytes]) -> None:
     made = reader(1)
     with contextlib.suppress(BadInput):
         read(made, chunks)
@@ -111,7 +111,7 @@ def test_garbage_is_refused_or_waited_for_and_never_piles_up(chunks: list[bytes]
     ],
     ids=["2 GB", "http", "too short", "unknown route", "long control"],
 )
-def test_a_frame_that_cannot_be_is_refused_at_its_header(
+def test_an_invalid_frame_is_rejected_at_its_header(
     start: bytes, complaint: str, pieces: int
 ) -> None:
     made = reader(1)
@@ -119,12 +119,12 @@ def test_a_frame_that_cannot_be_is_refused_at_its_header(
         read(made, [start[i : i + pieces] for i in range(0, len(start), pieces)])
 
 
-def test_a_length_is_refused_before_the_route_is_there() -> None:
+def test_a_length_is_rejected_before_the_route_is_there() -> None:
     with pytest.raises(BadInput, match="2147483646 bytes"):
         read(reader(1), [b"\x80\x00\x00\x00"])
 
 
-def test_the_longest_frame_is_read_and_a_longer_one_refused() -> None:
+def test_the_longest_frame_is_read_and_a_longer_one_rejected() -> None:
     longest = bytes(LIMIT)
     assert read(reader(1), [frame(1, longest)]) == [(1, longest)]
     with pytest.raises(BadInput, match="65537 bytes"):
@@ -150,26 +150,26 @@ def test_a_route_announced_in_a_chunk_serves_the_rest_of_it() -> None:
     assert got == [(("announced",), b"x")]
 
 
-@pytest.mark.parametrize("said", SAID, ids=lambda said: type(said).__name__)
-def test_what_links_say_survives_the_wire(said: Control) -> None:
-    ((_, body),) = reader().feed(control(said))  # type: ignore[arg-type]
-    assert heard(body) == said
-    assert type(heard(body)) is type(said)
+@pytest.mark.parametrize("message", CONTROL_MESSAGES, ids=lambda message: type(message).__name__)
+def test_control_messages_round_trip(message: Control) -> None:
+    ((_, body),) = reader().feed(control(message))  # type: ignore[arg-type]
+    assert decode_control(body) == message
+    assert type(decode_control(body)) is type(message)
 
 
 @given(st.binary(max_size=100))
 @settings(deadline=None)
-def test_what_nobody_says_is_refused(body: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_control_message_or_bad_input(body: bytes) -> None:
     try:
-        said = heard(body)
+        message = decode_control(body)
     except BadInput:
         return
-    assert isinstance(said, Control)
+    assert isinstance(message, Control)
 
 
-def test_a_greeting_of_a_later_version_is_understood_as_far_as_it_matters() -> None:
+def test_the_version_of_a_newer_hello_can_be_read() -> None:
     longer = control(Hello(VERSION + 1, "c", ("r1",), b"p", "r2"))[6:]
     longer = bytes([longer[0] + 1]) + longer[1:] + b"\xc0"  # one more field: an array, and a null
-    said = heard(longer)
-    assert isinstance(said, Hello)
-    assert said.version == VERSION + 1
+    message = decode_control(longer)
+    assert isinstance(message, Hello)
+    assert message.version == VERSION + 1

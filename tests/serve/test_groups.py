@@ -1,4 +1,4 @@
-"""Several groups of replicas in the same processes, behind one port of the peers each."""
+"""Several consensus groups share the same processes and one peer port per process."""
 
 import asyncio
 from pathlib import Path
@@ -71,7 +71,7 @@ def test_two_groups_live_behind_one_port_and_know_nothing_of_each_other(tmp_path
 
 
 def test_a_group_is_added_node_by_node_while_the_first_serves(tmp_path: Path) -> None:
-    """Whoever has not been told of it yet drops what is said to it, and keeps the link."""
+    """A node that does not have the group yet drops the group's messages, and keeps the link."""
 
     async def main() -> None:
         ports = free_ports(3)
@@ -102,7 +102,7 @@ def test_a_group_is_added_node_by_node_while_the_first_serves(tmp_path: Path) ->
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def test_the_storage_of_one_group_is_refused_to_another(tmp_path: Path) -> None:
+def test_the_storage_of_one_group_is_rejected_to_another(tmp_path: Path) -> None:
     first = Server(read(write(tmp_path, free_ports(3), 1)))
     first.make_store()
     moved = tmp_path / "moved"
@@ -127,8 +127,8 @@ def test_the_storage_of_one_group_is_refused_to_another(tmp_path: Path) -> None:
          "r1.toml: groups.audit: unknown field 'node', expected one of protocol, directory, "),
     ],
 )  # fmt: skip
-def test_groups_that_cannot_be_are_refused(tmp_path: Path, groups: str, words: str) -> None:
-    with pytest.raises(BadInput) as refused:
+def test_invalid_groups_are_rejected(tmp_path: Path, groups: str, words: str) -> None:
+    with pytest.raises(BadInput) as raised:
         read(write(tmp_path, [7101, 7102, 7103], 1, groups))
-    assert words in str(refused.value)
-    assert "\n" not in str(refused.value)
+    assert words in str(raised.value)
+    assert "\n" not in str(raised.value)

@@ -1,4 +1,4 @@
-"""Sectors, records and segments: what is written, what it proves, and how it stays bounded."""
+"""The journal: sector checksums, record encoding, rotation, recovery and bounded size."""
 
 import contextlib
 import errno
@@ -20,15 +20,15 @@ from concur.protocols import all_protocols
 from concur.serve.storage import identity as identities
 from concur.serve.storage import journal as journals
 from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Mismatch, SyncFailed
-from concur.serve.storage.fields import CHUNK_BYTES, Fields, encode_image, encode_record
+from concur.serve.storage.fields import CHUNK_BYTES, Fields, encode_record, encode_state
 from concur.serve.storage.journal import Journal
-from concur.serve.storage.sectors import BLANK, CONTENT_BYTES, Broken, seal, seed_of, unseal
+from concur.serve.storage.sectors import BLANK, CONTENT_BYTES, Broken, checksum_seed, seal, unseal
 from concur.serve.storage.store import Store
 from concur.testing.disks import MemoryDisk, PowerLoss
-from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, Keeper, Life, same
+from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, SampleNode, StoreModel, same
 from concur.values import Map, Set
 
-SEED = seed_of(1, 2, 3, 4)
+SEED = checksum_seed(1, 2, 3, 4)
 
 payloads = st.binary(max_size=5 * CONTENT_BYTES)
 
@@ -41,7 +41,7 @@ def sectors_of(group: bytes) -> list[bytes]:
 
 
 @given(st.lists(payloads, max_size=3), st.binary(max_size=3).map(lambda b: b * SECTOR_BYTES))
-def test_a_group_comes_back_and_says_where_it_ends(parts: list[bytes], behind: bytes) -> None:
+def test_a_group_round_trips_with_its_end_offset(parts: list[bytes], behind: bytes) -> None:
     group = seal(parts, SEED)
     assert len(group) % SECTOR_BYTES == 0
     assert unseal(memoryview(group + behind), 0, SEED) == (b"".join(parts), len(group))
@@ -92,7 +92,7 @@ def test_a_group_of_another_journal_segment_number_or_place_is_damage(
     other: tuple[int, int, int, int],
 ) -> None:
     with pytest.raises(Broken):
-        unseal(memoryview(seal([b"x"], seed_of(*other))), 0, SEED)
+        unseal(memoryview(seal([b"x"], checksum_seed(*other))), 0, SEED)
 
 
 def test_a_sector_of_zeros_is_never_written() -> None:
@@ -130,9 +130,9 @@ images = st.fixed_dictionaries(
 
 @settings(max_examples=50)
 @given(images)
-def test_an_image_is_told_in_records_and_read_back(image: dict[tuple[str, str], Any]) -> None:
+def test_durable_state_round_trips_through_records(image: dict[tuple[str, str], Any]) -> None:
     fields, found = Fields(KINDS), {}
-    for data in encode_image("r1", image):
+    for data in encode_state("r1", image):
         place, persist = fields.decode(data)
         assert place == "r1"
         patch(found, persist)
@@ -140,13 +140,13 @@ def test_an_image_is_told_in_records_and_read_back(image: dict[tuple[str, str], 
     assert all(same(found[key], value) for key, value in image.items())
 
 
-def test_a_large_image_is_told_in_parts_of_bounded_size() -> None:
+def test_a_large_state_is_encoded_in_records_of_bounded_size() -> None:
     log = Log([Entry(i, b"x" * 150) for i in range(10_000)])
-    sizes = [len(data) for data in encode_image("r1", {("", "log"): log})]
+    sizes = [len(data) for data in encode_state("r1", {("", "log"): log})]
     assert max(sizes) <= 2 * CHUNK_BYTES
     assert len(sizes) < 150
     alone = Log([Entry(i, b"x" * 100_000) for i in range(5)])
-    assert len(list(encode_image("r1", {("", "log"): alone}))) == 5
+    assert len(list(encode_state("r1", {("", "log"): alone}))) == 5
 
 
 @pytest.mark.parametrize("protocol", all_protocols(), ids=lambda p: p.name)
@@ -179,7 +179,7 @@ class Hidden(Node[Any]):
 
 
 @pytest.mark.parametrize("kind", [Vague, Sometimes, Bare, Ambiguous, Hidden])
-def test_a_field_that_could_not_be_read_back_is_refused(kind: type[Node[Any]]) -> None:
+def test_a_field_that_could_not_be_read_back_is_rejected(kind: type[Node[Any]]) -> None:
     with pytest.raises(BadInput, match=f"{kind.__name__}\\.\\w+:? .*"):
         Fields({"r1": kind})
 
@@ -220,7 +220,7 @@ def test_the_journal_of_a_bounded_node_is_bounded() -> None:
     assert again.images["r1"]["", "term"] == 2999
 
 
-def test_a_base_is_written_along_with_later_syncs_and_never_all_at_once() -> None:
+def test_a_checkpoint_is_spread_over_later_syncs() -> None:
     disk = MemoryDisk()
     one = journal(disk, 256 << 10)
     one.begin()
@@ -272,8 +272,8 @@ def test_a_segment_from_the_future_is_a_mismatch(monkeypatch: pytest.MonkeyPatch
         journal(disk).recover()
 
 
-def test_cut_zeroed_or_flipped_at_any_boundary_a_journal_has_all_or_is_refused() -> None:
-    """After every sync of a life in which segments grow, end, and wait for their bases."""
+def test_damage_at_any_sector_is_harmless_or_detected() -> None:
+    """Checked after every sync of a run in which segments grow, rotate and get checkpoints."""
     disk = MemoryDisk()
     one = journal(disk, 12 << 10)
     one.begin()
@@ -301,7 +301,7 @@ def test_a_missing_segment_in_the_middle_is_damage() -> None:
     removed: list[Any] = []
     disk.discard = removed.append  # type: ignore[method-assign]
     index = 0
-    while one.segments < 2 or one._base is None:
+    while one.segments < 2 or one._checkpoint is None:
         one.append("r1", entry(index, 3000))
         one.sync()
         index += 1
@@ -327,7 +327,7 @@ def test_an_error_while_a_segment_begins_is_final(error: int) -> None:
             one.sync()
 
 
-def test_a_beginning_that_fails_loses_nothing_and_takes_no_room() -> None:
+def test_a_failed_begin_loses_nothing_and_leaves_no_file() -> None:
     before = MemoryDisk()
     one = journal(before)
     one.begin()
@@ -349,7 +349,7 @@ def test_a_beginning_that_fails_loses_nothing_and_takes_no_room() -> None:
     assert at > disk.operations  # no failure went unnoticed
 
 
-def test_a_segment_begun_at_a_restart_is_missed_whatever_the_power_did() -> None:
+def test_loss_of_the_segment_started_at_a_restart_is_detected() -> None:
     disk = MemoryDisk()
     journal(disk).begin()
     one = journal(disk)
@@ -366,11 +366,11 @@ def test_a_segment_begun_at_a_restart_is_missed_whatever_the_power_did() -> None
 
 def test_a_restart_relies_on_no_snapshot_whose_name_may_be_lost() -> None:
     for at in range(1, 16):
-        life = Life(Store.open, Stream(0, "acts"), MemoryDisk())
-        with contextlib.closing(life.begin(initialise=True)):
-            life.disk.sync_names = lambda: None  # type: ignore[method-assign]  # killed before it
-            life.save(1)
-        disk = life.disk.killed()
+        model = StoreModel(Store.open, Stream(0, "acts"), MemoryDisk())
+        with contextlib.closing(model.begin(initialise=True)):
+            model.disk.sync_names = lambda: None  # type: ignore[method-assign]  # killed before it
+            model.save(1)
+        disk = model.disk.killed()
         disk.crash_at = at
         with contextlib.suppress(PowerLoss):
             Store.open(disk, IDENTITY, KINDS, MACHINE).close()
@@ -389,7 +389,7 @@ def test_a_later_file_does_not_stand_in_for_the_segment_after_a_full_one() -> No
         journal(disk).recover()
 
 
-def test_format_1_that_ends_early_proves_nothing_either() -> None:
+def test_a_truncated_format_1_segment_is_damage() -> None:
     disk = MemoryDisk()
     journal(disk).begin()
     [(name, data)] = disk.files().items()
@@ -398,10 +398,10 @@ def test_format_1_that_ends_early_proves_nothing_either() -> None:
         journal(disk).recover(format=1)
 
 
-def test_format_1_is_read_and_left_behind_whenever_the_power_fails(
+def test_format_1_is_upgraded_whenever_the_power_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It had zeros for room, and none in a new segment or behind a group that used up the last."""
+    """Format 1 preallocated zeros, and none in a new segment or after a group that filled one."""
     written = MemoryDisk()
     store = partial(Store.open, identity=IDENTITY, kinds=KINDS, machine=MACHINE)
     pasts = []
@@ -429,7 +429,7 @@ def test_format_1_is_read_and_left_behind_whenever_the_power_fails(
 
 
 def test_records_of_a_dropped_child_forget_its_snapshots() -> None:
-    kinds = {**KINDS, "r1/loglet": Keeper}
+    kinds = {**KINDS, "r1/loglet": SampleNode}
     disk = MemoryDisk()
     one = Journal(disk, IDENTITY, Fields(kinds), 1 << 20)
     one.begin()

@@ -1,4 +1,4 @@
-"""Concur touches only the files that it created, and never trades its log for a bad snapshot."""
+"""Concur touches only its own files, and never replaces its log with an unloadable snapshot."""
 
 import json
 import os

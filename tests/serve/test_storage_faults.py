@@ -15,13 +15,13 @@ from concur.testing.storage import CHECKS, Check, CheckFailed, check_storage
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-def test_the_store_keeps_what_it_must(check: Check) -> None:
+def test_the_store_conforms(check: Check) -> None:
     check(Store.open, 150)
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-def test_the_store_keeps_what_it_must_in_a_campaign(check: Check) -> None:
+def test_the_store_conforms_in_a_campaign(check: Check) -> None:
     check(Store.open, 3_000)
 
 
@@ -64,7 +64,7 @@ def a_new_segment_counts_before_its_name_is_durable(patch: pytest.MonkeyPatch) -
 
 
 @breaks("a_power_loss_keeps_a_prefix_of_the_records")
-def segments_are_removed_before_the_base_is_whole(patch: pytest.MonkeyPatch) -> None:
+def segments_are_removed_before_the_checkpoint_is_complete(patch: pytest.MonkeyPatch) -> None:
     rotate = journal.Journal._rotate
 
     def hasty(self: Any) -> None:
@@ -75,18 +75,18 @@ def segments_are_removed_before_the_base_is_whole(patch: pytest.MonkeyPatch) -> 
 
 
 @breaks("what_was_synced_is_there_again")
-def the_base_tells_of_records_behind_it(patch: pytest.MonkeyPatch) -> None:
+def the_checkpoint_includes_later_records(patch: pytest.MonkeyPatch) -> None:
     rotate = journal.Journal._rotate
 
     def late(self: Any) -> None:
-        self._freeze()
+        self._capture_state()
         rotate(self)
 
     patch.setattr(journal.Journal, "_rotate", late)
 
 
 @breaks("a_power_loss_keeps_a_prefix_of_the_records")
-def what_is_only_in_the_page_cache_is_believed(patch: pytest.MonkeyPatch) -> None:
+def recovered_data_is_not_synced(patch: pytest.MonkeyPatch) -> None:
     begin = journal.Journal.begin
 
     def lazy(self: Any) -> None:
@@ -100,10 +100,12 @@ def what_is_only_in_the_page_cache_is_believed(patch: pytest.MonkeyPatch) -> Non
 
 
 @breaks("damage_is_never_silent")
-def a_lost_segment_is_not_missed(patch: pytest.MonkeyPatch) -> None:
-    says = journal.Segment.says
+def a_lost_segment_is_not_detected(patch: pytest.MonkeyPatch) -> None:
+    has_item = journal.Segment.has_item
     patch.setattr(
-        journal.Segment, "says", lambda self, what: what != journal._FULL and says(self, what)
+        journal.Segment,
+        "has_item",
+        lambda self, what: what != journal._FULL and has_item(self, what),
     )
 
 
@@ -150,8 +152,8 @@ def an_unsynced_group_is_damage(patch: pytest.MonkeyPatch) -> None:
 
 
 @breaks("damage_is_never_silent")
-def a_missing_snapshot_is_not_missed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(store, "refuse_missing", lambda disk, found, expected: None)
+def a_missing_snapshot_is_not_detected(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(store, "check_required", lambda disk, found, expected: None)
 
 
 @breaks("damage_is_never_silent")
@@ -167,19 +169,19 @@ def a_snapshot_is_named_before_it_is_durable(patch: pytest.MonkeyPatch) -> None:
         disk.sync_names()
         return ""
 
-    patch.setattr(snapshots, "_attempt", hasty)
+    patch.setattr(snapshots, "_write_snapshot", hasty)
 
 
 @breaks("a_power_loss_keeps_a_prefix_of_the_records")
 def older_snapshots_go_before_the_newer_is_durable(patch: pytest.MonkeyPatch) -> None:
-    attempt = snapshots._attempt
+    attempt = snapshots._write_snapshot
 
     def hasty(disk: Any, job: Any, file: int) -> str:
-        disk.discard([name for name in disk.names() if snapshots.owner_of(name)])
+        disk.discard([name for name in disk.names() if snapshots.parse_name(name)])
         disk.sync_names()
         return attempt(disk, job, file)
 
-    patch.setattr(snapshots, "_attempt", hasty)
+    patch.setattr(snapshots, "_write_snapshot", hasty)
 
 
 @breaks("a_failed_sync_is_final")

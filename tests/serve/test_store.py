@@ -1,4 +1,4 @@
-"""The store on a real disk: openings, locks, real protocols, and snapshots beside the loop."""
+"""The store on a real disk: opening, locking, real protocols and background snapshots."""
 
 import contextlib
 import errno
@@ -41,11 +41,11 @@ from concur.serve.storage.store import (
     SyncFailed,
 )
 from concur.sessions import Sessions
-from concur.testing.storage import Keeper, same, snapshot_at
+from concur.testing.storage import SampleNode, same, snapshot_at
 from concur.testing.walk import Walk
 
 IDENTITY = Identity("c", "n1", "keeper", "kv")
-KINDS: dict[str, type[Node[Any]]] = {"r1": Keeper}
+KINDS: dict[str, type[Node[Any]]] = {"r1": SampleNode}
 WAIT_S = 30.0
 
 T = TypeVar("T")
@@ -93,7 +93,7 @@ def test_what_was_synced_is_there_and_what_was_not_is_not(directory: Path) -> No
     store.close()
 
 
-def test_images_are_those_of_the_opening(directory: Path) -> None:
+def test_images_do_not_change_after_opening(directory: Path) -> None:
     store = open_store(directory)
     store.append("r1", term(2))
     store.sync()
@@ -122,7 +122,7 @@ def test_a_node_that_persisted_nothing_begins_as_before(tmp_path: Path) -> None:
 
 
 class Forgetful(Node[Any]):
-    """Has no durable fields, so whoever began once has forgotten what it said."""
+    """Has no durable fields, so it has forgotten its messages after any restart."""
 
 
 def test_a_node_without_durable_fields_is_new_once(tmp_path: Path) -> None:
@@ -144,7 +144,7 @@ def test_a_directory_is_for_one_node_that_is_initialised_once(directory: Path) -
     with pytest.raises(Mismatch, match="storage of node 'n1', expected 'n2'"):
         Store.open(directory, other, KINDS, KeyValue())
     with pytest.raises(Mismatch, match="stored fields of r1: unknown here, expected those of r9"):
-        Store.open(directory, IDENTITY, {"r9": Keeper}, KeyValue())
+        Store.open(directory, IDENTITY, {"r9": SampleNode}, KeyValue())
     with pytest.raises(BadInput, match="one of the two"):
         open_store(directory, initialise=True, wiped=True)
     open_store(directory).close()
@@ -160,7 +160,7 @@ def test_storage_of_a_later_format_is_a_mismatch(directory: Path) -> None:
         open_store(directory, wiped=True)
 
 
-def test_nothing_is_not_new(tmp_path: Path) -> None:
+def test_missing_storage_never_starts_as_new(tmp_path: Path) -> None:
     with pytest.raises(Missing, match="no such directory"):
         open_store(tmp_path / "gone")
     (tmp_path / "empty").mkdir()
@@ -171,7 +171,7 @@ def test_nothing_is_not_new(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_place_that_is_no_directory_of_its_own_is_refused(tmp_path: Path) -> None:
+def test_a_file_or_a_foreign_directory_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     (tmp_path / "full").mkdir()
     (tmp_path / "full" / "thesis.tex").write_text("")
@@ -183,7 +183,7 @@ def test_a_place_that_is_no_directory_of_its_own_is_refused(tmp_path: Path) -> N
         open_store(tmp_path / "full", initialise=True)
 
 
-def test_a_directory_that_cannot_be_written_is_refused(
+def test_a_directory_that_cannot_be_written_is_rejected(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Tests may run as root, who may write everywhere.
@@ -192,7 +192,7 @@ def test_a_directory_that_cannot_be_written_is_refused(
         open_store(directory)
 
 
-def test_a_locked_directory_is_refused_to_all_others(directory: Path) -> None:
+def test_a_locked_directory_is_rejected_to_all_others(directory: Path) -> None:
     store = open_store(directory)
     with pytest.raises(Locked, match=f"in use by process {os.getpid()}"):
         open_store(directory)
@@ -201,9 +201,9 @@ def test_a_locked_directory_is_refused_to_all_others(directory: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from concur.machines.kv import KeyValue\n"
         "from concur.serve.storage.store import Identity, Locked, Store\n"
-        "from concur.testing.storage import Keeper\n"
-        "try: Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'), {'r1': Keeper},"
-        " KeyValue())\n"
+        "from concur.testing.storage import SampleNode\n"
+        "try: Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'), "
+        "{'r1': SampleNode}, KeyValue())\n"
         "except Locked: print('locked')"
     )
     there = subprocess.run(
@@ -232,7 +232,7 @@ def test_the_lock_of_a_dead_process_is_waited_for(
     open_store(directory).close()
 
 
-def test_a_journal_goes_on_though_connections_took_all_files(directory: Path) -> None:
+def test_the_journal_rotates_when_file_descriptors_run_out(directory: Path) -> None:
     store = open_store(directory, segment_bytes_max=1000)
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = max(map(int, os.listdir("/dev/fd"))) + 64  # above whatever other tests have left open
@@ -262,7 +262,7 @@ def test_a_disk_that_is_not_locked_keeps_no_descriptor(tmp_path: Path) -> None:
     assert disk._spare == []
 
 
-def test_damage_is_told_and_the_old_files_are_set_aside(directory: Path) -> None:
+def test_damage_is_reported_and_the_old_files_are_set_aside(directory: Path) -> None:
     (segment,) = directory.glob("journal-*")
     damaged = bytearray(segment.read_bytes())
     damaged[100] ^= 1
@@ -288,11 +288,11 @@ def test_a_medium_that_cannot_be_read_is_damaged_but_a_forbidden_file_is_not(
 ) -> None:
     for number, kind in ((errno.EIO, Damaged), (errno.EACCES, BadInput)):
 
-        def refuse(path: Path, number: int = number) -> bytes:
+        def fail(path: Path, number: int = number) -> bytes:
             raise OSError(number, os.strerror(number), str(path))
 
         with monkeypatch.context() as patch:
-            patch.setattr(Path, "read_bytes", refuse)
+            patch.setattr(Path, "read_bytes", fail)
             with pytest.raises(kind, match=os.strerror(number)):
                 open_store(directory)
     open_store(directory).close()
@@ -320,7 +320,7 @@ def _raise(error: Exception) -> None:
     raise error
 
 
-def test_what_could_not_be_read_back_is_not_taken(directory: Path) -> None:
+def test_records_of_unknown_nodes_are_rejected(directory: Path) -> None:
     store = open_store(directory)
     with pytest.raises(BadInput, match="place 'r2': unknown to the store, expected r1"):
         store.append("r2", term(1))
@@ -328,7 +328,7 @@ def test_what_could_not_be_read_back_is_not_taken(directory: Path) -> None:
     with pytest.raises(BadInput, match="entry 'r1/loglet' among its kinds"):
         store.append("r1", child)
     store.close()
-    kinds = {**KINDS, "r1/loglet": Keeper}
+    kinds = {**KINDS, "r1/loglet": SampleNode}
     store = Store.open(directory, IDENTITY, kinds, KeyValue())
     store.append("r1", child)
     store.save("r1", SaveSnapshot(snapshot_at(3), "loglet"), lambda: None)
@@ -421,7 +421,7 @@ def test_the_records_of_a_replica_add_up_to_its_fields(protocol: Protocol, tmp_p
 
 
 class Slow(KeyValue):
-    """Encodes its state only when it is told that it may; and says what it sees meanwhile."""
+    """Calls `during` before encoding its state, so a test can pause or inspect the child."""
 
     def __init__(self, during: Callable[[], None]) -> None:
         self.during = during
@@ -451,7 +451,7 @@ def test_snapshots_become_durable_in_order_each_in_the_place_of_the_last(directo
     store.close()
 
 
-def test_a_snapshot_that_is_soon_too_large_is_told_of(
+def test_a_snapshot_near_the_size_limit_logs_a_warning(
     directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     store = open_store(directory)
@@ -465,7 +465,7 @@ def test_a_snapshot_that_is_soon_too_large_is_told_of(
     store.close()
 
 
-def test_a_snapshot_that_the_journal_relies_on_is_missed(directory: Path) -> None:
+def test_a_missing_required_snapshot_is_damage(directory: Path) -> None:
     store = open_store(directory)
     store.save("r1", SaveSnapshot(snapshot_at(1)), lambda: None)
     wait(store)
@@ -478,7 +478,7 @@ def test_a_snapshot_that_the_journal_relies_on_is_missed(directory: Path) -> Non
         open_store(directory)
 
 
-def test_a_snapshot_is_saved_by_another_process_which_is_not_this_one(
+def test_the_snapshot_child_keeps_no_descriptors_or_handlers(
     directory: Path, tmp_path: Path
 ) -> None:
     """It has none of its files, sockets and handlers; so a port and a lock are free at once."""
@@ -501,7 +501,7 @@ def test_a_snapshot_is_saved_by_another_process_which_is_not_this_one(
         store.save("r1", SaveSnapshot(snapshot_at(1)), lambda: None)
         theirs.close()
         ours.settimeout(WAIT_S)
-        assert ours.recv(1) == b""  # nobody else holds the other end
+        assert ours.recv(1) == b""  # the child has closed its copy of the other end
         address = server.getsockname()
         server.close()
         _eventually(lambda: socket.create_server(address)).close()
@@ -531,18 +531,18 @@ def _eventually(attempt: Callable[[], T]) -> T:
                 raise
 
 
-def test_a_child_ends_without_what_its_parent_would_do_at_its_end(tmp_path: Path) -> None:
+def test_the_snapshot_child_runs_no_exit_handlers(tmp_path: Path) -> None:
     code = (
         "import atexit, logging, select, sys; from pathlib import Path\n"
         "from concur.machines.kv import KeyValue\n"
         "from concur.effects import SaveSnapshot\n"
         "from concur.serve.storage.store import Identity, Store\n"
-        "from concur.testing.storage import Keeper, snapshot_at\n"
+        "from concur.testing.storage import SampleNode, snapshot_at\n"
         "atexit.register(print, 'at exit'); logging.basicConfig()\n"
         "class Bad(KeyValue):\n"
         "    def snapshot(self, state): raise SystemExit(3)\n"
         "store = Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'),"
-        " {'r1': Keeper}, Bad(), initialise=True)\n"
+        " {'r1': SampleNode}, Bad(), initialise=True)\n"
         "try:\n"
         "    print('once')\n"
         "    store.save('r1', SaveSnapshot(snapshot_at(1)), lambda: print('done'))\n"
@@ -627,7 +627,7 @@ def test_without_fork_a_thread_saves_snapshots(
     store.close()
 
 
-def test_what_an_orphan_saves_appears_behind_nobodys_back(directory: Path, tmp_path: Path) -> None:
+def test_an_orphaned_child_cannot_publish_its_snapshot(directory: Path, tmp_path: Path) -> None:
     """A child whose parent is gone goes on; but the directory has a new owner."""
     fifo = tmp_path / "go"
     os.mkfifo(fifo)
@@ -649,7 +649,7 @@ def test_what_an_orphan_saves_appears_behind_nobodys_back(directory: Path, tmp_p
     orphan.close()
 
 
-def test_closing_gives_up_a_snapshot_under_way(directory: Path, tmp_path: Path) -> None:
+def test_closing_abandons_a_snapshot_in_progress(directory: Path, tmp_path: Path) -> None:
     fifo = tmp_path / "never"
     os.mkfifo(fifo)
     store = slow_store(directory, lambda: open(fifo, "rb").close())
@@ -698,15 +698,15 @@ def test_the_snapshot_of_an_adapted_object_is_of_its_moment(tmp_path: Path) -> N
         Store.open(tmp_path / "a", IDENTITY, KINDS, KeyValue())
 
 
-def test_a_stopped_process_loses_nothing_that_was_synced(tmp_path: Path) -> None:
-    """kill -9 at any moment: what the process said it had synced is there."""
+def test_a_killed_process_loses_nothing_that_was_synced(tmp_path: Path) -> None:
+    """kill -9 at any moment: every record reported as synced is recovered."""
     code = (
         "import sys; from pathlib import Path; from concur.machines.kv import KeyValue\n"
         "from concur.effects import Change, Persist\n"
         "from concur.serve.storage.store import Identity, Store\n"
-        "from concur.testing.storage import Keeper\n"
+        "from concur.testing.storage import SampleNode\n"
         "store = Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'),"
-        " {'r1': Keeper}, KeyValue(), initialise=not Path(sys.argv[1]).exists(),"
+        " {'r1': SampleNode}, KeyValue(), initialise=not Path(sys.argv[1]).exists(),"
         " segment_bytes_max=4096)\n"
         "number = store.images['r1'].get(('', 'term'), 0)\n"
         "while True:\n"
@@ -715,18 +715,18 @@ def test_a_stopped_process_loses_nothing_that_was_synced(tmp_path: Path) -> None
         "    store.sync()\n"
         "    print(number, flush=True)\n"
     )
-    said = 0
+    acked = 0
     for round in range(2):
         child = subprocess.Popen(
             [sys.executable, "-c", code, str(tmp_path / "a")], stdout=subprocess.PIPE, text=True
         )
         assert child.stdout is not None
         for _ in range(20 + 7 * round):
-            said = int(child.stdout.readline())
+            acked = int(child.stdout.readline())
         child.kill()
-        said = int((child.stdout.read().split() or [said])[-1])
+        acked = int((child.stdout.read().split() or [acked])[-1])
         child.wait()
         child.stdout.close()
         store = open_store(tmp_path / "a")
-        assert said <= store.images["r1"]["", "term"] <= said + 1
+        assert acked <= store.images["r1"]["", "term"] <= acked + 1
         store.close()

@@ -1,4 +1,4 @@
-"""Mutual TLS with real certificates: who has none, a wrong one or an old one stays outside."""
+"""Mutual TLS with real certificates: missing, untrusted and expired ones are rejected."""
 
 import asyncio
 import datetime
@@ -22,8 +22,8 @@ from concur.serve.net.tls import (
 )
 from tests.serve.sites import (
     Play,
+    RawPeer,
     Site,
-    Stranger,
     on_each_loop,
     playing_on,
     until,
@@ -44,7 +44,7 @@ class Authority:
         self.ca.cert_pem.write_to_path(self.file)
 
     def certify(self, *names: str, **details: Any) -> tuple[Path, Path, Path]:
-        """Certificate, key and authority of somebody with these names."""
+        """Certificate, key and authority for these names."""
         certificate, key = self.folder / f"{names[0]}.pem", self.folder / f"{names[0]}.key"
         issued = self.ca.issue_cert(*names, **details)
         issued.private_key_pem.write_to_path(key)
@@ -58,7 +58,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 @pytest.fixture(scope="module")
-def stranger_authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+def other_authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
     return Authority(tmp_path_factory.mktemp("tls") / "theirs")
 
 
@@ -84,19 +84,19 @@ async def good_pair(authority: Authority) -> tuple[Site, Site]:
 def test_links_with_certificates_carry_frames_and_close_behind_them(
     play: Play, authority: Authority
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await good_pair(authority)
         messages = [bytes([n % 256]) * (n * 1000) for n in range(80)]
         for message in messages:
-            assert here.say("r2", message) == [True]
-        there.say("r1", b"answer")
+            assert here.send("r2", message) == [True]
+        there.send("r1", b"answer")
         await until(lambda: here.messages == [b"answer"])
         await here.close()
         await until(lambda: len(there.received) == len(messages))
         assert there.messages == messages
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 Options = Callable[[Authority, Authority], dict[str, Any]]
@@ -126,30 +126,30 @@ def of_another_authority(ours: Authority, theirs: Authority) -> dict[str, Any]:
     [lambda ours, theirs: {}, no_certificate, expired, of_another_authority],
     ids=["no TLS", "no certificate", "expired", "another authority"],
 )
-def test_who_has_no_good_certificate_stays_outside(
-    play: Play, options: Options, authority: Authority, stranger_authority: Authority
+def test_a_peer_without_a_valid_certificate_is_rejected(
+    play: Play, options: Options, authority: Authority, other_authority: Authority
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await good_pair(authority)
-        outside = Site("r3", **options(authority, stranger_authority))
+        outside = Site("r3", **options(authority, other_authority))
         outside.dial(here)
         await until(lambda: outside.counters["redials"] >= 3)
         assert not outside.links
         assert not here.reaches("r3")
-        there.say("r1", b"still here")
+        there.send("r1", b"still here")
         await until(lambda: here.messages == [b"still here"])
         assert [up for id, up in here.links if id == "r2"] == [True]
         for site in (outside, here, there):
             await site.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_a_certificate_must_name_every_id_that_its_owner_claims(
     play: Play, authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here = await Site("r1", **tls(authority.certify("r1"))).listen()
         thief = await Site("r2", "c2", **tls(authority.certify("c2"))).listen()
         thief.dial(here)  # the side that listens looks
@@ -161,14 +161,14 @@ def test_a_certificate_must_name_every_id_that_its_owner_claims(
         await here.close()
         await thief.close()
 
-    play(story)
+    play(scenario)
     why = "the certificate of r2, c2 names c2, expected also r2"
     assert f"somebody from 127.0.0.1: link dropped: {why}" in warnings(caplog)
 
 
 @on_each_loop
-def test_names_need_not_match_where_nobody_asks(play: Play, authority: Authority) -> None:
-    async def story() -> None:
+def test_names_need_not_match_without_verify_names(play: Play, authority: Authority) -> None:
+    async def scenario() -> None:
         files = authority.certify("anybody")
         here = await Site("r1", verify_names=False, **tls(files)).listen()
         there = await Site("r2", verify_names=False, **tls(files)).listen()
@@ -177,14 +177,14 @@ def test_names_need_not_match_where_nobody_asks(play: Play, authority: Authority
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
-def test_the_log_says_what_is_wrong_with_a_certificate(
-    authority: Authority, stranger_authority: Authority, caplog: pytest.LogCaptureFixture
+def test_a_certificate_error_is_logged(
+    authority: Authority, other_authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
-        certificate, key, _ = stranger_authority.certify("r2")
+    async def scenario() -> None:
+        certificate, key, _ = other_authority.certify("r2")
         there = await Site("r2", **tls((certificate, key, authority.file))).listen()
         here = Site("r1", **tls(authority.certify("r1")))
         here.dial(there)
@@ -193,41 +193,41 @@ def test_the_log_says_what_is_wrong_with_a_certificate(
         await there.close()
         assert f"r2 at {there.address}: TLS: unable to get local issuer" in warnings(caplog)[0]
 
-    play_one(story)
+    play_one(scenario)
 
 
 @on_each_loop
-def test_garbage_at_a_tls_port_hurts_nobody_else(play: Play, authority: Authority) -> None:
-    async def story() -> None:
+def test_garbage_at_a_tls_port_affects_no_other_link(play: Play, authority: Authority) -> None:
+    async def scenario() -> None:
         here, there = await good_pair(authority)
         loop = asyncio.get_running_loop()
         crashes: list[dict[str, Any]] = []
         loop.set_exception_handler(lambda _, context: crashes.append(context))
-        for said in (b"", b"\x16\x03\x01", b"GET / HTTP/1.1\r\n\r\n", bytes(10_000)):
-            stranger = await Stranger.at(here)
-            stranger.say(said)
-            there.say("r1", said)
-            await until(lambda: here.messages[-1:] == [said])  # noqa: B023  # awaited here
-            stranger.close()
+        for data in (b"", b"\x16\x03\x01", b"GET / HTTP/1.1\r\n\r\n", bytes(10_000)):
+            raw = await RawPeer.at(here)
+            raw.send(data)
+            there.send("r1", data)
+            await until(lambda: here.messages[-1:] == [data])  # noqa: B023  # awaited here
+            raw.close()
         assert not [c for c in crashes if "SSL" not in str(c) and "handshake" not in str(c)]
         assert [up for id, up in here.links if id == "r2"] == [True]
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_mutual_tls_may_listen_beyond_loopback(play: Play, authority: Authority) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1", **tls(authority.certify("r1"))).listen("0.0.0.0:0")
         await site.close()
 
-    play(story)
+    play(scenario)
 
 
 def test_one_sided_tls_is_not_enough_beyond_loopback(authority: Authority) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         context = server_context(*authority.certify("r1"))
         context.verify_mode = ssl.CERT_NONE
         site = Site("r1", server_tls=context)
@@ -235,7 +235,7 @@ def test_one_sided_tls_is_not_enough_beyond_loopback(authority: Authority) -> No
             await site.listen("0.0.0.0:0")
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 # --- contexts -------------------------------------------------------------------------------------
@@ -261,7 +261,7 @@ def test_a_wrong_file_is_named(authority: Authority, tmp_path: Path, wrong: str,
     assert "\n" not in str(caught.value)
 
 
-def test_a_key_of_another_certificate_is_refused(authority: Authority) -> None:
+def test_a_key_of_another_certificate_is_rejected(authority: Authority) -> None:
     certificate, _, ca = authority.certify("r1")
     _, key, _ = authority.certify("r2")
     with pytest.raises(BadInput, match=r"KEY_VALUES_MISMATCH.*expected PEM files"):
@@ -277,7 +277,7 @@ def test_names_are_those_of_the_subject_and_its_alternatives() -> None:
     assert certificate_names(None) == certificate_names({}) == frozenset()
 
 
-# --- who needs TLS --------------------------------------------------------------------------------
+# --- exposure -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.8.9.1", "[::1]", "localhost"])

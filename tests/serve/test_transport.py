@@ -1,4 +1,4 @@
-"""What a transport promises: order, whole frames, limits, and that nobody hurts anybody else."""
+"""The transport delivers complete frames in order, enforces limits and isolates bad links."""
 
 import asyncio
 import logging
@@ -29,8 +29,8 @@ from tests.serve.sites import (
     DEADLINE_S,
     QUICK,
     Play,
+    RawPeer,
     Site,
-    Stranger,
     frame,
     hello,
     on_each_loop,
@@ -54,24 +54,24 @@ def limits(**changed: Any) -> Limits:
 
 @on_each_loop
 def test_frames_arrive_whole_and_in_order_in_both_directions(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
         large = [bytes([n]) * size for n, size in enumerate((0, 1, 100, 10_000, 1 << 20))]
         for message in (*NUMBERED, *large):
-            assert here.say("r2", message) == [True]
-        there.say("r1", *reversed(NUMBERED))
+            assert here.send("r2", message) == [True]
+        there.send("r1", *reversed(NUMBERED))
         await until(lambda: len(here.received) == 1000 and len(there.received) == 1005)
         assert there.messages == [*NUMBERED, *large]
         assert here.messages == NUMBERED[::-1]
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_a_frame_carries_its_group_source_target_and_path(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
         routes = [("", "r1", "r2", ""), ("orders", "r1/log-1", "r2", "log-1"), ("", "r1", "r2", "")]
         for route in routes:
@@ -82,12 +82,12 @@ def test_a_frame_carries_its_group_source_target_and_path(play: Play) -> None:
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_a_turn_costs_one_write_for_each_process(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await Site("r1").listen(), await Site("r2", "c2", "o2").listen()
         here.dial(there)
         await until(lambda: here.reaches("c2"))
@@ -103,19 +103,19 @@ def test_a_turn_costs_one_write_for_each_process(play: Play) -> None:
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_a_client_that_only_dialled_is_answered_on_its_link(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         server, client = await Site("r1").listen(), Site("c9")
         client.dial(server)
         await until(lambda: client.reaches("r1") and server.reaches("c9"))
         assert server.links == [("c9", True)]
-        client.say("r1", b"question")
+        client.send("r1", b"question")
         await until(lambda: server.received)
-        server.say("c9", b"answer")
+        server.send("c9", b"answer")
         await until(lambda: client.received)
         assert client.received == [("", "r1", "c9", "", b"answer")]
         await client.close()
@@ -123,12 +123,12 @@ def test_a_client_that_only_dialled_is_answered_on_its_link(play: Play) -> None:
         assert server.links == [("c9", True), ("c9", False)]
         await server.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_more_routes_than_a_connection_has_still_arrive(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
         paths = [f"log-{n}" for n in range(ROUTES_MAX + 100)]
         for path in [*paths, paths[0], paths[-1]]:
@@ -139,12 +139,12 @@ def test_more_routes_than_a_connection_has_still_arrive(play: Play) -> None:
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_closing_delivers_what_was_sent_before(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
         messages = [bytes([n]) * 300_000 for n in range(13)]
         assert all(here.transport.send("", "r1", "r2", "", message) for message in messages)
@@ -153,31 +153,31 @@ def test_closing_delivers_what_was_sent_before(play: Play) -> None:
         assert there.messages == messages
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_disconnecting_delivers_and_then_stays_disconnected(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await Site("r1").listen(), await Site("r2").listen()
         here.dial(there)
         await until(lambda: here.reaches("r2"))
-        here.say("r2", b"last")
+        here.send("r2", b"last")
         here.transport.disconnect("r2")
         assert here.links == [("r2", True), ("r2", False)]
-        assert here.say("r2", b"too late") == [False]
+        assert here.send("r2", b"too late") == [False]
         await until(lambda: there.received and not there.reaches("r1"))
         assert there.messages == [b"last"]
         assert here.transport.links == []
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_two_that_close_at_the_same_time_do_not_wait_for_each_other(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         patient = limits(handshake_s=2 * DEADLINE_S)
         here = await Site("r1", limits=patient).listen()
         there = await Site("r2", limits=patient).listen()
@@ -186,23 +186,23 @@ def test_two_that_close_at_the_same_time_do_not_wait_for_each_other(play: Play) 
         await until(lambda: here.reaches("r2") and there.reaches("r1"))
         await asyncio.gather(here.close(), there.close())
 
-    play(story)
+    play(scenario)
 
 
-def test_closing_gives_up_on_somebody_who_never_closes() -> None:
-    async def story() -> None:
+def test_close_times_out_if_the_peer_never_closes() -> None:
+    async def scenario() -> None:
         site = await Site("r1", limits=limits(handshake_s=0.2)).listen()
-        stranger = await Stranger.at(site)
-        stranger.greet("c1")
+        raw = await RawPeer.at(site)
+        raw.send_hello("c1")
         await until(lambda: site.reaches("c1"))
         await site.close()
-        assert [type(said) for said in await stranger.hear_all()] in (
+        assert [type(item) for item in await raw.receive_all()] in (
             [Hello, Bye],
             [Hello, Pong, Bye],
         )
-        stranger.close()
+        raw.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 # --- links come and go ----------------------------------------------------------------------------
@@ -210,29 +210,27 @@ def test_closing_gives_up_on_somebody_who_never_closes() -> None:
 
 @on_each_loop
 def test_a_link_comes_back_when_the_peer_does(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
         await there.close()
         await until(lambda: not here.reaches("r2"))
-        assert here.say("r2", b"lost") == [False]
+        assert here.send("r2", b"lost") == [False]
         assert here.counters["dropped: no link"] == 1
         again = await Site("r2").listen(there.address)
         await until(lambda: here.reaches("r2"))
-        here.say("r2", b"found")
+        here.send("r2", b"found")
         await until(lambda: again.received)
         assert again.messages == [b"found"]
         assert here.links == [("r2", True), ("r2", False), ("r2", True)]
         await here.close()
         await again.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
-def test_somebody_who_dials_us_is_dialled_at_once(
-    play: Play, caplog: pytest.LogCaptureFixture
-) -> None:
-    async def story() -> None:
+def test_an_incoming_link_ends_the_back_off(play: Play, caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
         there = await Site("r2").listen()
         await there.close()
         here = await Site("r1", limits=limits(back_off_s=(1e6, 1e6))).listen()
@@ -244,69 +242,69 @@ def test_somebody_who_dials_us_is_dialled_at_once(
         await here.close()
         await again.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_a_new_address_takes_the_place_of_the_old_one(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, old, new = [await Site(id).listen() for id in ("r1", "r2", "r2")]
         here.dial(old)
         await until(lambda: here.reaches("r2"))
         here.dial(new)
         await until(lambda: here.reaches("r2") and not old.reaches("r1"))
-        here.say("r2", b"moved")
+        here.send("r2", b"moved")
         await until(lambda: new.received)
         assert old.received == []
         for site in (here, old, new):
             await site.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_the_newest_connection_of_a_client_wins(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1").listen()
-        first, second = await Stranger.at(site), await Stranger.at(site)
-        first.greet("c1", process=b"first run")
+        first, second = await RawPeer.at(site), await RawPeer.at(site)
+        first.send_hello("c1", process=b"first run")
         await until(lambda: site.reaches("c1"))
-        second.greet("c1", process=b"second run")
-        assert all(isinstance(said, Hello | Pong) for said in await first.hear_all())
-        site.say("c1", b"hello")
-        heard: list[Any] = []
-        while b"hello" not in heard:
-            # The stranger keeps no table of routes, so take the first for what was announced.
-            heard += await second.hear()
+        second.send_hello("c1", process=b"second run")
+        assert all(isinstance(item, Hello | Pong) for item in await first.receive_all())
+        site.send("c1", b"hello")
+        received: list[Any] = []
+        while b"hello" not in received:
+            # RawPeer ignores announcements, so register the first route by hand.
+            received += await second.receive()
             second._frames.routes[1] = ("r1 to c1",)
         assert site.links == [("c1", True), ("c1", False), ("c1", True)]
         first.close()
         second.close()
         await site.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 def test_two_ids_of_a_process_may_be_dialled_on_a_link_each(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await Site("r1").listen(), await Site("r2", "c2").listen()
         here.dial(there)
         here.transport.connect("c2", there.address)
         await until(lambda: here.reaches("r2") and here.reaches("c2"))
         await until(lambda: there.counters["links made"] == 2)
-        here.say("r2", b"1")
-        here.say("c2", b"2")
+        here.send("r2", b"1")
+        here.send("c2", b"2")
         await until(lambda: len(there.received) == 2)
         assert here.counters["links lost"] == there.counters["links lost"] == 0
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
-def test_a_link_says_how_long_an_answer_takes() -> None:
-    async def story() -> None:
+def test_a_link_reports_its_round_trip_time() -> None:
+    async def scenario() -> None:
         here, there = await pair()
         await until(lambda: here.transport.links[0].rtt_s is not None)
         (row,) = here.transport.links
@@ -315,7 +313,7 @@ def test_a_link_says_how_long_an_answer_takes() -> None:
         await here.close()
         await there.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 # --- a peer that is stopped or killed -----------------------------------------------------------
@@ -344,8 +342,8 @@ async def peer_of(site: Site) -> tuple[asyncio.subprocess.Process, str]:
 
 
 @on_each_loop
-def test_a_stopped_peer_is_noticed_and_hurts_nobody_else(play: Play) -> None:
-    async def story() -> None:
+def test_a_stopped_peer_is_detected_and_delays_no_other_link(play: Play) -> None:
+    async def scenario() -> None:
         here = await Site("r1", limits=limits(silent_pings_max=20)).listen()
         other = await Site("r3").listen()
         peer, address = await peer_of(here)
@@ -354,59 +352,59 @@ def test_a_stopped_peer_is_noticed_and_hurts_nobody_else(play: Play) -> None:
             here.dial(other)
             await until(lambda: here.reaches("r2") and here.reaches("r3"))
             os.kill(peer.pid, signal.SIGSTOP)
-            said: list[bytes] = []
+            sent_data: list[bytes] = []
             while here.reaches("r2"):  # until the pings give it up
-                said.append(b"%d" % len(said))
-                here.say("r2", bytes(100_000))
-                here.say("r3", said[-1])
-                await until(lambda: len(other.received) == len(said))
-            assert other.messages == said
+                sent_data.append(b"%d" % len(sent_data))
+                here.send("r2", bytes(100_000))
+                here.send("r3", sent_data[-1])
+                await until(lambda: len(other.received) == len(sent_data))
+            assert other.messages == sent_data
             os.kill(peer.pid, signal.SIGCONT)
             await until(lambda: here.reaches("r2"))
         finally:
             peer.kill()
         await peer.wait()
-        await until(lambda: not here.reaches("r2"))  # killed: the kernel says so
+        await until(lambda: not here.reaches("r2"))  # the kernel resets the connection
         await here.close()
         await other.close()
 
-    play(story)
+    play(scenario)
 
 
 def test_rounds_of_pings_count_and_not_seconds() -> None:
-    """Who was itself stopped for long drops nobody when it goes on: it has missed one round."""
+    """A process that resumes after a long stop has missed one round, and keeps its links."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair(limits=limits(ping_s=1e6, silent_pings_max=3))
         (link,) = (link for link in here.transport._connections if link.dialled)
         for _ in range(3):
-            link.check()
+            link.on_ping_round()
         assert here.reaches("r2")
-        link.check()
+        link.on_ping_round()
         assert not here.reaches("r2")
         assert link.why == "it said nothing for 3 rounds of pings"
         await here.close()
         await there.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
-def test_a_busy_receiver_says_that_it_hears_something() -> None:
+def test_a_busy_receiver_sends_an_unsolicited_pong() -> None:
     """A Ping that waits behind much else must not cost the link."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1").listen()
-        stranger = await Stranger.at(site)
-        stranger.greet("c1")
-        assert isinstance((await stranger.hear())[0], Hello)
-        stranger.say(control(Announce(1, "", "c1", "r1", "")), frame(1, b"no ping"))
-        assert await stranger.hear() == [Pong(0)]
-        stranger.say(control(Ping(17)))
-        assert Pong(17) in await stranger.hear()
-        stranger.close()
+        raw = await RawPeer.at(site)
+        raw.send_hello("c1")
+        assert isinstance((await raw.receive())[0], Hello)
+        raw.send(control(Announce(1, "", "c1", "r1", "")), frame(1, b"no ping"))
+        assert await raw.receive() == [Pong(0)]
+        raw.send(control(Ping(17)))
+        assert Pong(17) in await raw.receive()
+        raw.close()
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 # --- limits ---------------------------------------------------------------------------------------
@@ -414,120 +412,120 @@ def test_a_busy_receiver_says_that_it_hears_something() -> None:
 
 @on_each_loop
 def test_a_peer_that_does_not_read_costs_its_queue_and_nothing_else(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site, other = (
             await Site("r1", limits=limits(ping_s=1e6)).listen(),
             await Site("r2").listen(),
         )
         site.dial(other)
-        deaf = await Stranger.at(site)
-        deaf.greet("c1")
+        stalled = await RawPeer.at(site)
+        stalled.send_hello("c1")
         await until(lambda: site.reaches("c1") and site.reaches("r2"))
-        deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
+        stalled.writer.transport.pause_reading()  # type: ignore[attr-defined]
         sent = 0
-        while all(site.say("c1", bytes(65536))):
+        while all(site.send("c1", bytes(65536))):
             sent += 1
-            assert site.say("r2", b"%d" % sent) == [True]
+            assert site.send("r2", b"%d" % sent) == [True]
             await asyncio.sleep(0)
         assert site.counters["dropped: queue full"] == 1
         (queued,) = (row.queued_bytes for row in site.transport.links if row.id == "c1")
         assert queued <= QUICK.queue_bytes_max
         await until(lambda: len(other.received) == sent)
-        deaf.writer.transport.resume_reading()  # type: ignore[attr-defined]
-        deaf._frames.routes[1] = ("r1 to c1",)
+        stalled.writer.transport.resume_reading()  # type: ignore[attr-defined]
+        stalled._frames.routes[1] = ("r1 to c1",)
         got = 0
         while got < sent:  # what was queued arrives, whole
-            got += sum(len(said) for said in await deaf.hear() if type(said) is not Hello
-                       and isinstance(said, bytes | memoryview)) // 65536  # fmt: skip
-        deaf.close()
+            got += sum(len(item) for item in await stalled.receive() if type(item) is not Hello
+                       and isinstance(item, bytes | memoryview)) // 65536  # fmt: skip
+        stalled.close()
         await site.close()
         await other.close()
 
-    play(story)
+    play(scenario)
 
 
 def test_a_message_that_is_too_large_is_dropped_and_the_link_stays() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
-        assert here.say("r2", bytes(QUICK.frame_bytes_max + 1)) == [False]
+        assert here.send("r2", bytes(QUICK.frame_bytes_max + 1)) == [False]
         assert here.counters["dropped: too large"] == 1
-        assert here.say("r2", bytes(QUICK.frame_bytes_max)) == [True]
+        assert here.send("r2", bytes(QUICK.frame_bytes_max)) == [True]
         await until(lambda: there.received)
         await here.close()
         await there.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 @on_each_loop
 def test_frames_that_are_never_finished_cost_their_sender_the_link(
     play: Play, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1", limits=limits(partial_bytes_max=1_000_000)).listen()
-        strangers = [await Stranger.at(site) for _ in range(3)]
-        for number, stranger in enumerate(strangers):
-            stranger.greet(f"c{number}")
-            await stranger.hear()
+        raw_peers = [await RawPeer.at(site) for _ in range(3)]
+        for number, raw in enumerate(raw_peers):
+            raw.send_hello(f"c{number}")
+            await raw.receive()
             size = (100_000, 700_000, 300_000)[number]
-            stranger.say(control(Announce(1, "", f"c{number}", "r1", "")), header(1, size + 1))
-            stranger.say(bytes(size))
+            raw.send(control(Announce(1, "", f"c{number}", "r1", "")), header(1, size + 1))
+            raw.send(bytes(size))
         await until(lambda: site.counters["dropped: partial frames"])
         await until(lambda: not site.reaches("c1"))
         for number in (0, 2):
-            strangers[number].say(b"!")
+            raw_peers[number].send(b"!")
         await until(lambda: len(site.received) == 2)
         assert site.transport.partial_bytes == 0
-        for stranger in strangers:
-            stranger.close()
+        for raw in raw_peers:
+            raw.close()
         await site.close()
 
-    play(story)
+    play(scenario)
     why = "it holds most of more than 1000000 bytes of frames that are not whole"
     assert warnings(caplog) == [f"c1 from 127.0.0.1: link dropped: {why}"]
 
 
 @on_each_loop
 def test_connections_beyond_the_limit_are_dropped_and_counted(play: Play) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1", limits=limits(connections_max=3)).listen()
-        strangers = [await Stranger.at(site) for _ in range(3)]
-        for number, stranger in enumerate(strangers):
-            stranger.greet(f"c{number}")
+        raw_peers = [await RawPeer.at(site) for _ in range(3)]
+        for number, raw in enumerate(raw_peers):
+            raw.send_hello(f"c{number}")
         await until(lambda: all(site.reaches(f"c{number}") for number in range(3)))
-        late = await Stranger.at(site)
-        assert await late.hear_all() == []
+        late = await RawPeer.at(site)
+        assert await late.receive_all() == []
         assert site.counters["dropped: too many connections"] == 1
-        strangers[0].close()
+        raw_peers[0].close()
         await until(lambda: not site.reaches("c0"))
-        again = await Stranger.at(site)
-        again.greet("c4")
+        again = await RawPeer.at(site)
+        again.send_hello("c4")
         await until(lambda: site.reaches("c4"))
-        for stranger in (*strangers, late, again):
-            stranger.close()
+        for raw in (*raw_peers, late, again):
+            raw.close()
         await site.close()
 
-    play(story)
+    play(scenario)
 
 
 @on_each_loop
 @pytest.mark.parametrize(
-    "said", [b"", control(hello("c1"))[:-1]], ids=["nothing", "all but a byte"]
+    "sent_data", [b"", control(hello("c1"))[:-1]], ids=["nothing", "all but a byte"]
 )
-def test_who_does_not_greet_in_time_is_dropped(play: Play, said: bytes) -> None:
-    async def story() -> None:
+def test_a_connection_without_a_timely_hello_is_dropped(play: Play, sent_data: bytes) -> None:
+    async def scenario() -> None:
         site = await Site("r1", limits=limits(handshake_s=0.1)).listen()
-        stranger = await Stranger.at(site)
-        stranger.say(said)
-        assert await stranger.hear_all() == []
+        raw = await RawPeer.at(site)
+        raw.send(sent_data)
+        assert await raw.receive_all() == []
         assert site.counters["late handshakes"] == 1
-        stranger.close()
+        raw.close()
         await site.close()
 
-    play(story)
+    play(scenario)
 
 
-# --- who may talk to whom -----------------------------------------------------------------------
+# --- handshake ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -540,23 +538,23 @@ def test_who_does_not_greet_in_time_is_dropped(play: Play, said: bytes) -> None:
         (Hello(VERSION, "test", (), b"p"), "it hosts 0 ids, expected 1 to 256"),
         (hello("c1/x"), "it calls itself c1/x, expected ids that are not empty and have no '/'"),
     ],
-    ids=["version", "cluster", "wrong id", "twin", "nobody", "not an id"],
+    ids=["version", "cluster", "wrong id", "duplicate id", "no ids", "not an id"],
 )  # fmt: skip
-def test_who_is_refused_hears_why_once_and_so_does_our_log(
+def test_a_rejection_reason_is_sent_to_the_peer_and_logged_once(
     greeting: Hello, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1").listen()
         for _ in range(3):
-            stranger = await Stranger.at(site)
-            stranger.say(control(greeting))
-            assert await stranger.hear_all() == [Refused(why)]
-            stranger.close()
+            raw = await RawPeer.at(site)
+            raw.send(control(greeting))
+            assert await raw.receive_all() == [Refused(why)]
+            raw.close()
         assert site.counters["refused"] == 3
         assert not site.links
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
     assert warnings(caplog) == [f"somebody from 127.0.0.1: link dropped: {why}"]
 
 
@@ -568,10 +566,10 @@ def test_who_is_refused_hears_why_once_and_so_does_our_log(
         ("test", "r1", "r1 was dialled as r2, expected the address of r2"),
     ],
 )
-def test_who_dials_the_wrong_process_says_so_once(
+def test_dialling_the_wrong_process_is_logged_once(
     cluster: str, hosted: str, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         there = await Site(hosted, cluster=cluster).listen()
         here = Site("r1")
         here.transport.connect("r2", there.address)
@@ -585,23 +583,23 @@ def test_who_dials_the_wrong_process_says_so_once(
             f"somebody from 127.0.0.1: link dropped: {why}",
         ]
 
-    play_one(story)
+    play_one(scenario)
 
 
-def test_a_process_that_dials_itself_is_told(caplog: pytest.LogCaptureFixture) -> None:
-    async def story() -> None:
+def test_a_process_that_dials_itself_is_rejected(caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
         site = await Site("r1").listen()
         site.transport.connect("r2", site.address)
         await until(lambda: site.counters["refused"] >= 2)
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
     assert "r1 dialled itself as r2, expected the address of r2" in warnings(caplog)[0]
     assert len(warnings(caplog)) == 2
 
 
-def test_an_id_that_lives_here_cannot_be_dialled() -> None:
-    async def story() -> None:
+def test_a_locally_hosted_id_cannot_be_dialled() -> None:
+    async def scenario() -> None:
         site = Site("r1", "c1")
         with pytest.raises(BadInput, match="c1 lives here"):
             site.transport.connect("c1", "127.0.0.1:7000")
@@ -609,7 +607,7 @@ def test_an_id_that_lives_here_cannot_be_dialled() -> None:
             site.transport.connect("r2", "nowhere")
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 @pytest.mark.parametrize(
@@ -624,65 +622,65 @@ def test_an_id_that_lives_here_cannot_be_dialled() -> None:
     ],
     ids=["as another", "to another", "route 0", "twice", "unannounced", "2 GB"],
 )
-def test_who_breaks_the_rules_is_dropped_with_a_reason(
+def test_a_protocol_violation_drops_the_link_with_a_reason(
     frames: list[bytes], why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site = await Site("r1").listen()
-        stranger = await Stranger.at(site)
-        stranger.greet("c1")
-        await stranger.hear()
-        stranger.say(*frames)
-        assert (await stranger.hear_all())[-1] == Refused(why)
+        raw = await RawPeer.at(site)
+        raw.send_hello("c1")
+        await raw.receive()
+        raw.send(*frames)
+        assert (await raw.receive_all())[-1] == Refused(why)
         assert site.received == []
-        stranger.close()
+        raw.close()
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
     assert warnings(caplog) == [f"c1 from 127.0.0.1: link dropped: {why}"]
 
 
 @on_each_loop
-def test_a_message_that_receive_refuses_costs_its_link(
+def test_a_message_that_receive_rejects_drops_its_link(
     play: Play, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
-        there.refuses = "malformed message in 5 bytes"
-        here.say("r2", b"wrong", b"never looked at")
+        there.rejection = "malformed message in 5 bytes"
+        here.send("r2", b"wrong", b"never looked at")
         await until(lambda: ("r2", False) in here.links)
-        there.refuses = ""
+        there.rejection = ""
         await until(lambda: here.reaches("r2"))
-        here.say("r2", b"right")
+        here.send("r2", b"right")
         await until(lambda: there.received)
         assert there.messages == [b"right"]
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
     assert "r1 from 127.0.0.1: link dropped: malformed message in 5 bytes" in warnings(caplog)
 
 
 @on_each_loop
-def test_who_claims_the_id_of_a_peer_that_we_dial_does_not_keep_it(play: Play) -> None:
-    """Without certificates anybody may claim anything; the peer's own address decides."""
+def test_an_impostor_cannot_keep_the_id_of_a_dialled_peer(play: Play) -> None:
+    """Without certificates a process can claim any id; the peer's own address decides."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         here, there = await pair()
-        impostor = await Stranger.at(here)
-        impostor.greet("r2", process=b"impostor")
-        assert all(isinstance(said, Hello | Pong) for said in await impostor.hear_all())
+        impostor = await RawPeer.at(here)
+        impostor.send_hello("r2", process=b"impostor")
+        assert all(isinstance(item, Hello | Pong) for item in await impostor.receive_all())
         await until(lambda: here.reaches("r2") and there.reaches("r1"))
-        here.say("r2", b"to the peer")
+        here.send("r2", b"to the peer")
         await until(lambda: there.messages == [b"to the peer"])
         impostor.close()
         await here.close()
         await there.close()
 
-    play(story)
+    play(scenario)
 
 
-# --- strangers ------------------------------------------------------------------------------------
+# --- fuzzing --------------------------------------------------------------------------------------
 
 greetings = st.builds(
     Hello,
@@ -719,7 +717,7 @@ streams = st.tuples(
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_whatever_a_stranger_says_nobody_else_is_hurt(loop: str) -> None:
+def test_arbitrary_input_on_one_link_affects_no_other(loop: str) -> None:
     if loop == "uvloop":
         factory: Any = pytest.importorskip("uvloop").new_event_loop
     else:
@@ -731,20 +729,20 @@ def test_whatever_a_stranger_says_nobody_else_is_hurt(loop: str) -> None:
         here, there = runner.run(pair())
         logging.getLogger("concur.serve.transport").setLevel(logging.CRITICAL)
 
-        async def visit(greet: bool, said: list[bytes], cuts: list[int]) -> None:
-            stranger = await Stranger.at(here)
-            if greet:
-                stranger.greet("c1")
-                await stranger.hear()
-            data, begin = b"".join(said), 0
+        async def visit(handshake: bool, sent_data: list[bytes], cuts: list[int]) -> None:
+            raw = await RawPeer.at(here)
+            if handshake:
+                raw.send_hello("c1")
+                await raw.receive()
+            data, begin = b"".join(sent_data), 0
             for at in [*sorted(cut % (len(data) + 1) for cut in cuts), len(data)]:
-                stranger.say(data[begin:at])
+                raw.send(data[begin:at])
                 begin = at
                 await asyncio.sleep(0)
             number = len(here.received)
-            there.say("r1", b"still here")
+            there.send("r1", b"still here")
             await until(lambda: ("", "r2", "r1", "", b"still here") in here.received[number:])
-            stranger.close()
+            raw.close()
 
         @given(streams)
         @settings(deadline=None, max_examples=100)
@@ -766,31 +764,31 @@ def test_whatever_a_stranger_says_nobody_else_is_hurt(loop: str) -> None:
 
 
 def test_an_address_that_is_taken_is_bad_input() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         site, other = await Site("r1").listen(), Site("r2")
         with pytest.raises(BadInput, match=r"peers at 127\.0\.0\.1:\d+: .*expected an address of"):
             await other.listen(site.address)
         await site.close()
         await other.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:0", "[::]:0", "192.0.2.1:0"])
-def test_nobody_listens_beyond_loopback_by_accident(address: str) -> None:
-    async def story() -> None:
+def test_listening_beyond_loopback_requires_mutual_tls(address: str) -> None:
+    async def scenario() -> None:
         site = Site("r1")
         with pytest.raises(BadInput, match="it lacks mutual TLS"):
             await site.listen(address)
         await site.close()
 
-    play_one(story)
+    play_one(scenario)
 
 
-def test_who_insists_listens_anywhere() -> None:
-    async def story() -> None:
+def test_insecure_allows_listening_beyond_loopback() -> None:
+    async def scenario() -> None:
         site = await Site("r1", insecure=True).listen("0.0.0.0:0")
         assert site.address.startswith("0.0.0.0:")
         await site.close()
 
-    play_one(story)
+    play_one(scenario)

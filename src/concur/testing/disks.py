@@ -40,13 +40,13 @@ class Inode:
             _write(data, at, written)
         return bytes(data)
 
-    def survivor(self, draws: Stream, all_or_nothing: int) -> "Inode":
+    def survivor(self, draws: Stream, kept: int) -> "Inode":
         """Return the file after a power loss that keeps no pending write (0), all (1), or some."""
         data = bytearray(self.durable)
         for at, written in self.pending:
-            if all_or_nothing == 1:
+            if kept == 1:
                 _write(data, at, written)
-            if all_or_nothing <= 1:
+            if kept <= 1:
                 continue
             for start in range(0, len(written), SECTOR_BYTES):
                 if draws.chance(0.5):
@@ -92,15 +92,15 @@ class MemoryDisk(Disk):
 
     def survivor(self, draws: Stream) -> "MemoryDisk":
         """Return a random one of the disks that a power loss at this moment could leave."""
-        lucky = draws.below(4)  # unsynced changes kept: 0 none, 1 all, otherwise a random subset
+        kept = draws.below(4)  # unsynced changes kept: 0 none, 1 all, otherwise a random subset
         names = dict(self._durable)
         for move in self._moves:
-            if lucky == 1 or (lucky > 1 and draws.chance(0.5)):
+            if kept == 1 or (kept > 1 and draws.chance(0.5)):
                 _apply(names, move)
         again: dict[Inode, Inode] = {}
         for inode in [*names.values()]:
             if inode not in again:
-                again[inode] = inode.survivor(draws, lucky)
+                again[inode] = inode.survivor(draws, kept)
         return MemoryDisk({name: again[inode] for name, inode in names.items()})
 
     def killed(self) -> "MemoryDisk":

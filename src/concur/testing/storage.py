@@ -50,7 +50,7 @@ Open = Callable[..., Store]
 
 SEGMENT_BYTES = 16 * 1024
 """Small enough that the journal rotates several times in one run."""
-LIFE_ACTS = 40
+RUN_STEPS = 40
 CRASHES = 150
 """The number of power losses to try at an effort of 1."""
 DAMAGES = 150
@@ -62,7 +62,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     note: str | None = None
 
 
-class Keeper(Node[Any]):
+class SampleNode(Node[Any]):
     """A node with a durable field of every kind."""
 
     term: int = durable(0)
@@ -75,17 +75,17 @@ class Keeper(Node[Any]):
 
 
 IDENTITY = Identity("suite", "n1", "keeper", "kv")
-KINDS: dict[str, type[Node[Any]]] = {"r1": Keeper}
+KINDS: dict[str, type[Node[Any]]] = {"r1": SampleNode}
 MACHINE = KeyValue()
 
 Fields = tuple[Any, ...]
 
 
-class Life:
+class StoreModel:
     """Runs random operations on a store, and models what the store must recover.
 
     `states` holds the durable fields after each record; those up to index `synced` must not be
-    lost. `durable` is the index of the newest snapshot that must exist, and `asked` that of the
+    lost. `durable` is the index of the newest snapshot that must exist, and `requested` that of the
     newest that may exist.
     """
 
@@ -95,7 +95,7 @@ class Life:
         self.disk = disk
         self.states: list[Fields] = [_initial()]
         self.synced = 0
-        self.durable = self.asked = 0
+        self.durable = self.requested = 0
         self.incarnation = 0
         self.store: Store | None = None
 
@@ -132,16 +132,16 @@ class Life:
             _fail(f"kind {store.kind!r} with {at} records, expected 'restart'", "see CORE 19")
         saved = store.snapshots.get("r1", {}).get("")
         index = 0 if saved is None else saved.index
-        if not self.durable <= index <= self.asked:
+        if not self.durable <= index <= self.requested:
             _fail(
-                f"snapshot {index}, expected one from {self.durable} to {self.asked}",
+                f"snapshot {index}, expected one from {self.durable} to {self.requested}",
                 "a snapshot is durable before `done` is called, and older ones stay until then",
             )
         if saved is not None and not same(saved, snapshot_at(index)):
             _fail(f"snapshot {index} is not what was saved", "it appears whole or not at all")
         self.durable = index
 
-    def act(self) -> None:
+    def step(self) -> None:
         """Perform one random operation: append, sync, save a snapshot or compact."""
         draws, store = self.draws, self.store
         assert store is not None
@@ -157,8 +157,8 @@ class Life:
             store.sync()
             self.synced = len(self.states) - 1
         elif draws.chance(0.5):
-            self.asked += 1
-            self.save(self.asked)
+            self.requested += 1
+            self.save(self.requested)
         else:
             store.compact()
 
@@ -172,9 +172,9 @@ class Life:
         store.save("r1", SaveSnapshot(snapshot_at(index)), done)
         store.completed()  # an in-memory disk saves synchronously
 
-    def run(self, acts: int) -> None:
-        for _ in range(acts):
-            self.act()
+    def run(self, steps: int) -> None:
+        for _ in range(steps):
+            self.step()
         assert self.store is not None
         self.store.sync()
         self.synced = len(self.states) - 1
@@ -186,44 +186,44 @@ class Life:
 def what_was_synced_is_there_again(open: Open, times: int) -> None:
     """A reopened store recovers all synced values, with their types."""
     for seed in range(max(1, times // 10)):
-        life = Life(open, Stream(seed, "life"), MemoryDisk())
-        life.begin(initialise=True)
+        model = StoreModel(open, Stream(seed, "life"), MemoryDisk())
+        model.begin(initialise=True)
         for _ in range(4):
-            life.run(LIFE_ACTS)
-            _close(life)
-            life.synced = len(life.states) - 1
-            life.resume()
-        _close(life)
+            model.run(RUN_STEPS)
+            _close(model)
+            model.synced = len(model.states) - 1
+            model.resume()
+        _close(model)
 
 
 def a_power_loss_keeps_a_prefix_of_the_records(open: Open, times: int) -> None:
     """A prefix survives, wherever the power fails and whichever unsynced writes are lost."""
     for seed in range(times):
         draws = Stream(seed, "life")
-        whole = _lived(open, seed)
+        whole = _count_operations(open, seed)
         at = 1 + draws.below(whole)
-        life = Life(open, Stream(seed, "acts"), MemoryDisk(crash_at=at))
+        model = StoreModel(open, Stream(seed, "acts"), MemoryDisk(crash_at=at))
         try:
-            life.begin(initialise=True)
-            life.run(LIFE_ACTS)
+            model.begin(initialise=True)
+            model.run(RUN_STEPS)
         except PowerLoss:
             pass
-        _survive(life, draws)
-        if life.store is None:
+        _crash_and_reopen(model, draws)
+        if model.store is None:
             continue  # the power failed during initialisation
         # Lose power again during recovery, then continue the workload.
-        life.disk.crash_at = life.disk.operations + 1 + draws.below(12)
+        model.disk.crash_at = model.disk.operations + 1 + draws.below(12)
         try:
-            life.resume()
-            life.run(LIFE_ACTS // 2)
+            model.resume()
+            model.run(RUN_STEPS // 2)
         except PowerLoss:
             pass
-        _survive(life, draws)
-        life.resume()
-        life.run(LIFE_ACTS // 2)
-        _close(life)
-        life.resume()
-        _close(life)
+        _crash_and_reopen(model, draws)
+        model.resume()
+        model.run(RUN_STEPS // 2)
+        _close(model)
+        model.resume()
+        _close(model)
 
 
 def damage_is_never_silent(open: Open, times: int) -> None:
@@ -233,28 +233,32 @@ def damage_is_never_silent(open: Open, times: int) -> None:
     after a restart and combined with a power loss.
     """
     draws = Stream(0, "damage")
-    for number in range(len(HARMS) * times):
+    for number in range(len(CORRUPTIONS) * times):
         if number % 60 == 0:
-            life = Life(open, Stream(number, "acts"), MemoryDisk())
-            life.begin(initialise=True)
-            life.run(LIFE_ACTS)
-            life.asked += 1
-            life.save(life.asked)
-            life.run(draws.below(2 * LIFE_ACTS))
-            _close(life)
+            model = StoreModel(open, Stream(number, "acts"), MemoryDisk())
+            model.begin(initialise=True)
+            model.run(RUN_STEPS)
+            model.requested += 1
+            model.save(model.requested)
+            model.run(draws.below(2 * RUN_STEPS))
+            _close(model)
         elif number % 60 == 40:
-            life.resume()
-            life.run(3)
-            _close(life)
-        disk = life.disk.survivor(draws)
-        what = HARMS[number % len(HARMS)](disk, draws)
-        after = Life(open, draws, disk)
-        after.states, after.durable, after.asked = life.states[:], life.durable, life.asked
-        after.synced = life.synced
+            model.resume()
+            model.run(3)
+            _close(model)
+        disk = model.disk.survivor(draws)
+        what = CORRUPTIONS[number % len(CORRUPTIONS)](disk, draws)
+        after = StoreModel(open, draws, disk)
+        after.states, after.durable, after.requested = (
+            model.states[:],
+            model.durable,
+            model.requested,
+        )
+        after.synced = model.synced
         try:
             after.resume()
         except (Damaged, Mismatch):
-            _stays_refused(open, disk, what)
+            _check_still_rejected(open, disk, what)
         except CheckFailed as failed:
             _fail(f"after {what}: {failed}", "check every byte before it is believed")
         except Exception as error:
@@ -267,134 +271,134 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
     """A failed write or sync raises, and so does every later call, even if the disk recovers."""
     for seed in range(max(4, times // 3)):
         draws = Stream(seed, "fail")
-        life = Life(open, Stream(seed, "acts"), MemoryDisk())
-        life.begin(initialise=True)
-        life.run(2)
-        life.disk.error = draws.choice((errno.EIO, errno.ENOSPC))
-        store = life.store
+        model = StoreModel(open, Stream(seed, "acts"), MemoryDisk())
+        model.begin(initialise=True)
+        model.run(2)
+        model.disk.error = draws.choice((errno.EIO, errno.ENOSPC))
+        store = model.store
         assert store is not None
         failed = False
         for number in range(8):
-            before = life.states[-1]
+            before = model.states[-1]
             after = (number + 1_000, *before[1:])
-            life.states.append(after)
+            model.states.append(after)
             store.append("r1", _record(before, after))
             if number == 2:
-                life.disk.fail_at = life.disk.operations + 1 + draws.below(2)
+                model.disk.fail_at = model.disk.operations + 1 + draws.below(2)
             try:
                 store.sync()
-                life.synced = len(life.states) - 1
+                model.synced = len(model.states) - 1
             except SyncFailed:
                 failed = True
                 break
         if not failed:
             continue  # the failed operation was optional, such as removing an old file
-        record = _record(_initial(), life.states[-1])
+        record = _record(_initial(), model.states[-1])
         for call in (store.sync, lambda: store.append("r1", record), store.sync):  # noqa: B023
             try:
                 call()
             except SyncFailed:
                 continue
             _fail("a call after a failed sync succeeded", "once failed, always failed (CORE 5)")
-        _survive(life, draws)
-        life.resume()
-        _close(life)
+        _crash_and_reopen(model, draws)
+        model.resume()
+        _close(model)
 
 
 def a_snapshot_that_cannot_be_saved_harms_nothing(open: Open, times: int) -> None:
     """On a full disk, `done` is not called, and the previous snapshot and the journal survive."""
     for at in range(1, 7):
-        life = Life(open, Stream(at, "acts"), MemoryDisk())
-        life.begin(initialise=True)
-        life.run(3)
-        life.asked = 1
-        life.save(1)
-        life.disk.error = errno.ENOSPC
-        life.disk.fail_at = life.disk.operations + at
-        life.asked = 2
-        life.save(2)
-        life.disk.fail_at = 0
-        life.run(3)
-        _survive(life, Stream(at, "survivor"))
-        life.resume()
-        life.asked = 3
-        life.save(3)
-        if life.durable != 3:
+        model = StoreModel(open, Stream(at, "acts"), MemoryDisk())
+        model.begin(initialise=True)
+        model.run(3)
+        model.requested = 1
+        model.save(1)
+        model.disk.error = errno.ENOSPC
+        model.disk.fail_at = model.disk.operations + at
+        model.requested = 2
+        model.save(2)
+        model.disk.fail_at = 0
+        model.run(3)
+        _crash_and_reopen(model, Stream(at, "survivor"))
+        model.resume()
+        model.requested = 3
+        model.save(3)
+        if model.durable != 3:
             _fail(f"after a failure at operation {at} snapshot 3 was not saved", "go on afterwards")
-        _close(life)
+        _close(model)
 
 
 def one_store_at_a_time(open: Open, times: int) -> None:
     """Opening a store that is already open fails, and does not disturb the first user."""
-    life = Life(open, Stream(0, "acts"), MemoryDisk())
-    life.begin(initialise=True)
+    model = StoreModel(open, Stream(0, "acts"), MemoryDisk())
+    model.begin(initialise=True)
     for _ in range(2):
-        _refused(Locked, lambda: Life(open, life.draws, life.disk).begin())
-    life.run(LIFE_ACTS)
-    _close(life)
-    life.resume()
-    _close(life)
+        _expect_error(Locked, lambda: StoreModel(open, model.draws, model.disk).begin())
+    model.run(RUN_STEPS)
+    _close(model)
+    model.resume()
+    _close(model)
 
 
 def storage_belongs_to_one_node(open: Open, times: int) -> None:
     """Opening with another identity fails and changes nothing, even with `wiped=True`."""
-    life = Life(open, Stream(0, "acts"), MemoryDisk())
-    life.begin(initialise=True)
-    life.run(LIFE_ACTS)
-    _close(life)
+    model = StoreModel(open, Stream(0, "acts"), MemoryDisk())
+    model.begin(initialise=True)
+    model.run(RUN_STEPS)
+    _close(model)
     for what in IDENTITY.__struct_fields__:
         other = msgspec.structs.replace(IDENTITY, **{what: "other"})
         for how in ({}, {"wiped": True}):
-            _refused(Mismatch, lambda: open(life.disk, other, KINDS, MACHINE, **how))  # noqa: B023
-    _refused(BadInput, lambda: life.begin(initialise=True))
-    life.resume()
-    _close(life)
+            _expect_error(Mismatch, lambda: open(model.disk, other, KINDS, MACHINE, **how))  # noqa: B023
+    _expect_error(BadInput, lambda: model.begin(initialise=True))
+    model.resume()
+    _close(model)
 
 
 def nothing_is_never_taken_for_new(open: Open, times: int) -> None:
     """Missing storage fails to open or starts as wiped, never new (docs/contract.md, rule 19)."""
-    _refused(Missing, lambda: Life(open, Stream(0), MemoryDisk()).begin())
-    life = Life(open, Stream(0), MemoryDisk())
-    store = life.begin(wiped=True)
+    _expect_error(Missing, lambda: StoreModel(open, Stream(0), MemoryDisk()).begin())
+    model = StoreModel(open, Stream(0), MemoryDisk())
+    store = model.begin(wiped=True)
     if store.kind != "wiped":
         _fail(f"kind {store.kind!r} where nothing was, expected 'wiped'", "see CORE 19")
-    _close(life)
-    if life.begin().kind != "wiped":
+    _close(model)
+    if model.begin().kind != "wiped":
         _fail("a wiped node that has persisted nothing is no longer wiped", "note how it began")
-    _close(life)
+    _close(model)
 
 
 def a_wiped_store_keeps_the_old_files_aside(open: Open, times: int) -> None:
     """After a power loss during a wipe, the store is unchanged, fails to open, or is wiped."""
     for seed in range(max(20, times // 4)):
         draws = Stream(seed, "wiped")
-        life = Life(open, Stream(seed, "acts"), MemoryDisk())
-        life.begin(initialise=True)
-        life.run(LIFE_ACTS)
-        _close(life)
-        old = life.disk.files()
-        life.disk.crash_at = life.disk.operations + 1 + draws.below(20)
+        model = StoreModel(open, Stream(seed, "acts"), MemoryDisk())
+        model.begin(initialise=True)
+        model.run(RUN_STEPS)
+        _close(model)
+        old = model.disk.files()
+        model.disk.crash_at = model.disk.operations + 1 + draws.below(20)
         try:
-            life.begin(wiped=True)
-            _close(life)
+            model.begin(wiped=True)
+            _close(model)
         except PowerLoss:
             pass
-        life.disk = life.disk.survivor(draws)
+        model.disk = model.disk.survivor(draws)
         try:
-            store = open(life.disk, IDENTITY, KINDS, MACHINE, wall_s=lambda: 0)
+            store = open(model.disk, IDENTITY, KINDS, MACHINE, wall_s=lambda: 0)
             wiped = store.kind == "wiped" and not any(store.images.values())
-            if not wiped and not same(fields_of(store), life.states[-1]):
+            if not wiped and not same(fields_of(store), model.states[-1]):
                 _fail(f"half of the old files make a {store.kind!r} node", "mark it first")
             store.close()
             if not wiped:
-                old = life.disk.files()
+                old = model.disk.files()
         except Damaged:
             pass
-        store = life.begin(wiped=True)
+        store = model.begin(wiped=True)
         if store.kind != "wiped" or any(store.images.values()):
             _fail(f"kind {store.kind!r} after wiped=True", "set everything aside")
-        _close(life)
-        left = list(life.disk.files().values())
+        _close(model)
+        left = list(model.disk.files().values())
         for name, data in old.items():
             if name.startswith(("journal", "snapshot")) and data not in left:
                 _fail(f"{name} is gone", "old files are renamed, never deleted")
@@ -474,7 +478,9 @@ def check_storage(
 def fields_of(store: Store) -> Fields:
     """Return the recovered fields of the only slot, with defaults for those never stored."""
     image = store.images["r1"]
-    return tuple(image.get(("", f), d) for f, d in zip(Keeper.durable_, _initial(), strict=True))
+    return tuple(
+        image.get(("", f), d) for f, d in zip(SampleNode.durable_, _initial(), strict=True)
+    )
 
 
 def snapshot_at(index: int) -> Snapshot:
@@ -507,9 +513,9 @@ def evolve(fields: Fields, draws: Stream) -> Fields:
             case 7 | 8:
                 log = log.append(*[entry] * (1 + draws.below(3)))
             case _ if log.last_index > log.base.index:
-                place = draws.between(log.base.index, log.last_index)
+                index = draws.between(log.base.index, log.last_index)
                 cut = draws.chance(0.5)
-                log = log.truncate(place) if cut else log.compact(place, (term, ""))
+                log = log.truncate(index) if cut else log.compact(index, (term, ""))
     return term, leader, up, members, known, votes, log
 
 
@@ -532,81 +538,81 @@ def same(a: Any, b: Any) -> bool:
 
 def _record(before: Fields, after: Fields) -> Persist:
     """Return the journal record of a step that changes the fields from `before` to `after`."""
-    fields = zip(Keeper.durable_, before, after, strict=True)
+    fields = zip(SampleNode.durable_, before, after, strict=True)
     return Persist(tuple(filter(None, [change_of("", *field) for field in fields])))
 
 
 def _initial() -> Fields:
-    return tuple(Keeper.defaults_[field] for field in Keeper.durable_)
+    return tuple(SampleNode.defaults_[field] for field in SampleNode.durable_)
 
 
-def _lived(open: Open, seed: int) -> int:
+def _count_operations(open: Open, seed: int) -> int:
     """Return the number of disk operations in the fault-free run for `seed`."""
-    life = Life(open, Stream(seed, "acts"), MemoryDisk())
-    life.begin(initialise=True)
-    life.run(LIFE_ACTS)
-    _close(life)
-    return life.disk.operations
+    model = StoreModel(open, Stream(seed, "acts"), MemoryDisk())
+    model.begin(initialise=True)
+    model.run(RUN_STEPS)
+    _close(model)
+    return model.disk.operations
 
 
-def _survive(life: Life, draws: Stream) -> None:
+def _crash_and_reopen(model: StoreModel, draws: Stream) -> None:
     """Simulate a power loss or a process crash, then reopen and check the store.
 
     A store that had never been opened successfully is initialised again.
     """
-    left = life.disk.killed() if draws.chance(0.3) else life.disk.survivor(draws)
-    if life.store is not None:
-        _close(life)  # writes nothing; only releases this process's resources
-        life.disk = left
-        life.resume()
-        _close(life)
+    left = model.disk.killed() if draws.chance(0.3) else model.disk.survivor(draws)
+    if model.store is not None:
+        _close(model)  # writes nothing; only releases this process's resources
+        model.disk = left
+        model.resume()
+        _close(model)
         return
-    life.disk = left
+    model.disk = left
     try:
-        life.begin(initialise=True)
+        model.begin(initialise=True)
     except BadInput:  # initialisation had completed just before the crash
-        life.begin()
-    assert life.store is not None
-    if not same(fields_of(life.store), _initial()):
+        model.begin()
+    assert model.store is not None
+    if not same(fields_of(model.store), _initial()):
         _fail("a node that was never begun remembers something", "begin with nothing")
-    _close(life)
+    _close(model)
 
 
-def _close(life: Life) -> None:
-    assert life.store is not None
-    life.store.close()
+def _close(model: StoreModel) -> None:
+    assert model.store is not None
+    model.store.close()
 
 
 def _flip(disk: MemoryDisk, draws: Stream) -> str:
-    name, data, at = _some_place(disk, draws)
+    name, data, at = _pick_offset(disk, draws)
     bit = draws.below(8)
     disk.put(name, data[:at] + bytes((data[at] ^ (1 << bit),)) + data[at + 1 :])
     return f"bit {bit} of byte {at} of {len(data)} of {name} flipped"
 
 
 def _zero(disk: MemoryDisk, draws: Stream) -> str:
-    name, data, at = _some_place(disk, draws)
+    name, data, at = _pick_offset(disk, draws)
     count = min(draws.choice((SECTOR_BYTES, 8 * SECTOR_BYTES, len(data))), len(data) - at)
     disk.put(name, data[:at] + bytes(count) + data[at + count :])
     return f"{count} bytes at {at} of {len(data)} of {name} zeroed"
 
 
-def _cut(disk: MemoryDisk, draws: Stream) -> str:
-    name, data, at = _some_place(disk, draws)
+def _truncate(disk: MemoryDisk, draws: Stream) -> str:
+    name, data, at = _pick_offset(disk, draws)
     disk.put(name, data[:at])
     return f"{name} cut to {at} of {len(data)} bytes"
 
 
 def _lose_file(disk: MemoryDisk, draws: Stream) -> str:
-    name, _, _ = _some_place(disk, draws)
+    name, _, _ = _pick_offset(disk, draws)
     disk.put(name, None)
     return f"{name} lost"
 
 
-HARMS = (_flip, _zero, _cut, _lose_file)
+CORRUPTIONS = (_flip, _zero, _truncate, _lose_file)
 
 
-def _some_place(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes, int]:
+def _pick_offset(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes, int]:
     """Pick a file and an offset, often at a sector boundary; return (name, contents, offset).
 
     Identical sectors at the end of a file are preallocated space, and count as one.
@@ -619,7 +625,7 @@ def _some_place(disk: MemoryDisk, draws: Stream) -> tuple[str, bytes, int]:
     return name, data, at - at % SECTOR_BYTES if draws.chance(0.5) else at
 
 
-def _stays_refused(open: Open, disk: MemoryDisk, what: str) -> None:
+def _check_still_rejected(open: Open, disk: MemoryDisk, what: str) -> None:
     """Check that a failed open changed nothing, so that a second attempt also fails."""
     try:
         open(disk, IDENTITY, KINDS, MACHINE).close()
@@ -628,7 +634,7 @@ def _stays_refused(open: Open, disk: MemoryDisk, what: str) -> None:
     _fail(f"refused after {what}, and then accepted", "an opening that fails must change nothing")
 
 
-def _refused(error: type[ConcurError], call: Callable[[], object]) -> None:
+def _expect_error(error: type[ConcurError], call: Callable[[], object]) -> None:
     try:
         call()
     except error:

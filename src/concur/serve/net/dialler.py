@@ -23,13 +23,13 @@ class Dialler:
         self.link: Link | None = None
         self.tried = asyncio.Event()
         """Set once a link has come up or an attempt has failed."""
-        self._sooner = asyncio.Event()
-        self._chance = random.Random(owner.identity.process + id.encode())
+        self._wake = asyncio.Event()
+        self._rng = random.Random(owner.identity.process + id.encode())
         self._task = owner.loop.create_task(self._run())
 
     def wake(self) -> None:
         """Skip the current back-off, because the peer is known to be up."""
-        self._sooner.set()
+        self._wake.set()
 
     def stop(self) -> None:
         """Stop dialling. An established link stays open, and the transport must close it."""
@@ -48,11 +48,11 @@ class Dialler:
             if loop.time() - began > most:
                 wait_s = least
             try:
-                async with asyncio.timeout(wait_s * self._chance.uniform(0.5, 1.0)):
-                    await self._sooner.wait()
+                async with asyncio.timeout(wait_s * self._rng.uniform(0.5, 1.0)):
+                    await self._wake.wait()
             except TimeoutError:
                 pass
-            self._sooner.clear()
+            self._wake.clear()
             wait_s = min(2 * wait_s, most)
 
     async def _attempt(self) -> str:

@@ -85,13 +85,13 @@ class Bye(Control, frozen=True):
     """The last frame of a graceful shutdown. The receiver handles all earlier ones, then closes."""
 
 
-Said = Hello | Refused | Announce | Ping | Pong | Bye
+ControlMessage = Hello | Refused | Announce | Ping | Pong | Bye
 
 
-def heard(body: "bytes | memoryview") -> Said:
+def decode_control(body: "bytes | memoryview") -> ControlMessage:
     """Decode the body of a frame on route 0. Raises BadInput if it is not a control message."""
-    said: Said = decode(body, Said)  # type: ignore[arg-type]  # msgspec reads any buffer
-    return said
+    message: ControlMessage = decode(body, ControlMessage)  # type: ignore[arg-type]  # msgspec reads any buffer
+    return message
 
 
 # --- writing --------------------------------------------------------------------------------------
@@ -107,9 +107,9 @@ def header(route: int, body_bytes: int) -> bytes:
     return _pack(body_bytes + _ROUTE_BYTES, route)
 
 
-def control(said: Said) -> bytes:
+def control(message: ControlMessage) -> bytes:
     """Return the complete frame for a control message."""
-    body = encode(said)
+    body = encode(message)
     return header(0, len(body)) + body
 
 

@@ -2,8 +2,8 @@
 
 The dialling side sends a `Hello` that names the node it expects. The accepting side replies with
 its own `Hello`, or sends `Refused` and closes. Each side validates the other's `Hello` with
-`objection`. Rejection reasons appear in the logs of both sides, and are worded to make sense in
-either.
+`rejection_reason`. Rejection reasons appear in the logs of both sides, and are worded to make sense
+in either.
 """
 
 import msgspec
@@ -25,42 +25,42 @@ class Identity(msgspec.Struct, frozen=True):
         return Hello(VERSION, self.cluster, self.hosted, self.process, to)
 
 
-def objection(
-    here: Identity, there: Hello, *, dialled: str = "", names: frozenset[str] | None = None
+def rejection_reason(
+    local: Identity, remote: Hello, *, dialled: str = "", names: frozenset[str] | None = None
 ) -> str:
-    """Return the reason why `here` must reject the peer that sent `there`, or "" to accept it.
+    """Return the reason why `local` must reject the peer that sent `remote`, or "" to accept it.
 
     `dialled` is the id that this side dialled, or "" for an incoming connection. `names` are the
     names in the peer's certificate, or None if they are not verified. The name `app` covers the ids
     `app:1`, `app:2` and so on, which lets many client processes share one certificate.
     """
-    ours, theirs = listed(here.hosted), listed(there.hosted)
-    if there.version != VERSION:
-        return f"{theirs} speaks version {there.version} of the protocol, expected {VERSION}"
-    if there.cluster != here.cluster:
-        return f"{theirs} is of cluster {there.cluster[:60]!r}, expected cluster {here.cluster!r}"
-    if there.process == here.process:
-        whom = listed([dialled or there.to])
-        return f"{ours} dialled itself as {whom}, expected the address of {whom}"
-    if not 1 <= len(there.hosted) <= HOSTED_MAX:
-        return f"it hosts {len(there.hosted)} ids, expected 1 to {HOSTED_MAX}"
-    if not all(there.hosted) or any("/" in id for id in there.hosted):
+    ours, theirs = format_ids(local.hosted), format_ids(remote.hosted)
+    if remote.version != VERSION:
+        return f"{theirs} speaks version {remote.version} of the protocol, expected {VERSION}"
+    if remote.cluster != local.cluster:
+        return f"{theirs} is of cluster {remote.cluster[:60]!r}, expected cluster {local.cluster!r}"
+    if remote.process == local.process:
+        target = format_ids([dialled or remote.to])
+        return f"{ours} dialled itself as {target}, expected the address of {target}"
+    if not 1 <= len(remote.hosted) <= HOSTED_MAX:
+        return f"it hosts {len(remote.hosted)} ids, expected 1 to {HOSTED_MAX}"
+    if not all(remote.hosted) or any("/" in id for id in remote.hosted):
         return f"it calls itself {theirs}, expected ids that are not empty and have no '/'"
-    for expected, hosted in ((dialled, there.hosted), (there.to, here.hosted)):
+    for expected, hosted in ((dialled, remote.hosted), (remote.to, local.hosted)):
         if expected and expected not in hosted:
-            whom = listed([expected])
-            return f"{listed(hosted)} was dialled as {whom}, expected the address of {whom}"
-    twins = [id for id in there.hosted if id in here.hosted]
-    if twins:
-        return f"{listed(twins)} lives in both processes, expected each id in one"
-    missing = [] if names is None else [id for id in there.hosted if id.split(":")[0] not in names]
+            target = format_ids([expected])
+            return f"{format_ids(hosted)} was dialled as {target}, expected the address of {target}"
+    duplicates = [id for id in remote.hosted if id in local.hosted]
+    if duplicates:
+        return f"{format_ids(duplicates)} lives in both processes, expected each id in one"
+    missing = [] if names is None else [id for id in remote.hosted if id.split(":")[0] not in names]
     if names is not None and missing:
-        known, unknown = listed(sorted(names)), listed(missing)
+        known, unknown = format_ids(sorted(names)), format_ids(missing)
         return f"the certificate of {theirs} names {known}, expected also {unknown}"
     return ""
 
 
-def listed(ids: "tuple[str, ...] | list[str]") -> str:
+def format_ids(ids: "tuple[str, ...] | list[str]") -> str:
     """Format untrusted ids for a log line, limiting their number and length and escaping them."""
     shown = [id[:60] if id.isprintable() else repr(id[:60]) for id in ids[:8]]
     return ", ".join(shown) + (f" and {len(ids) - 8} more" if len(ids) > 8 else "") or "nobody"

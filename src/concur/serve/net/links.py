@@ -29,18 +29,18 @@ from concur.serve.net.frames import (
     ROUTES_MAX,
     Announce,
     Bye,
+    ControlMessage,
     Hello,
     Ping,
     Pong,
     Reader,
     Refused,
     Route,
-    Said,
     control,
+    decode_control,
     header,
-    heard,
 )
-from concur.serve.net.handshake import listed, objection
+from concur.serve.net.handshake import format_ids, rejection_reason
 from concur.serve.net.sockets import SECONDS_MAX, Option, harden, keep_alive
 from concur.serve.net.tls import certificate_names
 
@@ -111,28 +111,30 @@ class Link(asyncio.Protocol):
         self._transport: asyncio.Transport = cast(Any, None)
         self._deadline: asyncio.TimerHandle = cast(Any, None)
         self._closing = False
-        self._leaving = False
+        self._sent_bye = False
         self._reader = Reader(limits.frame_bytes_max)
         self._numbers: dict[Route, int] = {}
         self._frames: list[bytes] = []
         self._waiting: deque[bytes] = deque()
         self._paused = False
-        self._owed: Pong | None = None
-        self._room = limits.queue_bytes_max
-        self._silent = 0
+        self._pending_pong: Pong | None = None
+        self._queue_bytes_max = limits.queue_bytes_max
+        self._silent_rounds = 0
         self._pinged = False
         self._ping_at = 0
 
     @property
     def name(self) -> str:
-        return f"{listed(self.ids) if self.ids else self.dialled or 'somebody'} at {self.address}"
+        return (
+            f"{format_ids(self.ids) if self.ids else self.dialled or 'somebody'} at {self.address}"
+        )
 
     # --- sending --------------------------------------------------------------------------------
 
     def send(self, route: Route, message: bytes) -> bool:
         """Queue a frame for the next `flush`. Return False, dropping it, if the queue is full."""
         size = len(message)
-        if self.queued + size > self._room:
+        if self.queued + size > self._queue_bytes_max:
             self.owner.counters["dropped: queue full"] += 1
             return False
         number = self._numbers.get(route) or self._announce(route)
@@ -175,23 +177,23 @@ class Link(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._paused = True
-        self._room -= self._transport.get_write_buffer_size()
+        self._queue_bytes_max -= self._transport.get_write_buffer_size()
 
     def resume_writing(self) -> None:
         self._paused = False
-        self._room = self.owner.limits.queue_bytes_max
-        if self._owed is not None:
-            owed, self._owed = self._owed, None
+        self._queue_bytes_max = self.owner.limits.queue_bytes_max
+        if self._pending_pong is not None:
+            owed, self._pending_pong = self._pending_pong, None
             self._write(control(owed))
         while self._waiting and not self._paused:
             chunk = self._waiting.popleft()
             self.queued -= len(chunk)
             self._write(chunk)
 
-    def _answer(self, pong: Pong) -> None:
+    def _send_pong(self, pong: Pong) -> None:
         """Send a Pong. While writing is paused, keep only the latest one."""
         if self._paused:
-            self._owed = pong
+            self._pending_pong = pong
         else:
             self._write(control(pong))
 
@@ -199,10 +201,10 @@ class Link(asyncio.Protocol):
 
     def data_received(self, chunk: bytes) -> None:
         if self._closing:
-            if self._leaving:
-                self._hear_goodbye(chunk)
+            if self._sent_bye:
+                self._await_bye(chunk)
             return
-        self._silent = 0
+        self._silent_rounds = 0
         receive = self.owner.receive
         count = 0
         try:
@@ -212,31 +214,31 @@ class Link(asyncio.Protocol):
                     group, source, target, path = route
                     receive(group, source, target, path, body)
                 else:
-                    self._control(heard(body))
+                    self._handle_control(decode_control(body))
                 if self._closing:
                     return
         except BadInput as error:
-            self.refuse(str(error) if self.up else "its first bytes are no greeting of Concur")
+            self.reject(str(error) if self.up else "its first bytes are no greeting of Concur")
         finally:
             counters = self.owner.counters
             counters["frames received"] += count
             counters["bytes received"] += len(chunk)
             if self._reader.partial_bytes != self.partial_bytes:
-                self._hold(self._reader.partial_bytes)
+                self._set_partial_bytes(self._reader.partial_bytes)
 
-    def _hear_goodbye(self, chunk: bytes) -> None:
+    def _await_bye(self, chunk: bytes) -> None:
         """Look for the peer's Bye after sending ours.
 
         If both sides shut down at once, neither handles further frames, so neither needs to wait.
         """
         try:
             for route, body in self._reader.feed(chunk):
-                if not route and type(heard(body)) is Bye:
+                if not route and type(decode_control(body)) is Bye:
                     self._transport.close()
         except BadInput:
             self._transport.abort()
 
-    def _hold(self, partial_bytes: int) -> None:
+    def _set_partial_bytes(self, partial_bytes: int) -> None:
         """Update the transport's count of partly received bytes, and enforce its limit."""
         if self._closing:
             partial_bytes = 0
@@ -245,23 +247,23 @@ class Link(asyncio.Protocol):
         if self.owner.partial_bytes > self.owner.limits.partial_bytes_max:
             self.owner.drop_the_largest()
 
-    def _control(self, said: Said) -> None:
-        kind = type(said)
+    def _handle_control(self, message: ControlMessage) -> None:
+        kind = type(message)
         if kind is Refused:
-            why = f"refused there: {cast(Refused, said).why[:500]!r}"
+            why = f"refused there: {cast(Refused, message).why[:500]!r}"
             self.owner.trouble(self, why)
             self.drop(why)
         elif not self.up:
             if kind is not Hello:
                 raise BadInput(f"{kind.__name__} before the greeting")
-            self._greeted(cast(Hello, said))
+            self._handle_hello(cast(Hello, message))
         elif kind is Announce:
-            self._learn(cast(Announce, said))
+            self._handle_announce(cast(Announce, message))
         elif kind is Ping:
             self._pinged = True
-            self._answer(Pong(cast(Ping, said).at))
+            self._send_pong(Pong(cast(Ping, message).at))
         elif kind is Pong:
-            if self._ping_at and cast(Pong, said).at == self._ping_at:
+            if self._ping_at and cast(Pong, message).at == self._ping_at:
                 self.rtt_s = (time.monotonic_ns() - self._ping_at) * 1e-9
                 self._ping_at = 0
         elif kind is Bye:
@@ -269,14 +271,14 @@ class Link(asyncio.Protocol):
         else:
             raise BadInput("it greeted twice")
 
-    def _greeted(self, hello: Hello) -> None:
+    def _handle_hello(self, hello: Hello) -> None:
         owner = self.owner
         names = None
         if owner.verify_names and self._transport.get_extra_info("sslcontext") is not None:
             names = certificate_names(self._transport.get_extra_info("peercert"))
-        why = objection(owner.identity, hello, dialled=self.dialled, names=names)
+        why = rejection_reason(owner.identity, hello, dialled=self.dialled, names=names)
         if why:
-            self.refuse(why)
+            self.reject(why)
             return
         self.ids, self.process, self.to = hello.hosted, hello.process, hello.to
         self._deadline.cancel()
@@ -285,16 +287,25 @@ class Link(asyncio.Protocol):
         self.up = True
         owner.link_up(self)
 
-    def _learn(self, said: Announce) -> None:
+    def _handle_announce(self, message: Announce) -> None:
         """Register a route, if it leads from an id that the peer hosts to one hosted here."""
-        if said.source.partition("/")[0] not in self.ids:
-            raise BadInput(f"it speaks for {listed([said.source])}, expected {listed(self.ids)}")
+        if message.source.partition("/")[0] not in self.ids:
+            raise BadInput(
+                f"it speaks for {format_ids([message.source])}, expected {format_ids(self.ids)}"
+            )
         hosted = self.owner.identity.hosted
-        if said.target not in hosted:
-            raise BadInput(f"it speaks to {listed([said.target])}, expected {listed(hosted)}")
-        if not 1 <= said.number <= ROUTES_MAX:
-            raise BadInput(f"it announces route {said.number}, expected 1 to {ROUTES_MAX}")
-        self._reader.routes[said.number] = said.group, said.source, said.target, said.path
+        if message.target not in hosted:
+            raise BadInput(
+                f"it speaks to {format_ids([message.target])}, expected {format_ids(hosted)}"
+            )
+        if not 1 <= message.number <= ROUTES_MAX:
+            raise BadInput(f"it announces route {message.number}, expected 1 to {ROUTES_MAX}")
+        self._reader.routes[message.number] = (
+            message.group,
+            message.source,
+            message.target,
+            message.path,
+        )
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -307,7 +318,7 @@ class Link(asyncio.Protocol):
             self.address = join_address(*where[:2])
         self._transport.set_write_buffer_limits(WRITE_BUFFER_BYTES)
         harden(transport.get_extra_info("socket"), _options(limits))
-        self._deadline = self.owner.loop.call_later(limits.handshake_s, self._late)
+        self._deadline = self.owner.loop.call_later(limits.handshake_s, self._on_handshake_timeout)
         if not self.owner.admit(self):
             self.drop(f"there are {limits.connections_max} connections, which is the limit")
         elif self.dialled:
@@ -320,28 +331,28 @@ class Link(asyncio.Protocol):
         self.owner.forget(self)
         self.ended.set_result(None)
 
-    def check(self) -> None:
+    def on_ping_round(self) -> None:
         """Run one ping round: drop the link if the peer has been silent for too long, else ping."""
         limits = self.owner.limits
-        self._silent += 1
-        if self._silent > limits.silent_pings_max:
+        self._silent_rounds += 1
+        if self._silent_rounds > limits.silent_pings_max:
             self.drop(f"it said nothing for {limits.silent_pings_max} rounds of pings")
         elif self.dialled:
             if not self._paused:
                 self._ping_at = time.monotonic_ns()
                 self._write(control(Ping(self._ping_at)))
-        elif self._silent == 1 and not self._pinged:
-            self._answer(Pong(0))
+        elif self._silent_rounds == 1 and not self._pinged:
+            self._send_pong(Pong(0))
         self._pinged = False
 
-    def refuse(self, why: str) -> None:
+    def reject(self, why: str) -> None:
         """Send the reason for rejecting the peer, and close the link."""
         self.owner.counters["refused"] += 1
         self.owner.trouble(self, why)
         self._transport.write(control(Refused(why[: CONTROL_BYTES_MAX // 8])))
         self._close(why)
 
-    def leave(self) -> None:
+    def shut_down(self) -> None:
         """Send Bye after all queued frames. The peer closes the connection when it reads the
         Bye.
         """
@@ -353,10 +364,10 @@ class Link(asyncio.Protocol):
         self._waiting.clear()
         self.queued = 0
         self._write(control(Bye()))
-        self._leaving = True
+        self._sent_bye = True
         self.why = "closed here"
         self._down()
-        self._give_up_later()
+        self._abort_later()
 
     def abort(self) -> None:
         self._transport.abort()
@@ -365,7 +376,7 @@ class Link(asyncio.Protocol):
         """Close the connection once the data already written has been sent."""
         self.why = why
         self._down()
-        self._give_up_later()
+        self._abort_later()
         self._transport.close()
 
     def drop(self, why: str) -> None:
@@ -374,11 +385,11 @@ class Link(asyncio.Protocol):
         self._down()
         self._transport.abort()
 
-    def _late(self) -> None:
+    def _on_handshake_timeout(self) -> None:
         self.owner.counters["late handshakes"] += 1
         self.drop(f"no greeting within {self.owner.limits.handshake_s:g} s")
 
-    def _give_up_later(self) -> None:
+    def _abort_later(self) -> None:
         self._deadline.cancel()
         self._deadline = self.owner.loop.call_later(
             self.owner.limits.handshake_s, self._transport.abort
@@ -392,7 +403,7 @@ class Link(asyncio.Protocol):
         self.queued = 0
         self._frames.clear()
         self._waiting.clear()
-        self._hold(0)
+        self._set_partial_bytes(0)
         if self.up:
             self.up = False
             self.owner.link_down(self)

@@ -31,14 +31,14 @@ import msgspec
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.dialler import Dialler
-from concur.serve.net.handshake import Identity, listed
+from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
 from concur.serve.net.tls import is_mutual, refuse_exposed
 
 __all__ = ["Limits", "LinkStatus", "Peer", "Transport"]
 
 LISTEN_BACKLOG = 1024
-SAID_MAX = 1024
+LAST_LOGGED_MAX = 1024
 """How many subjects' last log messages are remembered in order to suppress repeats."""
 
 Receive = Callable[[str, str, str, str, "bytes | memoryview"], None]
@@ -145,12 +145,12 @@ class Transport:
         self._diallers: dict[str, Dialler] = {}
         self._connections: dict[Link, None] = {}  # an ordered set
         self._accepted = 0
-        self._reaching: dict[str, list[Link]] = {}
+        self._links_by_id: dict[str, list[Link]] = {}
         self._out: dict[str, Link] = {}
-        self._said: dict[str, str] = {}
+        self._last_logged: dict[str, str] = {}
         self._closed = False
-        self._nobody_left = asyncio.Event()
-        self._sweeping = self.loop.call_later(limits.ping_s, self._sweep)
+        self._all_closed = asyncio.Event()
+        self._ping_timer = self.loop.call_later(limits.ping_s, self._ping_round)
 
     # --- public interface -------------------------------------------------------------------------
 
@@ -191,7 +191,7 @@ class Transport:
         if known is not None:
             self._hang_up(known)
         self._diallers[id] = dialler
-        self._choose_beside(id)
+        self._choose_for_process(id)
 
     async def tried(self, within_s: float) -> None:
         """Wait up to `within_s` seconds until every dialled link has come up or failed once.
@@ -208,7 +208,7 @@ class Transport:
         dialler = self._diallers.pop(id, None)
         if dialler is not None:
             self._hang_up(dialler)
-            self._choose_beside(id)
+            self._choose_for_process(id)
 
     def send(self, group: str, source: str, to: str, path: str, message: bytes) -> bool:
         """Queue `message` from the node `source` for the node `to`, until the next `flush`.
@@ -255,7 +255,7 @@ class Transport:
     async def close(self) -> None:
         """Close all links gracefully, waiting until the peers have read everything or timed out."""
         self._closed = True
-        self._sweeping.cancel()
+        self._ping_timer.cancel()
         for server in self._servers:
             server.close()
         for dialler in self._diallers.values():
@@ -263,13 +263,13 @@ class Transport:
         self.flush()
         for link in tuple(self._connections):
             if link.up:
-                link.leave()
+                link.shut_down()
             else:
                 link.abort()
-        self._nobody_left.clear()
+        self._all_closed.clear()
         if self._connections:
             # This terminates, because each link aborts itself after `handshake_s`.
-            await self._nobody_left.wait()
+            await self._all_closed.wait()
         for server in self._servers:
             await server.wait_closed()
         self._diallers.clear()
@@ -285,7 +285,7 @@ class Transport:
         if self._accepted <= self.limits.connections_max and not self._closed:
             return True
         self.counters["dropped: too many connections"] += 1
-        self._say_once("", logging.WARNING, "%d connections, more are dropped", self._accepted - 1)
+        self._log_once("", logging.WARNING, "%d connections, more are dropped", self._accepted - 1)
         return False
 
     def forget(self, link: Link) -> None:
@@ -293,7 +293,7 @@ class Transport:
         del self._connections[link]
         self._accepted -= not link.dialled
         if not self._connections:
-            self._nobody_left.set()
+            self._all_closed.set()
 
     def drop_the_largest(self) -> None:
         """Drop the link that holds the most bytes of partial frames, so that the fewest are
@@ -302,26 +302,26 @@ class Transport:
         self.counters["dropped: partial frames"] += 1
         link = max(self._connections, key=lambda link: link.partial_bytes)
         most = self.limits.partial_bytes_max
-        link.refuse(f"it holds most of more than {most} bytes of frames that are not whole")
+        link.reject(f"it holds most of more than {most} bytes of frames that are not whole")
 
     def link_up(self, link: Link) -> None:
         """Start using a link. It replaces older ones that may lead to a process that is gone."""
         self.counters["links made"] += 1
         for id in link.ids:
-            for older in tuple(self._reaching.get(id, ())):
+            for older in tuple(self._links_by_id.get(id, ())):
                 if older.process != link.process or (
                     older.to == link.to and not older.dialled and not link.dialled
                 ):
                     why = f"replaced by a newer connection from {link.host}"
-                    self._say_once(f"{id} again", logging.WARNING, "%s: %s", id, why)
+                    self._log_once(f"{id} again", logging.WARNING, "%s: %s", id, why)
                     older.drop(why)
         for id in link.ids:
-            self._reaching.setdefault(id, []).append(link)
+            self._links_by_id.setdefault(id, []).append(link)
             self._choose(id)
         if link.dialled:
             if link.dialled in self._diallers:
                 self._diallers[link.dialled].tried.set()
-            self._said.pop(link.dialled, None)
+            self._last_logged.pop(link.dialled, None)
             self.log.info("%s: connected", link.name)
             return
         self.log.debug("%s: dialled us", link.name)
@@ -332,10 +332,10 @@ class Transport:
     def link_down(self, link: Link) -> None:
         self.counters["links lost"] += 1
         for id in link.ids:
-            reaching = self._reaching[id]
-            reaching.remove(link)
-            if not reaching:
-                del self._reaching[id]
+            candidates = self._links_by_id[id]
+            candidates.remove(link)
+            if not candidates:
+                del self._links_by_id[id]
             self._choose(id)
         if not link.dialled:  # the dialler logs the end of an outgoing link
             self.log.debug("%s: their link ended: %s", link.name, link.why)
@@ -345,20 +345,20 @@ class Transport:
         dialler.tried.set()
         self.counters["redials"] += 1
         if why == GOODBYE:  # a deliberate shutdown needs no warning
-            self._say_once(
+            self._log_once(
                 dialler.id, logging.INFO, "%s at %s: %s", dialler.id, dialler.address, why
             )
             return
         text = "%s at %s: %s; trying again, at least every %g s"
         most = self.limits.back_off_s[1]
-        self._say_once(dialler.id, logging.WARNING, text, dialler.id, dialler.address, why, most)
+        self._log_once(dialler.id, logging.WARNING, text, dialler.id, dialler.address, why, most)
 
     def trouble(self, link: Link, why: str) -> None:
         """Log a rejection by either side of an incoming link. The dialler logs outgoing ones."""
         if not link.dialled:
-            who = listed(link.ids) if link.ids else "somebody"
-            about = f"{who} from {link.host}"
-            self._say_once(about, logging.WARNING, "%s: link dropped: %s", about, why)
+            who = format_ids(link.ids) if link.ids else "somebody"
+            subject = f"{who} from {link.host}"
+            self._log_once(subject, logging.WARNING, "%s: link dropped: %s", subject, why)
 
     def tls_arguments(self, context: ssl.SSLContext | None) -> dict[str, Any]:
         """Return the TLS keyword arguments for `create_server` and `create_connection`."""
@@ -375,15 +375,15 @@ class Transport:
 
     def _choose(self, id: str) -> None:
         """Select the link for frames to `id`, and report any change to the `link` callback."""
-        reaching = self._reaching.get(id, [])
+        candidates = self._links_by_id.get(id, [])
         if id in self._diallers:
-            usable = [link for link in reaching if link.dialled == id]
+            usable = [link for link in candidates if link.dialled == id]
         else:
-            usable = [link for link in reaching if link.dialled]
+            usable = [link for link in candidates if link.dialled]
             # To preserve ordering, never use an incoming link from a process that we also dial:
             # frames on our own link could overtake those on it. For the same reason, use the oldest
             # candidate.
-            usable = usable or [link for link in reaching if not self._dials(link)]
+            usable = usable or [link for link in candidates if not self._dials(link)]
         link = usable[0] if usable else None
         before = self._out.get(id)
         if link is before:
@@ -397,9 +397,9 @@ class Transport:
         if link is not None:
             self._notify(id, True)
 
-    def _choose_beside(self, id: str) -> None:
+    def _choose_for_process(self, id: str) -> None:
         """Reselect the links of all ids in the process of `id`, after dialling starts or stops."""
-        ids = [id, *(other for link in self._reaching.get(id, ()) for other in link.ids)]
+        ids = [id, *(other for link in self._links_by_id.get(id, ()) for other in link.ids)]
         for other in dict.fromkeys(ids):
             self._choose(other)
 
@@ -411,20 +411,20 @@ class Transport:
         link = dialler.link
         dialler.stop()
         if link is not None and link.up:
-            link.leave()
+            link.shut_down()
 
-    def _sweep(self) -> None:
-        self._sweeping = self.loop.call_later(self.limits.ping_s, self._sweep)
+    def _ping_round(self) -> None:
+        self._ping_timer = self.loop.call_later(self.limits.ping_s, self._ping_round)
         for link in tuple(self._connections):
             if link.up:
-                link.check()
+                link.on_ping_round()
 
-    def _say_once(self, about: str, level: int, text: str, *values: object) -> None:
+    def _log_once(self, subject: str, level: int, text: str, *values: object) -> None:
         """Log a message, unless it repeats the last one about the same subject."""
-        said = text % values
-        if self._said.get(about) == said:
+        line = text % values
+        if self._last_logged.get(subject) == line:
             return
-        if len(self._said) >= SAID_MAX:
-            self._said.clear()
-        self._said[about] = said
-        self.log.log(level, "%s", said)
+        if len(self._last_logged) >= LAST_LOGGED_MAX:
+            self._last_logged.clear()
+        self._last_logged[subject] = line
+        self.log.log(level, "%s", line)

@@ -146,7 +146,7 @@ class Disk:
             while len(self._spare) < SPARE_FILES:
                 self._spare.append(os.open(os.devnull, os.O_RDONLY))
 
-    def _opened(self, path: Path, flags: int) -> int:
+    def _open_file(self, path: Path, flags: int) -> int:
         """Call `os.open`, giving up a spare descriptor if the process has reached its limit."""
         try:
             return os.open(path, flags, 0o600)
@@ -172,7 +172,7 @@ class Disk:
 
     def create(self, name: str) -> int:
         """Create a new, empty file and return a descriptor for writing to it."""
-        return self._opened(self.directory / name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
+        return self._open_file(self.directory / name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
 
     def write(self, file: int, data: Any, at: int) -> None:
         rest = memoryview(data)
@@ -207,10 +207,10 @@ class Disk:
 
         Freeing a large file takes long enough to stall the event loop.
         """
-        doomed = tuple(names)
-        if doomed:
+        pending = tuple(names)
+        if pending:
             self._removing = [t for t in self._removing if t.is_alive()]
-            self._removing.append(threading.Thread(target=self._discard, args=(doomed,)))
+            self._removing.append(threading.Thread(target=self._discard, args=(pending,)))
             self._removing[-1].start()
 
     def _discard(self, names: tuple[str, ...]) -> None:
@@ -222,7 +222,7 @@ class Disk:
 
     def sync_names(self, folder: str = "") -> None:
         """Sync a directory, making earlier creations, renames and removals in it durable."""
-        file = self._opened(self.directory / folder, os.O_RDONLY)
+        file = self._open_file(self.directory / folder, os.O_RDONLY)
         try:
             os.fsync(file)
         finally:

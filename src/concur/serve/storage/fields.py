@@ -46,16 +46,16 @@ class Fields:
         self._decoders: dict[tuple[str, str, str], msgspec.msgpack.Decoder[Any]] = {}
         self.places = tuple(key for key in kinds if "/" not in key)
         self.durable = any(kind.durable_ for kind in kinds.values())
-        self._below = {key for key in kinds if "/" in key}
+        self._children = {key for key in kinds if "/" in key}
         for key, kind in kinds.items():
             place, _, path = key.partition("/")
             for field in kind.durable_:
                 where = f"{kind.__name__}.{field}"
                 self._decoders[place, path, field] = _decoder(_annotation(kind, field), where)
 
-    def refuse_unknown(self, place: str, path: str) -> None:
+    def check_known(self, place: str, path: str) -> None:
         """Raise BadInput if the class of the child at `path`, needed for decoding, is unknown."""
-        if path and f"{place}/{path}" not in self._below:
+        if path and f"{place}/{path}" not in self._children:
             raise BadInput(
                 f"{place}/{path}: the store does not know the class of this node, expected an "
                 f"entry {place + '/' + path!r} among its kinds"
@@ -92,7 +92,7 @@ def encode_record(place: str, persist: Persist) -> bytes:
     return encode((place, persist.changes))
 
 
-def encode_image(place: str, image: Image) -> Iterator[bytes]:
+def encode_state(place: str, image: Image) -> Iterator[bytes]:
     """Yield records of about CHUNK_BYTES at most that rebuild `image` from an empty state.
 
     The caller must not modify the dict until the iterator is exhausted. Its values are immutable.
@@ -104,15 +104,15 @@ def encode_image(place: str, image: Image) -> Iterator[bytes]:
             deltas = _map_deltas(value)
         else:
             deltas = iter((value,))
-        many = 1
+        count = 1
         try:
             delta = next(deltas)
             while True:
                 data = encode_record(place, Persist((Change(path, field, delta),)))
-                many = many * 2 if len(data) < CHUNK_BYTES // 2 else many
-                many = max(1, many // 2) if len(data) > CHUNK_BYTES else many
+                count = count * 2 if len(data) < CHUNK_BYTES // 2 else count
+                count = max(1, count // 2) if len(data) > CHUNK_BYTES else count
                 yield data
-                delta = deltas.send(many) if isinstance(deltas, Generator) else next(deltas)
+                delta = deltas.send(count) if isinstance(deltas, Generator) else next(deltas)
         except StopIteration:
             continue
 
@@ -120,21 +120,21 @@ def encode_image(place: str, image: Image) -> Iterator[bytes]:
 def _log_deltas(log: Log[Any]) -> Iterator[Any]:
     """Yield deltas that rebuild `log`. The caller sends the number of entries for the next one."""
     first = log.since(log.base.index, 1)
-    many = yield LogDelta(log.base, log.base.index, first)
+    count = yield LogDelta(log.base, log.base.index, first)
     at = log.base.index + len(first)
     while at < log.last_index:
-        part = log.since(at, many or 1)
-        many = yield LogDelta(None, at, part)
+        part = log.since(at, count or 1)
+        count = yield LogDelta(None, at, part)
         at += len(part)
 
 
 def _map_deltas(map_: Map[Any, Any]) -> Iterator[Any]:
     items = map_.items()
-    many = yield MapDelta(tuple(items[:1]), ())
+    count = yield MapDelta(tuple(items[:1]), ())
     at = 1
     while at < len(items):
-        part = items[at : at + (many or 1)]
-        many = yield MapDelta(tuple(part), ())
+        part = items[at : at + (count or 1)]
+        count = yield MapDelta(tuple(part), ())
         at += len(part)
 
 
@@ -144,13 +144,13 @@ def _annotation(kind: type, field: str) -> Any:
     Other fields are not resolved, because they may name types imported only for type checking.
     """
     owner = next(base for base in kind.__mro__ if field in inspect.get_annotations(base))
-    alone = {field: inspect.get_annotations(owner)[field]}
-    holder = type(kind.__name__, (), {"__annotations__": alone, "__module__": owner.__module__})
+    single = {field: inspect.get_annotations(owner)[field]}
+    holder = type(kind.__name__, (), {"__annotations__": single, "__module__": owner.__module__})
     return get_type_hints(holder)[field]
 
 
 def _decoder(annotation: Any, where: str) -> "msgspec.msgpack.Decoder[Any]":
-    refuse_vague(annotation, where)
+    check_annotation(annotation, where)
     origin = get_origin(annotation) or annotation
     arguments = get_args(annotation)
     deltas: Any = {Map: MapDelta, Log: LogDelta}.get(origin)
@@ -163,7 +163,7 @@ def _decoder(annotation: Any, where: str) -> "msgspec.msgpack.Decoder[Any]":
         raise BadInput(f"{where}: {annotation!r} cannot be read back: {error}") from None
 
 
-def refuse_vague(annotation: Any, where: str, within: tuple[Any, ...] = ()) -> None:
+def check_annotation(annotation: Any, where: str, within: tuple[Any, ...] = ()) -> None:
     """Raise BadInput if a value of this type would decode as a different type, or not at all."""
     if annotation is Any:
         raise BadInput(f"{where}: Any says not what to read back, expected a type")
@@ -172,7 +172,9 @@ def refuse_vague(annotation: Any, where: str, within: tuple[Any, ...] = ()) -> N
     if struct and annotation not in within:
         for field, hint in get_type_hints(annotation).items():
             if get_origin(hint) is not typing.ClassVar:
-                refuse_vague(hint, f"{where}: {annotation.__name__}.{field}", (*within, annotation))
+                check_annotation(
+                    hint, f"{where}: {annotation.__name__}.{field}", (*within, annotation)
+                )
     arguments = get_args(annotation)
     if origin in (Union, UnionType) and any(
         (get_origin(option) or option) in (Map, Log) for option in arguments
@@ -180,4 +182,4 @@ def refuse_vague(annotation: Any, where: str, within: tuple[Any, ...] = ()) -> N
         raise BadInput(f"{where}: {annotation!r} is sometimes a Map or Log, expected always")
     for argument in arguments:
         if argument is not ...:
-            refuse_vague(argument, where, within)
+            check_annotation(argument, where, within)

@@ -83,7 +83,7 @@ class Record(msgspec.Struct, frozen=True):
     incarnation: int
     checksum: str = ""
 
-    def sealed(self) -> "Record":
+    def with_checksum(self) -> "Record":
         """Return a copy whose `checksum` covers all other fields."""
         blank = msgspec.structs.replace(self, checksum="")
         return msgspec.structs.replace(self, checksum=f"{crc32(msgspec.json.encode(blank)):08x}")
@@ -97,10 +97,10 @@ def write(
     disk: Disk, identity: Identity, *, state: str, began: str, handed: bool, incarnation: int
 ) -> None:
     """Durably replace `identity.json`."""
-    whose = msgspec.structs.asdict(identity)
+    owner = msgspec.structs.asdict(identity)
     record = Record(
-        format=FORMAT, state=state, began=began, handed=handed, incarnation=incarnation, **whose
-    ).sealed()
+        format=FORMAT, state=state, began=began, handed=handed, incarnation=incarnation, **owner
+    ).with_checksum()
     replace(disk, FILE, msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n")
 
 
@@ -133,10 +133,10 @@ def read(disk: Disk, identity: Identity) -> Record | None:
     record = read_versioned(disk, FILE, Record, FORMAT)
     if record is None:
         return None
-    if record.sealed() != record:
+    if record.with_checksum() != record:
         raise Damaged(f"{disk}: {FILE} is damaged: its checksum differs; {ADVICE}")
-    for what in identity.__struct_fields__:
-        ours, theirs = getattr(identity, what), getattr(record, what)
-        if ours != theirs:
-            raise Mismatch(f"{disk}: storage of {what} {theirs!r}, expected {ours!r}")
+    for field in identity.__struct_fields__:
+        expected, stored = getattr(identity, field), getattr(record, field)
+        if expected != stored:
+            raise Mismatch(f"{disk}: storage of {field} {stored!r}, expected {expected!r}")
     return record

@@ -42,11 +42,11 @@ from concur.effects import Persist, patch
 from concur.errors import BadInput
 from concur.messages import encode
 from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Disk, Mismatch, SyncFailed
-from concur.serve.storage.fields import Fields, Image, encode_image, encode_record
+from concur.serve.storage.fields import Fields, Image, encode_record, encode_state
 from concur.serve.storage.identity import ADVICE, FORMAT, Identity
-from concur.serve.storage.sectors import BLANK, Broken, from_format_1, seal, seed_of, unseal
+from concur.serve.storage.sectors import BLANK, Broken, checksum_seed, from_format_1, seal, unseal
 
-BASE_SHARE = 512
+CHECKPOINT_SHARE = 512
 """While a checkpoint is being written, each sync carries 1/BASE_SHARE of the segment size of it
 (128 KiB for 64 MiB), or twice the size of the sync's records if that is more, to finish in time.
 """
@@ -54,7 +54,7 @@ SLACK_BYTES = 64 << 10
 """`compact` does nothing unless it would free more than this."""
 
 _NAME = re.compile(r"journal-(\d{12})\.log")
-_HEAD, _RECORD, _SAVED, _IMAGE, _KEPT, _WHOLE, _FULL = range(7)
+_HEAD, _RECORD, _SAVED, _CHECKPOINT_STATE, _CHECKPOINT_SAVED, _CHECKPOINT_END, _FULL = range(7)
 _item = struct.Struct(">IB")
 _pack_item = _item.pack
 
@@ -88,8 +88,8 @@ class Segment:
         self.items: list[tuple[int, memoryview]] = []
         self.damage = ""
 
-    def says(self, what: int) -> bool:
-        return any(kind == what for kind, _ in self.items)
+    def has_item(self, wanted: int) -> bool:
+        return any(kind == wanted for kind, _ in self.items)
 
 
 class Journal:
@@ -110,9 +110,9 @@ class Journal:
         self.failed = ""
         self._key = crc32(f"{identity.cluster}\0{identity.node}".encode())
         self._items: list[bytes] = []  # the pending group: header, body, header, body, ...
-        self._next: tuple[dict[str, Image], dict[tuple[str, str], int]] | None = None
-        self._base: Iterator[tuple[int, bytes]] | None = None
-        self._base_bytes = 0
+        self._captured: tuple[dict[str, Image], dict[tuple[str, str], int]] | None = None
+        self._checkpoint: Iterator[tuple[int, bytes]] | None = None
+        self._checkpoint_bytes = 0
         self._full = False
         self._file = -1
         self._name = ""
@@ -148,7 +148,7 @@ class Journal:
             if head is None or (after >= 0 and head.groups + segment.groups != after):
                 raise Damaged(f"{self.disk}: {segment.name} ends too early; {ADVICE}")
             chain.append(segment)
-            if segment.says(_WHOLE):
+            if segment.has_item(_CHECKPOINT_END):
                 break
             if head.follows not in numbers or head.follows >= segment.number:
                 raise Damaged(
@@ -158,24 +158,24 @@ class Journal:
             segment = self._read(numbers[head.follows], format)
         newest = chain[0].head
         assert newest is not None
-        if chain[0].says(_FULL) and chain[0].number + 1 not in numbers:
+        if chain[0].has_item(_FULL) and chain[0].number + 1 not in numbers:
             raise Damaged(f"{self.disk}: the segment after {chain[0].name} is missing; {ADVICE}")
         self._groups = newest.groups + chain[0].groups
         self._first = newest.groups
         self._follows = chain[0].number
         chain.reverse()
         try:
-            self._fold(chain[0], (_IMAGE, _KEPT))
+            self._replay(chain[0], (_CHECKPOINT_STATE, _CHECKPOINT_SAVED))
             for segment in chain:
-                self._fold(segment, (_RECORD, _SAVED))
+                self._replay(segment, (_RECORD, _SAVED))
         except (KeyError, IndexError) as error:
             raise Damaged(f"{self.disk}: records do not follow from one another: {error}") from None
 
-    def _fold(self, segment: Segment, wanted: tuple[int, int]) -> None:
+    def _replay(self, segment: Segment, wanted: tuple[int, int]) -> None:
         for kind, data in segment.items:
             if kind not in wanted:
                 continue
-            if kind in (_SAVED, _KEPT):
+            if kind in (_SAVED, _CHECKPOINT_SAVED):
                 place, path, index = _decode_saved(data)
                 self.saved[place, path] = index
                 continue
@@ -191,7 +191,7 @@ class Journal:
         data = memoryview(from_format_1(raw, self.disk.reserve_bytes) if format == 1 else raw)
         at = 0
         while True:
-            seed = seed_of(self._key, number, segment.groups, at)
+            seed = checksum_seed(self._key, number, segment.groups, at)
             try:
                 found = unseal(data, at, seed)
             except Broken as broken:
@@ -201,13 +201,13 @@ class Journal:
                 return segment
             payload, at = found
             try:
-                self._take(segment, memoryview(payload))
+                self._parse_group(segment, memoryview(payload))
             except (struct.error, msgspec.DecodeError) as error:
                 segment.damage = f"{name}: the group before byte {at} is malformed: {error}"
                 return segment
             segment.groups += 1
 
-    def _take(self, segment: Segment, payload: memoryview) -> None:
+    def _parse_group(self, segment: Segment, payload: memoryview) -> None:
         at = 0
         while at < len(payload):
             size, kind = _item.unpack_from(payload, at)
@@ -227,12 +227,12 @@ class Journal:
 
     def begin(self) -> None:
         """Durably start a segment with a complete checkpoint, and remove the older segments."""
-        name = _name_of(self._number + 1)
+        name = _segment_name(self._number + 1)
         try:
             self._prepare(name)
-            self._freeze()
+            self._capture_state()
             self._rotate()
-            self._add_base(None)
+            self._add_checkpoint(None)
             self._write()
             self._publish(name)
             for old in self.old:
@@ -257,7 +257,7 @@ class Journal:
         if children:
             for change in persist.changes:
                 if change.field:
-                    self.fields.refuse_unknown(place, change.path)
+                    self.fields.check_known(place, change.path)
         data = encode_record(place, persist)
         patch(image, persist)
         if children:
@@ -279,24 +279,26 @@ class Journal:
         if not self.dirty:
             return
         try:
-            if self._next is not None:
+            if self._captured is not None:
                 self._rotate()
-            if self._base is None and (self._full or self._at >= self.bytes_max):
-                name = _name_of(self._number + 1)
+            if self._checkpoint is None and (self._full or self._at >= self.bytes_max):
+                name = _segment_name(self._number + 1)
                 self._prepare(name)
                 self._publish(name)
                 self._items += (_pack_item(0, _FULL), b"")
-            elif self._base is not None:
-                self._add_base(max(self.bytes_max // BASE_SHARE, 2 * sum(map(len, self._items))))
+            elif self._checkpoint is not None:
+                self._add_checkpoint(
+                    max(self.bytes_max // CHECKPOINT_SHARE, 2 * sum(map(len, self._items)))
+                )
             self._write()
-            if self._base is None and self.old:
+            if self._checkpoint is None and self.old:
                 self._remove_old()
         except (OSError, OverflowError) as error:
             raise self._fail(error) from None
 
     def compact(self) -> None:
         """Make an upcoming sync start a new segment, if that would free enough space."""
-        if self._at > 2 * self._base_bytes + SLACK_BYTES:
+        if self._at > 2 * self._checkpoint_bytes + SLACK_BYTES:
             self._full = True
 
     def close(self) -> None:
@@ -318,7 +320,9 @@ class Journal:
 
     def _write(self) -> None:
         disk, at = self.disk, self._at
-        group = seal(self._items, seed_of(self._key, self._number, self._groups - self._first, at))
+        group = seal(
+            self._items, checksum_seed(self._key, self._number, self._groups - self._first, at)
+        )
         end = at + len(group)
         if end >= self._reserved:
             self._reserved = self._reserve(self._file, self._reserved, end)
@@ -329,7 +333,7 @@ class Journal:
         self._items.clear()
         self.dirty = False
         if self._next_file >= 0:
-            self._freeze()
+            self._capture_state()
 
     def _reserve(self, file: int, size: int, end: int) -> int:
         """Extend a file of `size` bytes beyond `end` with blank sectors. Return its new size."""
@@ -349,42 +353,42 @@ class Journal:
         self.disk.rename(f"{name}.part", name)
         self.disk.sync_names()
 
-    def _freeze(self) -> None:
+    def _capture_state(self) -> None:
         """Capture the state for the next segment's checkpoint. Called between two syncs."""
         images = {place: dict(image) for place, image in self.images.items()}
-        self._next = images, dict(self.saved)
+        self._captured = images, dict(self.saved)
 
     def _rotate(self) -> None:
         """Switch to the next segment. Its first group is a head followed by the pending items."""
-        assert self._next is not None
+        assert self._captured is not None
         if self._file >= 0:
             self.disk.close(self._file)
             self.old[self._name] = self._at
             self._follows = self._number
         self._number += 1
         self._file, self._next_file = self._next_file, -1
-        self._name = _name_of(self._number)
+        self._name = _segment_name(self._number)
         self._at, self._reserved = 0, self.disk.reserve_bytes
         self._first = self._groups
         self._full = False
         head = encode(Head(FORMAT, self._number, self._follows, self._groups))
         self._items[:0] = (_pack_item(len(head), _HEAD), head)
-        self._base, self._next = _tell(*self._next), None
-        self._base_bytes = 0
+        self._checkpoint, self._captured = _checkpoint_items(*self._captured), None
+        self._checkpoint_bytes = 0
 
-    def _add_base(self, most: int | None) -> None:
-        """Add about `most` more bytes of the checkpoint (None: all) to the pending group."""
-        assert self._base is not None
-        told = 0
-        for kind, data in self._base:
+    def _add_checkpoint(self, bytes_max: int | None) -> None:
+        """Add about `bytes_max` more bytes of the checkpoint (None: all) to the pending group."""
+        assert self._checkpoint is not None
+        added = 0
+        for kind, data in self._checkpoint:
             self._items += (_pack_item(len(data), kind), data)
-            told += len(data)
-            if most is not None and told >= most:
+            added += len(data)
+            if bytes_max is not None and added >= bytes_max:
                 break
         else:
-            self._items += (_pack_item(0, _WHOLE), b"")
-            self._base = None
-        self._base_bytes += told
+            self._items += (_pack_item(0, _CHECKPOINT_END), b"")
+            self._checkpoint = None
+        self._checkpoint_bytes += added
 
     def _remove_old(self) -> None:
         """Remove the older segments, which the complete checkpoint has made obsolete."""
@@ -405,15 +409,15 @@ class Journal:
         return SyncFailed(self.failed)
 
 
-def _name_of(number: int) -> str:
+def _segment_name(number: int) -> str:
     return f"journal-{number:012}.log"
 
 
-def _tell(
+def _checkpoint_items(
     images: dict[str, Image], saved: dict[tuple[str, str], int]
 ) -> Iterator[tuple[int, bytes]]:
     for place, image in images.items():
-        for data in encode_image(place, image):
-            yield _IMAGE, data
+        for data in encode_state(place, image):
+            yield _CHECKPOINT_STATE, data
     for (place, path), index in saved.items():
-        yield _KEPT, encode((place, path, index))
+        yield _CHECKPOINT_SAVED, encode((place, path, index))

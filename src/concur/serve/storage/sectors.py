@@ -30,7 +30,7 @@ BLANK = bytes(4) + b"." * CONTENT_BYTES
 """A preallocated sector that has not been written yet."""
 
 _MASK = 0xFFFFFFFF
-_place = struct.Struct(">IQQQ").pack
+_pack_position = struct.Struct(">IQQQ").pack
 _length = struct.Struct(">I")
 _word = _length.pack  # a length, or a checksum
 _ZEROS = bytes(SECTOR_BYTES)
@@ -45,9 +45,9 @@ class Broken(Exception):
         self.at = at
 
 
-def seed_of(journal: int, segment: int, group: int, at: int) -> int:
+def checksum_seed(journal: int, segment: int, group: int, at: int) -> int:
     """Return the checksum seed for group number `group` of a segment, at offset `at`."""
-    return crc32(_place(journal, segment, group, at))
+    return crc32(_pack_position(journal, segment, group, at))
 
 
 def seal(parts: Sequence[Any], seed: int) -> bytes:

@@ -13,13 +13,13 @@ import os
 import msgspec
 
 from concur.serve.storage.disk import Disk
-from concur.serve.storage.snapshots import head_of, name_of
+from concur.serve.storage.snapshots import name_of, read_header
 
 UNREAD_MAX = 64
 """Open files are closed once more than this many snapshots have been saved without a read."""
 
 
-class Open(msgspec.Struct, frozen=True):
+class OpenSnapshot(msgspec.Struct, frozen=True):
     index: int
     file: int
     begin: int  # offset of the encoded snapshot in the file
@@ -32,8 +32,8 @@ class Images:
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
-        self._open: dict[tuple[str, str], Open] = {}
-        self._unread = 0
+        self._open: dict[tuple[str, str], OpenSnapshot] = {}
+        self._saves_since_read = 0
 
     def part(
         self, place: str, path: str, index: int, offset: int, size: int
@@ -44,14 +44,14 @@ class Images:
         """
         if not self.disk.concurrent:
             return None  # an in-memory disk has no files to open
-        self._unread = 0
+        self._saves_since_read = 0
         found = self._open.get((place, path))
         try:
             if offset == 0 or found is None or found.index != index:
-                self._forget(place, path)
+                self._close_file(place, path)
                 file = os.open(self.disk.directory / name_of(place, path, index), os.O_RDONLY)
-                begin, total, digest = head_of(file)
-                found = self._open[place, path] = Open(index, file, begin, total, digest)
+                begin, total, digest = read_header(file)
+                found = self._open[place, path] = OpenSnapshot(index, file, begin, total, digest)
             data = os.pread(found.file, min(size, found.total - offset), found.begin + offset)
         except (OSError, ValueError):
             return None
@@ -59,15 +59,15 @@ class Images:
 
     def saved(self) -> None:
         """Count a newly saved snapshot, and close the files if they are no longer being read."""
-        self._unread += 1
-        if self._unread > UNREAD_MAX:
+        self._saves_since_read += 1
+        if self._saves_since_read > UNREAD_MAX:
             self.close()
 
     def close(self) -> None:
         for place, path in tuple(self._open):
-            self._forget(place, path)
+            self._close_file(place, path)
 
-    def _forget(self, place: str, path: str) -> None:
+    def _close_file(self, place: str, path: str) -> None:
         found = self._open.pop((place, path), None)
         if found is not None:
             os.close(found.file)

@@ -75,7 +75,7 @@ def name_of(place: str, path: str, index: int) -> str:
     return f"snapshot-{quote(node, safe='')}-{index:012}"
 
 
-def owner_of(name: str) -> tuple[str, str, int] | None:
+def parse_name(name: str) -> tuple[str, str, int] | None:
     """Return the slot id, path and index in a snapshot's file name, or None for any other name."""
     match = _NAME.fullmatch(name)
     if match is None:
@@ -102,7 +102,7 @@ def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any]) -> bytes:
     return _HEAD.pack(_MAGIC, digest(name.encode()), digest(data), len(data)) + data
 
 
-def head_of(file: int) -> tuple[int, int, bytes]:
+def read_header(file: int) -> tuple[int, int, bytes]:
     """Return the offset, length and digest of the encoded snapshot in an open file.
 
     Raises ValueError if the file has no snapshot header.
@@ -150,10 +150,10 @@ class Saver:
     def __init__(self, disk: Disk, clock: Callable[[], float] = time.monotonic) -> None:
         self.disk = disk
         self.clock = clock
-        self.fd, self._told = os.pipe()
+        self.fd, self._wake_fd = os.pipe()
         os.set_blocking(self.fd, False)
         self._queue: deque[Job] = deque()
-        self._ends: deque[str] = deque()  # result of the running job: its error, or ""
+        self._results: deque[str] = deque()  # result of the running job: its error, or ""
         self._waiter: threading.Thread | None = None
         self._child = 0
         self._busy = False
@@ -179,19 +179,19 @@ class Saver:
             self.disk.remove(scratch)
             file = self.disk.create(scratch)
         except OSError as error:
-            self._end(str(error))
+            self._finish(str(error))
             return
         if not self.disk.concurrent:
-            self._end(_attempt(self.disk, job, file))
+            self._finish(_write_snapshot(self.disk, job, file))
             self.disk.close(file)
         elif hasattr(os, "fork"):
             try:
                 self._fork(job, file)
             except OSError as error:  # no memory, or too many processes
-                self._end(f"no child process: {error}")
+                self._finish(f"no child process: {error}")
             self.disk.close(file)
         else:
-            self._wait(self._work, job, file)
+            self._start_thread(self._save_in_thread, job, file)
 
     def completed(self) -> list[Job]:
         """Return the jobs that have finished since the last call, and start the next one."""
@@ -199,8 +199,8 @@ class Saver:
             while os.read(self.fd, 64):
                 pass
         done = []
-        while self._ends:
-            error = self.error = self._ends.popleft()
+        while self._results:
+            error = self.error = self._results.popleft()
             self._reap()
             self._busy = False
             job = self._queue[0]
@@ -227,7 +227,7 @@ class Saver:
                 os.kill(self._child, signal.SIGKILL)
         self._reap()
         os.close(self.fd)
-        os.close(self._told)
+        os.close(self._wake_fd)
 
     # --- in the parent ----------------------------------------------------------------------------
 
@@ -244,23 +244,23 @@ class Saver:
                 os.waitpid(self._child, 0)
             self._child = 0
 
-    def _end(self, error: str) -> None:
-        self._ends.append(error)
-        os.write(self._told, b"\0")
+    def _finish(self, error: str) -> None:
+        self._results.append(error)
+        os.write(self._wake_fd, b"\0")
 
-    def _wait(self, target: Callable[..., None], *arguments: Any) -> None:
+    def _start_thread(self, target: Callable[..., None], *arguments: Any) -> None:
         self._waiter = threading.Thread(target=target, args=arguments, daemon=True)
         self._waiter.start()
 
-    def _work(self, job: Job, file: int) -> None:
+    def _save_in_thread(self, job: Job, file: int) -> None:
         """Save a snapshot on a platform without fork. Runs in its own thread."""
         try:
-            self._end(_attempt(self.disk, job, file))
+            self._finish(_write_snapshot(self.disk, job, file))
         finally:
             self.disk.close(file)
 
     def _fork(self, job: Job, file: int) -> None:
-        hear, tell = os.pipe()
+        read_fd, write_fd = os.pipe()
         # Block signals: a handler that ran in the child would act as the parent.
         before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
@@ -269,32 +269,32 @@ class Saver:
                 warnings.simplefilter("ignore", DeprecationWarning)
                 child = os.fork()
             if child == 0:
-                _be_child(self.disk, job, file, tell)
+                _run_child(self.disk, job, file, write_fd)
             self._child = child
         except OSError:
-            os.close(hear)
+            os.close(read_fd)
             raise
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
-            os.close(tell)
-        self._wait(self._hear, hear)
+            os.close(write_fd)
+        self._start_thread(self._read_result, read_fd)
 
-    def _hear(self, hear: int) -> None:
+    def _read_result(self, read_fd: int) -> None:
         """Read the child's result from the pipe until it is closed. Runs in its own thread."""
-        words = b""
-        while part := os.read(hear, 4096):
-            words += part
-        os.close(hear)
+        result = b""
+        while part := os.read(read_fd, 4096):
+            result += part
+        os.close(read_fd)
         if sys.platform == "linux":  # exiting can be slow, so wait here and not in the event loop
             with contextlib.suppress(ChildProcessError):
                 os.waitid(os.P_PID, self._child, os.WEXITED | os.WNOWAIT)
-        if words == b"done":
-            self._end("")
+        if result == b"done":
+            self._finish("")
         else:
-            self._end(words.decode("utf-8", "replace") or "the child process died")
+            self._finish(result.decode("utf-8", "replace") or "the child process died")
 
 
-def _attempt(disk: Disk, job: Job, file: int) -> str:
+def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
     """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     try:
         disk.write(file, job.encode(), 0)
@@ -306,7 +306,7 @@ def _attempt(disk: Disk, job: Job, file: int) -> str:
     return ""
 
 
-def _be_child(disk: Disk, job: Job, file: int, tell: int) -> NoReturn:
+def _run_child(disk: Disk, job: Job, file: int, write_fd: int) -> NoReturn:
     """Save the snapshot in the forked child, report the result, and exit."""
     status = 1
     try:
@@ -314,15 +314,15 @@ def _be_child(disk: Disk, job: Job, file: int, tell: int) -> NoReturn:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, signal.SIG_DFL)
         at = 0
-        for kept in sorted((file, tell)):
+        for kept in sorted((file, write_fd)):
             os.closerange(at, kept)
             at = kept + 1
         os.closerange(at, FILES_MAX)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         gc.disable()
         os.nice(NICE)
-        error = _attempt(disk, job, file)
-        os.write(tell, error.encode() if error else b"done")
+        error = _write_snapshot(disk, job, file)
+        os.write(write_fd, error.encode() if error else b"done")
         status = 1 if error else 0
     finally:
         os._exit(status)
@@ -332,7 +332,7 @@ def newest(disk: Disk) -> dict[tuple[str, str], int]:
     """Return the index of the newest snapshot file for each (slot, path)."""
     found: dict[tuple[str, str], int] = {}
     for name in disk.names():
-        owner = owner_of(name)
+        owner = parse_name(name)
         if owner is not None:
             place, path, index = owner
             found[place, path] = max(index, found.get((place, path), -1))
@@ -343,7 +343,7 @@ def remove_older(disk: Disk, keep: dict[tuple[str, str], int]) -> None:
     """Remove every snapshot whose index is below the one in `keep` for its (slot, path)."""
     older = []
     for name in disk.names():
-        owner = owner_of(name)
+        owner = parse_name(name)
         if owner is None:
             continue
         place, path, index = owner
@@ -352,7 +352,7 @@ def remove_older(disk: Disk, keep: dict[tuple[str, str], int]) -> None:
     disk.discard(older)
 
 
-def refuse_missing(
+def check_required(
     disk: Disk, found: dict[tuple[str, str], int], expected: dict[tuple[str, str], int]
 ) -> None:
     """Raise Damaged unless each snapshot that the journal requires, or a newer one, exists."""

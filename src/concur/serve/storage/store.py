@@ -60,12 +60,12 @@ from concur.serve.storage.snapshot_reader import Images
 from concur.serve.storage.snapshots import (
     Job,
     Saver,
+    check_required,
     content,
     name_of,
     newest,
-    owner_of,
+    parse_name,
     read_snapshot,
-    refuse_missing,
     remove_older,
 )
 
@@ -136,7 +136,7 @@ class Store:
         self._fields = fields
         self._journal = Journal(disk, identity, fields, size)
         self._saver = Saver(disk)
-        self._images = Images(disk)
+        self._reader = Images(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
         self.cluster: cluster_id.Record | None = None  # as read on opening
@@ -203,8 +203,8 @@ class Store:
             raise BadInput("a node is either initialised or wiped, expected one of the two")
         disk = directory if isinstance(directory, Disk) else Disk(Path(directory))
         store = cls(disk, identity, Fields(kinds), machine, segment_bytes_max)
-        how = store._initialise if initialise else store._wipe if wiped else store._restart
-        store._open(how, wall_s(), create=initialise or wiped, wiped=wiped)
+        prepare = store._initialise if initialise else store._wipe if wiped else store._restart
+        store._open(prepare, wall_s(), create=initialise or wiped, wiped=wiped)
         return store
 
     @classmethod
@@ -225,7 +225,7 @@ class Store:
         store.close()
 
     def _open(
-        self, how: Callable[[Record | None], None], now_s: int, *, create: bool, wiped: bool
+        self, prepare: Callable[[Record | None], None], now_s: int, *, create: bool, wiped: bool
     ) -> None:
         disk = self.disk
         try:
@@ -233,13 +233,13 @@ class Store:
             self._locked = True
             found = _read_identity(disk, self.identity, wiped)
             self.incarnation = max(now_s, found.incarnation + 1 if found else 1)
-            how(found)
+            prepare(found)
             aside = [name for name in disk.names() if layout.is_set_aside(name)]
             self.set_aside_bytes = sum(map(disk.folder_size, aside))
         except BaseException as error:
             self.close()
             if isinstance(error, OSError):
-                raise _meaning(disk, error) from None
+                raise _translate_error(disk, error) from None
             raise
 
     def _initialise(self, found: Record | None) -> None:
@@ -262,7 +262,7 @@ class Store:
         """Return the files that this node created, which are all that it may move or remove."""
         names = []
         for name in filter(layout.is_own, self.disk.names()):
-            owner = owner_of(name.removesuffix(".part"))
+            owner = parse_name(name.removesuffix(".part"))
             if owner is None or owner[0] in self._fields.places:
                 names.append(name)
         return names
@@ -329,10 +329,10 @@ class Store:
 
     def _read_snapshots(self) -> None:
         disk, journal = self.disk, self._journal
-        there = newest(disk)
-        refuse_missing(disk, there, journal.saved)
+        on_disk = newest(disk)
+        check_required(disk, on_disk, journal.saved)
         self.snapshots = {place: {} for place in self._fields.places}
-        for (place, path), index in there.items():
+        for (place, path), index in on_disk.items():
             name = name_of(place, path, index)
             image = journal.images.get(place)
             if image is None:
@@ -343,7 +343,7 @@ class Store:
                 disk.remove(name)  # its node was dropped
                 continue
             self.snapshots[place][path] = read_snapshot(disk, name, self.machine)
-            self._weigh(name)
+            self._record_size(name)
             journal.saved[place, path] = index
 
     def _write_identity(self, state: str, began: str) -> None:
@@ -392,14 +392,14 @@ class Store:
         journal = self._journal
         if journal.failed:
             raise SyncFailed(journal.failed)
-        self._fields.refuse_unknown(place, save.path)
+        self._fields.check_known(place, save.path)
         snapshot, path, machine = save.snapshot, save.path, self.machine
 
         def saved() -> None:
             journal.note_saved(place, path, snapshot.index)
             done()
-            self._weigh(name)
-            self._images.saved()
+            self._record_size(name)
+            self._reader.saved()
             remove_older(self.disk, {(place, path): snapshot.index})
 
         name = name_of(place, path, snapshot.index)
@@ -420,7 +420,7 @@ class Store:
         """The number of failed attempts to save a snapshot."""
         return self._saver.failures
 
-    def _weigh(self, name: str) -> None:
+    def _record_size(self, name: str) -> None:
         """Record a snapshot's size, and warn well before it becomes too large to transfer."""
         self.snapshot_bytes = self.disk.size(name)
         if self.snapshot_bytes > SNAPSHOT_BYTES_MAX // 2:
@@ -432,7 +432,7 @@ class Store:
 
     def parts(self, place: str) -> Parts:
         """Return the function that reads chunks of the slot's saved snapshots, for `Node.bind`."""
-        return partial(self._images.part, place)
+        return partial(self._reader.part, place)
 
     @property
     def completions_fd(self) -> int:
@@ -462,7 +462,7 @@ class Store:
             return
         self._closed = True
         self._saver.close()
-        self._images.close()
+        self._reader.close()
         self._journal.close()
         if self._locked:
             self.disk.release()
@@ -477,7 +477,7 @@ def _read_identity(disk: Disk, identity: Identity, wiped: bool) -> Record | None
         raise
 
 
-def _meaning(disk: Disk, error: OSError) -> Exception:
+def _translate_error(disk: Disk, error: OSError) -> Exception:
     """Map an I/O error (EIO) to Damaged, and any other to BadInput for the operator to fix."""
     if error.errno == errno.EIO:
         return Damaged(f"{disk}: {error}; {ADVICE}")

@@ -8,22 +8,22 @@ descriptors in reserve (`Disk.create`).
 import resource
 from contextlib import suppress
 
-WANTED = 1 << 16
+FILES_WANTED = 1 << 16
 """More than all the connections that a node accepts. The usual default limit is 1024."""
 
 
 def raise_files_max() -> None:
     """Raise the soft limit on open files to WANTED, or to the hard limit if that is lower."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    most = WANTED if hard == resource.RLIM_INFINITY else min(WANTED, hard)
-    if soft != resource.RLIM_INFINITY and soft < most:
+    target = FILES_WANTED if hard == resource.RLIM_INFINITY else min(FILES_WANTED, hard)
+    if soft != resource.RLIM_INFINITY and soft < target:
         with suppress(OSError, ValueError):  # macOS enforces a lower limit than it reports
-            resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
 
 
 def files_max() -> int:
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return WANTED if soft == resource.RLIM_INFINITY else soft
+    return FILES_WANTED if soft == resource.RLIM_INFINITY else soft
 
 
 def gateway_share(gateways: int) -> int:

@@ -15,18 +15,18 @@ from typing import NoReturn
 
 log = logging.getLogger("concur.serve")
 
-YOUNG_S = 0.05
-ALL_S = 24 * 3600.0
+YOUNG_INTERVAL_S = 0.05
+FULL_INTERVAL_S = 24 * 3600.0
 
 
-async def sweep() -> NoReturn:
+async def collect_periodically() -> NoReturn:
     """Run garbage collections in place of the interpreter's automatic ones, until cancelled."""
     gc.disable()
     try:
         while True:
-            until_s = time.monotonic() + ALL_S
+            until_s = time.monotonic() + FULL_INTERVAL_S
             while time.monotonic() < until_s:
-                await asyncio.sleep(YOUNG_S)
+                await asyncio.sleep(YOUNG_INTERVAL_S)
                 gc.collect(0)
             began_s = time.monotonic()
             found = gc.collect()

@@ -10,15 +10,15 @@ from typing import Any
 
 from concur.errors import BadInput, ConcurError
 from concur.serve.config import NodeConfig
-from concur.serve.ops import profiler as layers
+from concur.serve.ops import profiler
 from concur.serve.peers import WrongCluster
 from concur.serve.server import Server
 from concur.serve.system.fd_limits import raise_files_max
-from concur.serve.system.gc_tuning import sweep
+from concur.serve.system.gc_tuning import collect_periodically
 
 log = logging.getLogger("concur.serve")
 
-STOPPED = 1
+EXIT_FAILED = 1
 """The exit status after a fatal error, such as a failed sync or an exception in a step."""
 
 
@@ -59,16 +59,16 @@ def run_loop(main: Callable[[], Coroutine[Any, Any, int]]) -> int:
 
 async def serve(server: Server, while_stdin: bool = False) -> int:
     loop = asyncio.get_running_loop()
-    asked: asyncio.Future[str] = loop.create_future()
+    stop_reason: asyncio.Future[str] = loop.create_future()
 
-    def ask(name: str) -> None:
-        if not asked.done():
-            asked.set_result(name)
+    def request_stop(name: str) -> None:
+        if not stop_reason.done():
+            stop_reason.set_result(name)
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, ask, number.name)
+        loop.add_signal_handler(number, request_stop, number.name)
     if while_stdin:
-        loop.add_reader(0, ask, "standard input ended")
+        loop.add_reader(0, request_stop, "standard input ended")
     try:
         await server.start()
     except OSError as error:
@@ -79,11 +79,11 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
     # Objects created during start-up live forever, so exclude them from later collections.
     gc.collect()
     gc.freeze()
-    sweeping = asyncio.create_task(sweep())
-    with layers.watched():
+    collector = asyncio.create_task(collect_periodically())
+    with profiler.watched():
         try:
-            either: list[asyncio.Future[Any]] = [asked, *server.failures]
-            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            events: list[asyncio.Future[Any]] = [stop_reason, *server.failures]
+            await asyncio.wait(events, return_when=asyncio.FIRST_COMPLETED)
             failed = next((failure for failure in server.failures if failure.done()), None)
             if failed is not None:
                 reason = failed.exception()
@@ -91,10 +91,10 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
                     raise reason
                 what = str(reason) if isinstance(reason, ConcurError) else repr(reason)
                 print(f"concur: {server.config.node} stopped: {what}", file=sys.stderr, flush=True)
-                return STOPPED
-            log.info("%s: stops", asked.result())
+                return EXIT_FAILED
+            log.info("%s: stops", stop_reason.result())
             await server.retire()
             return 0
         finally:
-            sweeping.cancel()
+            collector.cancel()
             await server.stop()

@@ -1,4 +1,4 @@
-"""A replica that lags is sent the file of a snapshot, and no leader encodes one in a step."""
+"""A lagging replica is sent the saved snapshot file, so no leader encodes one during a step."""
 
 import asyncio
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ KINDS = [
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
-def test_what_was_saved_is_sent_though_newer_ones_replace_it(
+def test_a_transfer_survives_newer_snapshots(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: type[Protocol]
 ) -> None:
     def encodes(*_: Any) -> bytes:
@@ -73,14 +73,14 @@ def test_a_snapshot_of_several_gibibytes_is_sent() -> None:
     offsets = []
     asks = FetchSnapshot(0, (0, ""), 0)
     for _ in range(3):
-        (chunk,) = said(sender.step(Deliver("r3", asks), table.inputs))
+        (chunk,) = messages_sent(sender.step(Deliver("r3", asks), table.inputs))
         assert chunk.total == total
-        (asks,) = said(receiver.step(Deliver("r1", chunk), table.inputs))
+        (asks,) = messages_sent(receiver.step(Deliver("r1", chunk), table.inputs))
         offsets.append(asks.offset)
     assert offsets == [50, 100, 150]
 
 
-def said(effects: Sequence[Effect]) -> list[Any]:
+def messages_sent(effects: Sequence[Effect]) -> list[Any]:
     return [effect.message for effect in effects if isinstance(effect, Send)]
 
 

@@ -1,4 +1,4 @@
-"""A node's collector looks at what is new and no further, so connections must leave no cycles."""
+"""A node collects only young objects, so closed connections must leave no reference cycles."""
 
 import asyncio
 import gc
@@ -13,7 +13,7 @@ import trustme
 from concur._internal.gc_pause import resting
 from concur.serve.net.addresses import split_address
 from concur.serve.redis.server import RedisServer
-from concur.serve.system import gc_tuning as sweeping
+from concur.serve.system import gc_tuning
 from tests.serve.servers import nodes
 from tests.serve.sites import Play, Site, on_each_loop, playing_on, until
 
@@ -24,27 +24,27 @@ class Cycle:
 
 
 @on_each_loop
-def test_young_cycles_go_at_once_and_old_ones_in_the_end(
+def test_young_cycles_are_collected_promptly_and_old_ones_eventually(
     play: Play, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         old = Cycle()
         gc.collect()
         long_lived, short_lived = weakref.ref(old), weakref.ref(Cycle())
         del old
-        task = asyncio.create_task(sweeping.sweep())
+        task = asyncio.create_task(gc_tuning.collect_periodically())
         await until(lambda: short_lived() is None)
         assert long_lived() is not None
         assert not gc.isenabled()
         task.cancel()
         await until(gc.isenabled)
-        monkeypatch.setattr(sweeping, "ALL_S", 0.01)
-        task = asyncio.create_task(sweeping.sweep())
+        monkeypatch.setattr(gc_tuning, "FULL_INTERVAL_S", 0.01)
+        task = asyncio.create_task(gc_tuning.collect_periodically())
         await until(lambda: long_lived() is None)
         task.cancel()
         await until(gc.isenabled)
 
-    play(story)
+    play(scenario)
 
 
 def garbage() -> "Counter[str]":
@@ -60,8 +60,8 @@ def garbage() -> "Counter[str]":
 
 
 async def visit(address: str, words: bytes, tls: ssl.SSLContext | None = None) -> None:
-    """Say it, and wait to be hung up on."""
-    reader, writer = await asyncio.open_connection(*split_address(address, "door"), ssl=tls)
+    """Send `words` and wait until the server closes the connection."""
+    reader, writer = await asyncio.open_connection(*split_address(address, "address"), ssl=tls)
     writer.write(words)
     await reader.read()
     writer.close()
@@ -75,31 +75,31 @@ def test_connections_that_end_leave_nothing_to_the_collector(tmp_path: Path) -> 
     authority.configure_trust(theirs)
     authority.issue_cert("127.0.0.1").configure_cert(ours)
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with nodes(tmp_path, machine="redis") as cluster:
             server = cluster.servers[await cluster.leader()]
             assert server.redis is not None
-            doors, guarded = server.addresses, RedisServer(server.redis.gateway)
+            addresses, guarded = server.addresses, RedisServer(server.redis.gateway)
             port = await guarded.listen("127.0.0.1", 0, ours)
             request = b"GET /%b HTTP/1.1\r\nHost: localhost\r\n\r\n"
             with resting():
                 for _ in range(2):  # what is made once and for all is made the first time
                     gc.collect()
-                    await visit(doors["redis"], b"SET a b\r\nMULTI\r\nGET a\r\nNO\r\nQUIT\r\n")
-                    await visit(doors["redis"], b"*1\r\n$x\r\n")
+                    await visit(addresses["redis"], b"SET a b\r\nMULTI\r\nGET a\r\nNO\r\nQUIT\r\n")
+                    await visit(addresses["redis"], b"*1\r\n$x\r\n")
                     await visit(f"127.0.0.1:{port}", b"GET a\r\nQUIT\r\n", theirs)
-                    await visit(doors["peers"], b"nonsense")
+                    await visit(addresses["peers"], b"nonsense")
                     for path in (b"status", b"metrics", b"ready", b"nothing"):
-                        await visit(doors["admin"], request % path)
+                        await visit(addresses["admin"], request % path)
                     await until(lambda: not guarded.gateway.connections)
                 assert garbage() == {}
             await guarded.close()
 
-    playing_on("uvloop")(story)
+    playing_on("uvloop")(scenario)
 
 
-def test_nor_does_the_link_of_a_python_client() -> None:
-    async def story() -> None:
+def test_a_closed_client_link_leaves_no_cycle() -> None:
+    async def scenario() -> None:
         node, client = await Site("r1").listen(), Site("c9")
         with resting():
             client.dial(node)
@@ -109,4 +109,4 @@ def test_nor_does_the_link_of_a_python_client() -> None:
             await until(lambda: link() is None)
         await node.close()
 
-    playing_on("uvloop")(story)
+    playing_on("uvloop")(scenario)
