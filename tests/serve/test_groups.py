@@ -83,7 +83,7 @@ def test_a_group_is_added_node_by_node_while_the_first_serves(tmp_path: Path) ->
             for at in range(3):
                 await servers[at].stop()
                 server = servers[at] = Server(read(write(tmp_path, ports, at + 1)))
-                with pytest.raises(BadInput, match="holds a node already"):
+                with pytest.raises(BadInput, match="already initialised"):
                     server.make_store()
                 with pytest.raises(BadInput, match="group 'x': expected audit"):
                     server.make_store("x")

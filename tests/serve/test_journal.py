@@ -394,7 +394,7 @@ def test_a_truncated_format_1_segment_is_damage() -> None:
     journal(disk).begin()
     [(name, data)] = disk.files().items()
     disk.put(name, data[: data.index(BLANK)])
-    with pytest.raises(Damaged, match="cut off"):
+    with pytest.raises(Damaged, match="truncated"):
         journal(disk).recover(format=1)
 
 

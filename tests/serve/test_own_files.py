@@ -30,7 +30,7 @@ def reopen(directory, **how):
 @pytest.mark.parametrize("how", [{}, {"wiped": True}, {"initialise": True}])
 def test_a_directory_with_other_files_and_no_storage_is_left_as_it_is(tmp_path, name, how):
     (tmp_path / name).write_text("mine")
-    with pytest.raises(BadInput, match=f"there is {name} and no storage"):
+    with pytest.raises(BadInput, match=f"contains {name} but no storage"):
         reopen(tmp_path, **how)
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {name: "mine"}
 

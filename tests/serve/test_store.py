@@ -138,14 +138,14 @@ def test_a_node_without_durable_fields_is_new_once(tmp_path: Path) -> None:
 
 
 def test_a_directory_is_for_one_node_that_is_initialised_once(directory: Path) -> None:
-    with pytest.raises(BadInput, match="holds a node already"):
+    with pytest.raises(BadInput, match="already initialised"):
         open_store(directory, initialise=True)
     other = msgspec.structs.replace(IDENTITY, node="n2")
     with pytest.raises(Mismatch, match="storage of node 'n1', expected 'n2'"):
         Store.open(directory, other, KINDS, KeyValue())
-    with pytest.raises(Mismatch, match="stored fields of r1: unknown here, expected those of r9"):
+    with pytest.raises(Mismatch, match="stored fields of unknown node r1, expected those of r9"):
         Store.open(directory, IDENTITY, {"r9": SampleNode}, KeyValue())
-    with pytest.raises(BadInput, match="one of the two"):
+    with pytest.raises(BadInput, match="mutually exclusive"):
         open_store(directory, initialise=True, wiped=True)
     open_store(directory).close()
 
@@ -175,11 +175,11 @@ def test_a_file_or_a_foreign_directory_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     (tmp_path / "full").mkdir()
     (tmp_path / "full" / "thesis.tex").write_text("")
-    with pytest.raises(BadInput, match="no directory"):
+    with pytest.raises(BadInput, match="not a directory"):
         open_store(tmp_path / "file", initialise=True)
     with pytest.raises(BadInput, match="expected a writable directory"):
         open_store(tmp_path / "file" / "below", initialise=True)
-    with pytest.raises(BadInput, match=r"not empty, there is thesis\.tex"):
+    with pytest.raises(BadInput, match=r"contains thesis\.tex"):
         open_store(tmp_path / "full", initialise=True)
 
 
@@ -267,7 +267,7 @@ def test_damage_is_reported_and_the_old_files_are_set_aside(directory: Path) -> 
     damaged = bytearray(segment.read_bytes())
     damaged[100] ^= 1
     segment.write_bytes(damaged)
-    with pytest.raises(Damaged, match=r"journal-\d+\.log: the sector at byte 0 is damaged; open"):
+    with pytest.raises(Damaged, match=r"journal-\d+\.log: the sector at byte 0 is damaged; rest"):
         open_store(directory)
     assert segment.read_bytes() == damaged
     store = open_store(directory, wiped=True)
@@ -459,7 +459,7 @@ def test_a_snapshot_near_the_size_limit_logs_a_warning(
         monkeypatch.setattr(stores, "SNAPSHOT_BYTES_MAX", most)
         store.save("r1", SaveSnapshot(snapshot_at(index)), lambda: None)
         wait(store)
-        assert ("no replica that lags" in caplog.text) is told
+        assert ("cannot be transferred" in caplog.text) is told
         (file,) = directory.glob(f"snapshot-r1-*{index}")
         assert store.snapshot_bytes == file.stat().st_size
     store.close()

@@ -162,8 +162,8 @@ def test_a_certificate_must_name_every_id_that_its_owner_claims(
         await thief.close()
 
     play(scenario)
-    why = "the certificate of r2, c2 names c2, expected also r2"
-    assert f"somebody from 127.0.0.1: link dropped: {why}" in warnings(caplog)
+    why = "the certificate of r2, c2 names c2 but not r2"
+    assert f"a peer from 127.0.0.1: link dropped: {why}" in warnings(caplog)
 
 
 @on_each_loop

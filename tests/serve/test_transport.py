@@ -382,7 +382,7 @@ def test_rounds_of_pings_count_and_not_seconds() -> None:
         assert here.reaches("r2")
         link.on_ping_round()
         assert not here.reaches("r2")
-        assert link.why == "it said nothing for 3 rounds of pings"
+        assert link.why == "no data for 3 ping intervals"
         await here.close()
         await there.close()
 
@@ -481,7 +481,7 @@ def test_frames_that_are_never_finished_cost_their_sender_the_link(
         await site.close()
 
     play(scenario)
-    why = "it holds most of more than 1000000 bytes of frames that are not whole"
+    why = "incomplete frames exceed 1000000 bytes, and this link holds the most"
     assert warnings(caplog) == [f"c1 from 127.0.0.1: link dropped: {why}"]
 
 
@@ -531,12 +531,12 @@ def test_a_connection_without_a_timely_hello_is_dropped(play: Play, sent_data: b
 @pytest.mark.parametrize(
     ("greeting", "why"),
     [
-        (Hello(2, "test", ("c1",), b"p"), "c1 speaks version 2 of the protocol, expected 1"),
-        (Hello(VERSION, "prod", ("c1",), b"p"), "c1 is of cluster 'prod', expected cluster 'test'"),
-        (hello("c1", to="r9"), "r1 was dialled as r9, expected the address of r9"),
-        (hello("r1"), "r1 lives in both processes, expected each id in one"),
-        (Hello(VERSION, "test", (), b"p"), "it hosts 0 ids, expected 1 to 256"),
-        (hello("c1/x"), "it calls itself c1/x, expected ids that are not empty and have no '/'"),
+        (Hello(2, "test", ("c1",), b"p"), "c1 uses wire format version 2, expected 1"),
+        (Hello(VERSION, "prod", ("c1",), b"p"), "c1 belongs to cluster 'prod', expected 'test'"),
+        (hello("c1", to="r9"), "r1 was dialled as r9; check the address of r9"),
+        (hello("r1"), "r1 is hosted by both processes; ids must be unique"),
+        (Hello(VERSION, "test", (), b"p"), "the peer hosts 0 ids, expected 1 to 256"),
+        (hello("c1/x"), "invalid ids c1/x, expected non-empty ids without '/'"),
     ],
     ids=["version", "cluster", "wrong id", "duplicate id", "no ids", "not an id"],
 )  # fmt: skip
@@ -555,15 +555,15 @@ def test_a_rejection_reason_is_sent_to_the_peer_and_logged_once(
         await site.close()
 
     play_one(scenario)
-    assert warnings(caplog) == [f"somebody from 127.0.0.1: link dropped: {why}"]
+    assert warnings(caplog) == [f"a peer from 127.0.0.1: link dropped: {why}"]
 
 
 @pytest.mark.parametrize(
     ("cluster", "hosted", "why"),
     [
-        ("prod", "r2", "r1 is of cluster 'test', expected cluster 'prod'"),
-        ("test", "r3", "r3 was dialled as r2, expected the address of r2"),
-        ("test", "r1", "r1 was dialled as r2, expected the address of r2"),
+        ("prod", "r2", "r1 belongs to cluster 'test', expected 'prod'"),
+        ("test", "r3", "r3 was dialled as r2; check the address of r2"),
+        ("test", "r1", "r1 was dialled as r2; check the address of r2"),
     ],
 )
 def test_dialling_the_wrong_process_is_logged_once(
@@ -579,8 +579,8 @@ def test_dialling_the_wrong_process_is_logged_once(
         await here.close()
         await there.close()
         assert sorted(warnings(caplog)) == [
-            f"r2 at {there.address}: refused there: {why!r}; trying again, at least every 0.05 s",
-            f"somebody from 127.0.0.1: link dropped: {why}",
+            f"a peer from 127.0.0.1: link dropped: {why}",
+            f"r2 at {there.address}: rejected by the peer: {why!r}; retrying at least every 0.05 s",
         ]
 
     play_one(scenario)
@@ -594,14 +594,14 @@ def test_a_process_that_dials_itself_is_rejected(caplog: pytest.LogCaptureFixtur
         await site.close()
 
     play_one(scenario)
-    assert "r1 dialled itself as r2, expected the address of r2" in warnings(caplog)[0]
+    assert "r1 dialled itself as r2; check the address of r2" in warnings(caplog)[0]
     assert len(warnings(caplog)) == 2
 
 
 def test_a_locally_hosted_id_cannot_be_dialled() -> None:
     async def scenario() -> None:
         site = Site("r1", "c1")
-        with pytest.raises(BadInput, match="c1 lives here"):
+        with pytest.raises(BadInput, match="cannot dial c1: it is hosted"):
             site.transport.connect("c1", "127.0.0.1:7000")
         with pytest.raises(BadInput, match="address of r2 'nowhere', expected host:port"):
             site.transport.connect("r2", "nowhere")
@@ -613,10 +613,10 @@ def test_a_locally_hosted_id_cannot_be_dialled() -> None:
 @pytest.mark.parametrize(
     ("frames", "why"),
     [
-        ([control(Announce(1, "", "r2", "r1", ""))], "it speaks for r2, expected c1"),
-        ([control(Announce(1, "", "c1", "r3", ""))], "it speaks to r3, expected r1"),
-        ([control(Announce(0, "", "c1", "r1", ""))], "it announces route 0, expected 1 to 4096"),
-        ([control(hello("c1"))], "it greeted twice"),
+        ([control(Announce(1, "", "r2", "r1", ""))], "a route from r2, expected c1"),
+        ([control(Announce(1, "", "c1", "r3", ""))], "a route to r3, expected r1"),
+        ([control(Announce(0, "", "c1", "r1", ""))], "route number 0, expected 1 to 4096"),
+        ([control(hello("c1"))], "received a second Hello"),
         ([frame(9, b"x")], "a frame on route 9, which was not announced"),
         ([header(0, 1 << 31)], "a frame of 2147483648 bytes, expected at most 16384"),
     ],
@@ -766,7 +766,7 @@ def test_arbitrary_input_on_one_link_affects_no_other(loop: str) -> None:
 def test_an_address_that_is_taken_is_bad_input() -> None:
     async def scenario() -> None:
         site, other = await Site("r1").listen(), Site("r2")
-        with pytest.raises(BadInput, match=r"peers at 127\.0\.0\.1:\d+: .*expected an address of"):
+        with pytest.raises(BadInput, match=r"peers at 127\.0\.0\.1:\d+: .*expected a local addr"):
             await other.listen(site.address)
         await site.close()
         await other.close()

@@ -53,7 +53,7 @@ SEGMENT_BYTES = 16 * 1024
 RUN_STEPS = 40
 CRASHES = 150
 """The number of power losses to try at an effort of 1."""
-DAMAGES = 150
+START_KINDS = "see docs/contract.md, rule 19"
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
@@ -106,7 +106,10 @@ class StoreModel:
             wall_s=lambda: 0, **how,
         )  # fmt: skip
         if store.incarnation <= self.incarnation:
-            _fail(f"incarnation {store.incarnation} after {self.incarnation}", "never reuse one")
+            _fail(
+                f"incarnation {store.incarnation} after {self.incarnation}",
+                "never reuse an incarnation",
+            )
         self.incarnation = store.incarnation
         return store
 
@@ -119,17 +122,17 @@ class StoreModel:
                 break
         else:
             earlier = [at for at in range(self.synced) if same(found, self.states[at])]
-            what = f"lost what was synced: it is at record {earlier[-1]}" if earlier else "is wrong"
+            what = f"lost synced data: it is at record {earlier[-1]}" if earlier else "is wrong"
             _fail(
-                f"of {len(self.states) - 1} records, {self.synced} of them synced, the image {what}"
+                f"of {len(self.states) - 1} records, {self.synced} of them synced, the state {what}"
                 f"\n  after {'; '.join(self.disk.log[-6:])}",
-                "recovery must yield the image of a record, not earlier than the last synced one",
+                "recover a prefix of the records that includes all synced ones",
             )
         del self.states[at + 1 :]
         self.synced = at
         blank = same(found, self.states[0])  # never changed, or changed back
         if store.kind != "restart" and not (blank and store.kind == "new"):
-            _fail(f"kind {store.kind!r} with {at} records, expected 'restart'", "see CORE 19")
+            _fail(f"kind {store.kind!r} with {at} records, expected 'restart'", START_KINDS)
         saved = store.snapshots.get("r1", {}).get("")
         index = 0 if saved is None else saved.index
         if not self.durable <= index <= self.requested:
@@ -138,7 +141,7 @@ class StoreModel:
                 "a snapshot is durable before `done` is called, and older ones stay until then",
             )
         if saved is not None and not same(saved, snapshot_at(index)):
-            _fail(f"snapshot {index} is not what was saved", "it appears whole or not at all")
+            _fail(f"snapshot {index} is not what was saved", "write snapshots atomically")
         self.durable = index
 
     def step(self) -> None:
@@ -260,9 +263,9 @@ def damage_is_never_silent(open: Open, times: int) -> None:
         except (Damaged, Mismatch):
             _check_still_rejected(open, disk, what)
         except CheckFailed as failed:
-            _fail(f"after {what}: {failed}", "check every byte before it is believed")
+            _fail(f"after {what}: {failed}", "verify checksums before using data")
         except Exception as error:
-            _fail(f"{type(error).__name__} after {what}: {error}", "refuse it with Damaged")
+            _fail(f"{type(error).__name__} after {what}: {error}", "raise Damaged")
         else:
             _close(after)
 
@@ -299,7 +302,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
                 call()
             except SyncFailed:
                 continue
-            _fail("a call after a failed sync succeeded", "once failed, always failed (CORE 5)")
+            _fail("a call after a failed sync succeeded", "see docs/contract.md, rule 5")
         _crash_and_reopen(model, draws)
         model.resume()
         _close(model)
@@ -324,7 +327,7 @@ def a_snapshot_that_cannot_be_saved_harms_nothing(open: Open, times: int) -> Non
         model.requested = 3
         model.save(3)
         if model.durable != 3:
-            _fail(f"after a failure at operation {at} snapshot 3 was not saved", "go on afterwards")
+            _fail(f"after a failure at operation {at} snapshot 3 was not saved", "keep saving")
         _close(model)
 
 
@@ -361,10 +364,10 @@ def nothing_is_never_taken_for_new(open: Open, times: int) -> None:
     model = StoreModel(open, Stream(0), MemoryDisk())
     store = model.begin(wiped=True)
     if store.kind != "wiped":
-        _fail(f"kind {store.kind!r} where nothing was, expected 'wiped'", "see CORE 19")
+        _fail(f"kind {store.kind!r} where nothing was, expected 'wiped'", START_KINDS)
     _close(model)
     if model.begin().kind != "wiped":
-        _fail("a wiped node that has persisted nothing is no longer wiped", "note how it began")
+        _fail("a wiped node that has persisted nothing is no longer wiped", "store its kind")
     _close(model)
 
 
@@ -388,7 +391,7 @@ def a_wiped_store_keeps_the_old_files_aside(open: Open, times: int) -> None:
             store = open(model.disk, IDENTITY, KINDS, MACHINE, wall_s=lambda: 0)
             wiped = store.kind == "wiped" and not any(store.images.values())
             if not wiped and not same(fields_of(store), model.states[-1]):
-                _fail(f"half of the old files make a {store.kind!r} node", "mark it first")
+                _fail(f"a partial wipe opened as {store.kind!r}", "mark the wipe first")
             store.close()
             if not wiped:
                 old = model.disk.files()
@@ -574,7 +577,7 @@ def _crash_and_reopen(model: StoreModel, draws: Stream) -> None:
         model.begin()
     assert model.store is not None
     if not same(fields_of(model.store), _initial()):
-        _fail("a node that was never begun remembers something", "begin with nothing")
+        _fail("a node that never started has durable state", "start it empty")
     _close(model)
 
 
@@ -631,7 +634,7 @@ def _check_still_rejected(open: Open, disk: MemoryDisk, what: str) -> None:
         open(disk, IDENTITY, KINDS, MACHINE).close()
     except (Damaged, Mismatch):
         return
-    _fail(f"refused after {what}, and then accepted", "an opening that fails must change nothing")
+    _fail(f"rejected after {what}, and then accepted", "a failed open must change nothing")
 
 
 def _expect_error(error: type[ConcurError], call: Callable[[], object]) -> None:

@@ -25,9 +25,7 @@ def cannot_listen(where: str, address: str, error: OSError) -> BadInput:
     """Return the error to raise when the listener `where` cannot bind to `address`."""
     named = isinstance(error, socket.gaierror) or not error.errno
     why = (error.strerror or str(error)) if named else os.strerror(error.errno or 0)
-    return BadInput(
-        f"{where} at {address}: {why}, expected an address of this machine and a port that is free"
-    )
+    return BadInput(f"{where} at {address}: {why}, expected a local address and a free port")
 
 
 def is_loopback(host: str) -> bool:

@@ -36,31 +36,31 @@ def rejection_reason(
     """
     ours, theirs = format_ids(local.hosted), format_ids(remote.hosted)
     if remote.version != VERSION:
-        return f"{theirs} speaks version {remote.version} of the protocol, expected {VERSION}"
+        return f"{theirs} uses wire format version {remote.version}, expected {VERSION}"
     if remote.cluster != local.cluster:
-        return f"{theirs} is of cluster {remote.cluster[:60]!r}, expected cluster {local.cluster!r}"
+        return f"{theirs} belongs to cluster {remote.cluster[:60]!r}, expected {local.cluster!r}"
     if remote.process == local.process:
         target = format_ids([dialled or remote.to])
-        return f"{ours} dialled itself as {target}, expected the address of {target}"
+        return f"{ours} dialled itself as {target}; check the address of {target}"
     if not 1 <= len(remote.hosted) <= HOSTED_MAX:
-        return f"it hosts {len(remote.hosted)} ids, expected 1 to {HOSTED_MAX}"
+        return f"the peer hosts {len(remote.hosted)} ids, expected 1 to {HOSTED_MAX}"
     if not all(remote.hosted) or any("/" in id for id in remote.hosted):
-        return f"it calls itself {theirs}, expected ids that are not empty and have no '/'"
+        return f"invalid ids {theirs}, expected non-empty ids without '/'"
     for expected, hosted in ((dialled, remote.hosted), (remote.to, local.hosted)):
         if expected and expected not in hosted:
             target = format_ids([expected])
-            return f"{format_ids(hosted)} was dialled as {target}, expected the address of {target}"
+            return f"{format_ids(hosted)} was dialled as {target}; check the address of {target}"
     duplicates = [id for id in remote.hosted if id in local.hosted]
     if duplicates:
-        return f"{format_ids(duplicates)} lives in both processes, expected each id in one"
+        return f"{format_ids(duplicates)} is hosted by both processes; ids must be unique"
     missing = [] if names is None else [id for id in remote.hosted if id.split(":")[0] not in names]
     if names is not None and missing:
         known, unknown = format_ids(sorted(names)), format_ids(missing)
-        return f"the certificate of {theirs} names {known}, expected also {unknown}"
+        return f"the certificate of {theirs} names {known} but not {unknown}"
     return ""
 
 
 def format_ids(ids: "tuple[str, ...] | list[str]") -> str:
     """Format untrusted ids for a log line, limiting their number and length and escaping them."""
     shown = [id[:60] if id.isprintable() else repr(id[:60]) for id in ids[:8]]
-    return ", ".join(shown) + (f" and {len(ids) - 8} more" if len(ids) > 8 else "") or "nobody"
+    return ", ".join(shown) + (f" and {len(ids) - 8} more" if len(ids) > 8 else "") or "(none)"

@@ -125,9 +125,7 @@ class Link(asyncio.Protocol):
 
     @property
     def name(self) -> str:
-        return (
-            f"{format_ids(self.ids) if self.ids else self.dialled or 'somebody'} at {self.address}"
-        )
+        return f"{format_ids(self.ids) if self.ids else self.dialled or 'a peer'} at {self.address}"
 
     # --- sending --------------------------------------------------------------------------------
 
@@ -218,7 +216,7 @@ class Link(asyncio.Protocol):
                 if self._closing:
                     return
         except BadInput as error:
-            self.reject(str(error) if self.up else "its first bytes are no greeting of Concur")
+            self.reject(str(error) if self.up else "not a Concur handshake")
         finally:
             counters = self.owner.counters
             counters["frames received"] += count
@@ -250,12 +248,12 @@ class Link(asyncio.Protocol):
     def _handle_control(self, message: ControlMessage) -> None:
         kind = type(message)
         if kind is Refused:
-            why = f"refused there: {cast(Refused, message).why[:500]!r}"
+            why = f"rejected by the peer: {cast(Refused, message).why[:500]!r}"
             self.owner.trouble(self, why)
             self.drop(why)
         elif not self.up:
             if kind is not Hello:
-                raise BadInput(f"{kind.__name__} before the greeting")
+                raise BadInput(f"{kind.__name__} before the handshake")
             self._handle_hello(cast(Hello, message))
         elif kind is Announce:
             self._handle_announce(cast(Announce, message))
@@ -269,7 +267,7 @@ class Link(asyncio.Protocol):
         elif kind is Bye:
             self._close(GOODBYE)
         else:
-            raise BadInput("it greeted twice")
+            raise BadInput("received a second Hello")
 
     def _handle_hello(self, hello: Hello) -> None:
         owner = self.owner
@@ -291,15 +289,15 @@ class Link(asyncio.Protocol):
         """Register a route, if it leads from an id that the peer hosts to one hosted here."""
         if message.source.partition("/")[0] not in self.ids:
             raise BadInput(
-                f"it speaks for {format_ids([message.source])}, expected {format_ids(self.ids)}"
+                f"a route from {format_ids([message.source])}, expected {format_ids(self.ids)}"
             )
         hosted = self.owner.identity.hosted
         if message.target not in hosted:
             raise BadInput(
-                f"it speaks to {format_ids([message.target])}, expected {format_ids(hosted)}"
+                f"a route to {format_ids([message.target])}, expected {format_ids(hosted)}"
             )
         if not 1 <= message.number <= ROUTES_MAX:
-            raise BadInput(f"it announces route {message.number}, expected 1 to {ROUTES_MAX}")
+            raise BadInput(f"route number {message.number}, expected 1 to {ROUTES_MAX}")
         self._reader.routes[message.number] = (
             message.group,
             message.source,
@@ -320,13 +318,13 @@ class Link(asyncio.Protocol):
         harden(transport.get_extra_info("socket"), _options(limits))
         self._deadline = self.owner.loop.call_later(limits.handshake_s, self._on_handshake_timeout)
         if not self.owner.admit(self):
-            self.drop(f"there are {limits.connections_max} connections, which is the limit")
+            self.drop(f"the limit of {limits.connections_max} connections is reached")
         elif self.dialled:
             self._write(control(self.owner.identity.hello(self.dialled)))
 
     def connection_lost(self, error: Exception | None) -> None:
         self._deadline.cancel()
-        self.why = self.why or (str(error) if error else "the other side closed it")
+        self.why = self.why or (str(error) if error else "closed by the peer")
         self._down()
         self.owner.forget(self)
         self.ended.set_result(None)
@@ -336,7 +334,7 @@ class Link(asyncio.Protocol):
         limits = self.owner.limits
         self._silent_rounds += 1
         if self._silent_rounds > limits.silent_pings_max:
-            self.drop(f"it said nothing for {limits.silent_pings_max} rounds of pings")
+            self.drop(f"no data for {limits.silent_pings_max} ping intervals")
         elif self.dialled:
             if not self._paused:
                 self._ping_at = time.monotonic_ns()
@@ -365,7 +363,7 @@ class Link(asyncio.Protocol):
         self.queued = 0
         self._write(control(Bye()))
         self._sent_bye = True
-        self.why = "closed here"
+        self.why = "closed locally"
         self._down()
         self._abort_later()
 
@@ -387,7 +385,7 @@ class Link(asyncio.Protocol):
 
     def _on_handshake_timeout(self) -> None:
         self.owner.counters["late handshakes"] += 1
-        self.drop(f"no greeting within {self.owner.limits.handshake_s:g} s")
+        self.drop(f"no handshake within {self.owner.limits.handshake_s:g} s")
 
     def _abort_later(self) -> None:
         self._deadline.cancel()

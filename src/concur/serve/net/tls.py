@@ -97,8 +97,8 @@ def refuse_exposed(
     if not (guarded or insecure or is_loopback(host)):
         raise BadInput(
             f"{server} at {address}: other machines can reach it, and it lacks {needs}; "
-            "expected that, or a loopback address such as 127.0.0.1, or insecure = true in "
-            "[security], or --insecure, where something else guards it"
+            "configure that, listen on a loopback address such as 127.0.0.1, or, if the network is "
+            "protected otherwise, set insecure = true in [security] or pass --insecure"
         )
 
 

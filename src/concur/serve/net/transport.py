@@ -183,7 +183,7 @@ class Transport:
         Raises BadInput if the address is malformed or `id` is hosted by this process.
         """
         if id in self.identity.hosted:
-            raise BadInput(f"{id} lives here, expected the id of another process")
+            raise BadInput(f"cannot dial {id}: it is hosted by this process")
         known = self._diallers.get(id)
         if known is not None and known.address == address:
             return
@@ -285,7 +285,7 @@ class Transport:
         if self._accepted <= self.limits.connections_max and not self._closed:
             return True
         self.counters["dropped: too many connections"] += 1
-        self._log_once("", logging.WARNING, "%d connections, more are dropped", self._accepted - 1)
+        self._log_once("", logging.WARNING, "at the limit of %d connections", self._accepted - 1)
         return False
 
     def forget(self, link: Link) -> None:
@@ -302,7 +302,7 @@ class Transport:
         self.counters["dropped: partial frames"] += 1
         link = max(self._connections, key=lambda link: link.partial_bytes)
         most = self.limits.partial_bytes_max
-        link.reject(f"it holds most of more than {most} bytes of frames that are not whole")
+        link.reject(f"incomplete frames exceed {most} bytes, and this link holds the most")
 
     def link_up(self, link: Link) -> None:
         """Start using a link. It replaces older ones that may lead to a process that is gone."""
@@ -324,7 +324,7 @@ class Transport:
             self._last_logged.pop(link.dialled, None)
             self.log.info("%s: connected", link.name)
             return
-        self.log.debug("%s: dialled us", link.name)
+        self.log.debug("%s: accepted", link.name)
         for id in link.ids:
             if id in self._diallers:
                 self._diallers[id].wake()
@@ -338,7 +338,7 @@ class Transport:
                 del self._links_by_id[id]
             self._choose(id)
         if not link.dialled:  # the dialler logs the end of an outgoing link
-            self.log.debug("%s: their link ended: %s", link.name, link.why)
+            self.log.debug("%s: incoming link ended: %s", link.name, link.why)
 
     def lost(self, dialler: Dialler, why: str) -> None:
         """Log that a dial attempt failed or that an outgoing link ended."""
@@ -349,14 +349,14 @@ class Transport:
                 dialler.id, logging.INFO, "%s at %s: %s", dialler.id, dialler.address, why
             )
             return
-        text = "%s at %s: %s; trying again, at least every %g s"
+        text = "%s at %s: %s; retrying at least every %g s"
         most = self.limits.back_off_s[1]
         self._log_once(dialler.id, logging.WARNING, text, dialler.id, dialler.address, why, most)
 
     def trouble(self, link: Link, why: str) -> None:
         """Log a rejection by either side of an incoming link. The dialler logs outgoing ones."""
         if not link.dialled:
-            who = format_ids(link.ids) if link.ids else "somebody"
+            who = format_ids(link.ids) if link.ids else "a peer"
             subject = f"{who} from {link.host}"
             self._log_once(subject, logging.WARNING, "%s: link dropped: %s", subject, why)
 

@@ -114,9 +114,9 @@ class Disk:
             if not folder.exists():
                 raise Missing(f"{folder}: no such directory, expected the storage of a node")
             if not folder.is_dir():
-                raise BadInput(f"{folder}: no directory, expected one for the storage of a node")
+                raise BadInput(f"{folder}: not a directory, expected one for the node's storage")
             if not os.access(folder, os.R_OK | os.W_OK | os.X_OK):
-                raise BadInput(f"{folder}: not writable, expected a directory of the node's own")
+                raise BadInput(f"{folder}: not writable; check its owner and permissions")
             layout.check_directory(folder)
             lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
@@ -124,7 +124,7 @@ class Disk:
         holder = _lock(lock)
         if holder:
             os.close(lock)
-            raise Locked(f"{folder}: in use by process {holder}, expected one store at a time")
+            raise Locked(f"{folder}: in use by process {holder}; stop it or use another directory")
         self._lock = lock
         with contextlib.suppress(OSError):  # the process id is used only in error messages
             os.ftruncate(lock, 0)
@@ -218,7 +218,7 @@ class Disk:
             try:
                 self.remove(name)
             except OSError as error:  # tried again when the store is next opened
-                _log.warning("%s: %s cannot be removed: %s", self, name, error)
+                _log.warning("%s: cannot remove %s: %s", self, name, error)
 
     def sync_names(self, folder: str = "") -> None:
         """Sync a directory, making earlier creations, renames and removals in it durable."""

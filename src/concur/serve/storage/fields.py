@@ -66,7 +66,7 @@ class Fields:
         place, changes = _decode_record(data)
         if place not in self.places:
             places = ", ".join(self.places)
-            raise Mismatch(f"stored fields of {place}: unknown here, expected those of {places}")
+            raise Mismatch(f"stored fields of unknown node {place}, expected those of {places}")
         typed = []
         for path, field, raw in changes:
             if not field:
@@ -76,14 +76,13 @@ class Fields:
             decoder = self._decoders.get((place, path, field))
             if decoder is None:
                 raise Mismatch(
-                    f"stored field {name}: unknown here, expected the fields of the version that "
-                    "wrote them"
+                    f"stored field {name} is not declared; run the version that wrote it"
                 )
             try:
                 typed.append(Change(path, field, decoder.decode(raw)))
             except (ValueError, TypeError, RecursionError, OverflowError) as error:
                 raise Mismatch(
-                    f"stored field {name}: {error}, expected what its annotation says"
+                    f"stored field {name}: {error}, which does not match its annotation"
                 ) from None
         return place, Persist(tuple(typed))
 
@@ -155,18 +154,18 @@ def _decoder(annotation: Any, where: str) -> "msgspec.msgpack.Decoder[Any]":
     arguments = get_args(annotation)
     deltas: Any = {Map: MapDelta, Log: LogDelta}.get(origin)
     if deltas is not None and not arguments:
-        raise BadInput(f"{where}: {annotation!r} says not what is in it, so it cannot be read back")
+        raise BadInput(f"{where}: {annotation!r} needs type arguments so that it can be decoded")
     kind = annotation if deltas is None else deltas[arguments]
     try:
         return msgspec.msgpack.Decoder(kind, dec_hook=decode_collection)
     except TypeError as error:
-        raise BadInput(f"{where}: {annotation!r} cannot be read back: {error}") from None
+        raise BadInput(f"{where}: {annotation!r} cannot be decoded: {error}") from None
 
 
 def check_annotation(annotation: Any, where: str, within: tuple[Any, ...] = ()) -> None:
     """Raise BadInput if a value of this type would decode as a different type, or not at all."""
     if annotation is Any:
-        raise BadInput(f"{where}: Any says not what to read back, expected a type")
+        raise BadInput(f"{where}: a field of type Any cannot be decoded; use a concrete type")
     origin = get_origin(annotation)
     struct = isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)
     if struct and annotation not in within:
@@ -179,7 +178,7 @@ def check_annotation(annotation: Any, where: str, within: tuple[Any, ...] = ()) 
     if origin in (Union, UnionType) and any(
         (get_origin(option) or option) in (Map, Log) for option in arguments
     ):
-        raise BadInput(f"{where}: {annotation!r} is sometimes a Map or Log, expected always")
+        raise BadInput(f"{where}: {annotation!r} is not supported: no Map or Log in a union")
     for argument in arguments:
         if argument is not ...:
             check_annotation(argument, where, within)

@@ -38,8 +38,8 @@ FILE = layout.IDENTITY
 INITIALISING, WIPING, READY = "initialising", "wiping", "ready"
 
 ADVICE = (
-    "open it as wiped, which sets the old files aside, if the protocol recovers wiped nodes and a "
-    "majority of the others is well; or put the files back"
+    "restore the files, or open the storage as wiped (which sets them aside) if the protocol "
+    "recovers wiped nodes and a majority of the other nodes is healthy"
 )
 
 
@@ -134,9 +134,11 @@ def read(disk: Disk, identity: Identity) -> Record | None:
     if record is None:
         return None
     if record.with_checksum() != record:
-        raise Damaged(f"{disk}: {FILE} is damaged: its checksum differs; {ADVICE}")
+        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch; {ADVICE}")
     for field in identity.__struct_fields__:
         expected, stored = getattr(identity, field), getattr(record, field)
         if expected != stored:
-            raise Mismatch(f"{disk}: storage of {field} {stored!r}, expected {expected!r}")
+            raise Mismatch(
+                f"{disk}: holds the storage of {field} {stored!r}, expected {expected!r}"
+            )
     return record

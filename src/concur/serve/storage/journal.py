@@ -146,7 +146,7 @@ class Journal:
                 raise Damaged(f"{self.disk}: {segment.damage}; {ADVICE}")
             head = segment.head
             if head is None or (after >= 0 and head.groups + segment.groups != after):
-                raise Damaged(f"{self.disk}: {segment.name} ends too early; {ADVICE}")
+                raise Damaged(f"{self.disk}: {segment.name} is incomplete; {ADVICE}")
             chain.append(segment)
             if segment.has_item(_CHECKPOINT_END):
                 break
@@ -169,7 +169,7 @@ class Journal:
             for segment in chain:
                 self._replay(segment, (_RECORD, _SAVED))
         except (KeyError, IndexError) as error:
-            raise Damaged(f"{self.disk}: records do not follow from one another: {error}") from None
+            raise Damaged(f"{self.disk}: the journal records are inconsistent: {error}") from None
 
     def _replay(self, segment: Segment, wanted: tuple[int, int]) -> None:
         for kind, data in segment.items:

@@ -63,7 +63,7 @@ def check_directory(directory: Path) -> None:
         return
     if name := foreign_file(directory):
         raise BadInput(
-            f"{directory}: not empty, there is {name} and no storage; expected an empty directory "
+            f"{directory}: contains {name} but no storage; expected an empty directory "
             "or the storage of this node (check `directory` in the configuration)"
         )
 

@@ -54,7 +54,7 @@ def seal(parts: Sequence[Any], seed: int) -> bytes:
     """Return the sectors of a group whose payload is the concatenation of `parts`."""
     size = sum(map(len, parts))
     if size > GROUP_BYTES_MAX:
-        raise OverflowError(f"a group of {size} bytes, at most {GROUP_BYTES_MAX} expected")
+        raise OverflowError(f"cannot sync {size} bytes at once, the limit is {GROUP_BYTES_MAX}")
     padding = -(size + 4) % CONTENT_BYTES
     content = b"".join((_word(size), *parts, _PADDING[:padding]))
     sectors: list[Any] = []
@@ -100,7 +100,7 @@ def _content(data: memoryview, at: int, seed: int) -> memoryview | None:
     """Return the content of the sector at `at`, or None if it is blank. Raises Broken."""
     sector = data[at : at + SECTOR_BYTES]
     if len(sector) < SECTOR_BYTES:
-        raise Broken(at, "cut off")
+        raise Broken(at, "truncated")
     if sector == BLANK:
         return None
     if not _intact(sector, seed):

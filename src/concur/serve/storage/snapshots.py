@@ -112,7 +112,7 @@ def read_header(file: int) -> tuple[int, int, bytes]:
     except struct.error:
         magic = b""
     if magic != _MAGIC:
-        raise ValueError("no snapshot")
+        raise ValueError("not a snapshot file")
     return _HEAD.size, size, digest
 
 
@@ -188,7 +188,7 @@ class Saver:
             try:
                 self._fork(job, file)
             except OSError as error:  # no memory, or too many processes
-                self._finish(f"no child process: {error}")
+                self._finish(f"cannot fork: {error}")
             self.disk.close(file)
         else:
             self._start_thread(self._save_in_thread, job, file)

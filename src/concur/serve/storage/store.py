@@ -200,7 +200,7 @@ class Store:
             If the journal cannot be written.
         """
         if initialise and wiped:
-            raise BadInput("a node is either initialised or wiped, expected one of the two")
+            raise BadInput("`initialise` and `wiped` are mutually exclusive")
         disk = directory if isinstance(directory, Disk) else Disk(Path(directory))
         store = cls(disk, identity, Fields(kinds), machine, segment_bytes_max)
         prepare = store._initialise if initialise else store._wipe if wiped else store._restart
@@ -246,12 +246,9 @@ class Store:
         disk = self.disk
         names = [name for name in disk.names() if not name.startswith(FILE)]
         if found is not None and found.state != INITIALISING:
-            raise BadInput(
-                f"{disk}: holds a node already, expected an empty directory; what is there starts "
-                "without --init"
-            )
+            raise BadInput(f"{disk}: already initialised; start the node without --init")
         if found is None and names:
-            raise BadInput(f"{disk}: not empty, there is {names[0]}; expected an empty directory")
+            raise BadInput(f"{disk}: contains {names[0]}, expected an empty directory")
         self._write_identity(INITIALISING, "new")
         for name in self._own_names():
             if name.startswith("journal-"):  # left by an interrupted attempt, and never used
@@ -306,9 +303,9 @@ class Store:
                 raise Damaged(f"{disk}: {FILE} is missing; {ADVICE}")
             raise Missing(f"{disk}: empty, expected the storage of {self.identity.node}")
         if found.state == INITIALISING:
-            raise Missing(f"{disk}: its making was interrupted, expected to be initialised again")
+            raise Missing(f"{disk}: initialisation was interrupted; start again with --init")
         if found.state != READY:
-            raise Damaged(f"{disk}: setting old files aside was interrupted; open it as wiped")
+            raise Damaged(f"{disk}: a wipe was interrupted; open the storage as wiped again")
         self.cluster = cluster_id.read(disk)
         journal.recover(found.format)
         self._read_snapshots()
@@ -337,7 +334,7 @@ class Store:
             image = journal.images.get(place)
             if image is None:
                 places = ", ".join(journal.images)
-                raise Mismatch(f"{disk}: {name}: unknown place, expected {places}")
+                raise Mismatch(f"{disk}: {name} belongs to an unknown node, expected {places}")
             known = (place, path) in journal.saved or not path
             if not known and not any(f"{key}/".startswith(f"{path}/") for key, _ in image):
                 disk.remove(name)  # its node was dropped
@@ -425,8 +422,8 @@ class Store:
         self.snapshot_bytes = self.disk.size(name)
         if self.snapshot_bytes > SNAPSHOT_BYTES_MAX // 2:
             log.warning(
-                "%s has %.1f GiB: with more than %.1f no replica that lags or lost its disk can "
-                "come back (docs/cluster.md, Snapshots)",
+                "%s is %.1f GiB; above %.1f GiB it cannot be transferred, so lagging or wiped "
+                "replicas cannot catch up (docs/cluster.md, Snapshots)",
                 name, self.snapshot_bytes / GIB, SNAPSHOT_BYTES_MAX / GIB,
             )  # fmt: skip
 
@@ -481,7 +478,7 @@ def _translate_error(disk: Disk, error: OSError) -> Exception:
     """Map an I/O error (EIO) to Damaged, and any other to BadInput for the operator to fix."""
     if error.errno == errno.EIO:
         return Damaged(f"{disk}: {error}; {ADVICE}")
-    return BadInput(f"{disk}: {error}, expected to read and write there")
+    return BadInput(f"{disk}: {error}; the node must be able to read and write this directory")
 
 
 __all__ = [

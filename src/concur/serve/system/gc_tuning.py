@@ -31,6 +31,6 @@ async def collect_periodically() -> NoReturn:
             began_s = time.monotonic()
             found = gc.collect()
             took_s = time.monotonic() - began_s
-            log.info("the daily collection of garbage took %.2f s: %d objects", took_s, found)
+            log.info("daily garbage collection took %.2f s and found %d objects", took_s, found)
     finally:
         gc.enable()

@@ -73,7 +73,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
         await server.start()
     except OSError as error:
         node = server.config.node
-        raise BadInput(f"{node}: {error}, expected addresses and folders to use") from None
+        raise BadInput(f"{node}: {error}; check its addresses and directories") from None
     except ConcurError as error:  # e.g. damaged storage, if the protocol cannot recover from it
         raise BadInput(str(error)) from None
     # Objects created during start-up live forever, so exclude them from later collections.
@@ -92,7 +92,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
                 what = str(reason) if isinstance(reason, ConcurError) else repr(reason)
                 print(f"concur: {server.config.node} stopped: {what}", file=sys.stderr, flush=True)
                 return EXIT_FAILED
-            log.info("%s: stops", stop_reason.result())
+            log.info("shutting down: %s", stop_reason.result())
             await server.retire()
             return 0
         finally:
