@@ -153,7 +153,7 @@ def an_unsynced_group_is_damage(patch: pytest.MonkeyPatch) -> None:
 
 @breaks("damage_is_never_silent")
 def a_missing_snapshot_is_not_detected(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(store, "check_required", lambda disk, found, expected: None)
+    patch.setattr(snapshots, "check_required", lambda disk, found, expected: None)
 
 
 @breaks("damage_is_never_silent")

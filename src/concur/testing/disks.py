@@ -97,11 +97,8 @@ class MemoryDisk(Disk):
         for move in self._moves:
             if kept == 1 or (kept > 1 and draws.chance(0.5)):
                 _apply(names, move)
-        again: dict[Inode, Inode] = {}
-        for inode in [*names.values()]:
-            if inode not in again:
-                again[inode] = inode.survivor(draws, kept)
-        return MemoryDisk({name: again[inode] for name, inode in names.items()})
+        left = {inode: inode.survivor(draws, kept) for inode in dict.fromkeys(names.values())}
+        return MemoryDisk({name: left[inode] for name, inode in names.items()})
 
     def killed(self) -> "MemoryDisk":
         """Return the disk after a process crash: unsynced data is readable, but not yet durable."""

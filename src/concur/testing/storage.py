@@ -106,10 +106,7 @@ class StoreModel:
             wall_s=lambda: 0, **how,
         )  # fmt: skip
         if store.incarnation <= self.incarnation:
-            _fail(
-                f"incarnation {store.incarnation} after {self.incarnation}",
-                "never reuse an incarnation",
-            )
+            _fail(f"incarnation {store.incarnation} after {self.incarnation}", "it must increase")
         self.incarnation = store.incarnation
         return store
 
@@ -238,9 +235,7 @@ def damage_is_never_silent(open: Open, times: int) -> None:
     draws = Stream(0, "damage")
     for number in range(len(CORRUPTIONS) * times):
         if number % 60 == 0:
-            model = StoreModel(open, Stream(number, "acts"), MemoryDisk())
-            model.begin(initialise=True)
-            model.run(RUN_STEPS)
+            model = _run_new_store(open, number, RUN_STEPS)
             model.requested += 1
             model.save(model.requested)
             model.run(draws.below(2 * RUN_STEPS))
@@ -252,12 +247,8 @@ def damage_is_never_silent(open: Open, times: int) -> None:
         disk = model.disk.survivor(draws)
         what = CORRUPTIONS[number % len(CORRUPTIONS)](disk, draws)
         after = StoreModel(open, draws, disk)
-        after.states, after.durable, after.requested = (
-            model.states[:],
-            model.durable,
-            model.requested,
-        )
-        after.synced = model.synced
+        after.states, after.synced = model.states[:], model.synced
+        after.durable, after.requested = model.durable, model.requested
         try:
             after.resume()
         except (Damaged, Mismatch):
@@ -274,9 +265,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
     """A failed write or sync raises, and so does every later call, even if the disk recovers."""
     for seed in range(max(4, times // 3)):
         draws = Stream(seed, "fail")
-        model = StoreModel(open, Stream(seed, "acts"), MemoryDisk())
-        model.begin(initialise=True)
-        model.run(2)
+        model = _run_new_store(open, seed, 2)
         model.disk.error = draws.choice((errno.EIO, errno.ENOSPC))
         store = model.store
         assert store is not None
@@ -311,9 +300,7 @@ def a_failed_sync_is_final(open: Open, times: int) -> None:
 def a_snapshot_that_cannot_be_saved_harms_nothing(open: Open, times: int) -> None:
     """On a full disk, `done` is not called, and the previous snapshot and the journal survive."""
     for at in range(1, 7):
-        model = StoreModel(open, Stream(at, "acts"), MemoryDisk())
-        model.begin(initialise=True)
-        model.run(3)
+        model = _run_new_store(open, at, 3)
         model.requested = 1
         model.save(1)
         model.disk.error = errno.ENOSPC
@@ -345,9 +332,7 @@ def one_store_at_a_time(open: Open, times: int) -> None:
 
 def storage_belongs_to_one_node(open: Open, times: int) -> None:
     """Opening with another identity fails and changes nothing, even with `wiped=True`."""
-    model = StoreModel(open, Stream(0, "acts"), MemoryDisk())
-    model.begin(initialise=True)
-    model.run(RUN_STEPS)
+    model = _run_new_store(open, 0, RUN_STEPS)
     _close(model)
     for what in IDENTITY.__struct_fields__:
         other = msgspec.structs.replace(IDENTITY, **{what: "other"})
@@ -375,9 +360,7 @@ def a_wiped_store_keeps_the_old_files_aside(open: Open, times: int) -> None:
     """After a power loss during a wipe, the store is unchanged, fails to open, or is wiped."""
     for seed in range(max(20, times // 4)):
         draws = Stream(seed, "wiped")
-        model = StoreModel(open, Stream(seed, "acts"), MemoryDisk())
-        model.begin(initialise=True)
-        model.run(RUN_STEPS)
+        model = _run_new_store(open, seed, RUN_STEPS)
         _close(model)
         old = model.disk.files()
         model.disk.crash_at = model.disk.operations + 1 + draws.below(20)
@@ -549,11 +532,17 @@ def _initial() -> Fields:
     return tuple(SampleNode.defaults_[field] for field in SampleNode.durable_)
 
 
-def _count_operations(open: Open, seed: int) -> int:
-    """Return the number of disk operations in the fault-free run for `seed`."""
+def _run_new_store(open: Open, seed: int, steps: int) -> StoreModel:
+    """Initialise a store on a new disk, run `steps` random operations, and leave it open."""
     model = StoreModel(open, Stream(seed, "acts"), MemoryDisk())
     model.begin(initialise=True)
-    model.run(RUN_STEPS)
+    model.run(steps)
+    return model
+
+
+def _count_operations(open: Open, seed: int) -> int:
+    """Return the number of disk operations in the fault-free run for `seed`."""
+    model = _run_new_store(open, seed, RUN_STEPS)
     _close(model)
     return model.disk.operations
 

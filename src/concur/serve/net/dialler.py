@@ -3,6 +3,7 @@
 import asyncio
 import random
 import ssl
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from concur.serve.net.addresses import split_address
@@ -47,11 +48,9 @@ class Dialler:
             self.owner.lost(self, why)
             if loop.time() - began > most:
                 wait_s = least
-            try:
+            with suppress(TimeoutError):
                 async with asyncio.timeout(wait_s * self._rng.uniform(0.5, 1.0)):
                     await self._wake.wait()
-            except TimeoutError:
-                pass
             self._wake.clear()
             wait_s = min(2 * wait_s, most)
 

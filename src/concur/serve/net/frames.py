@@ -189,11 +189,9 @@ class Reader:
     def _check(self, length: int, number: int | None = None) -> None:
         """Raise BadInput if the header is invalid. `number` is None until it has arrived."""
         most = CONTROL_BYTES_MAX if number == 0 else self.frame_bytes_max
-        if not _ROUTE_BYTES <= length <= most + _ROUTE_BYTES:
-            raise BadInput(
-                f"a frame of {max(length - _ROUTE_BYTES, 0)} bytes, expected at most {most}"
-                if length >= _ROUTE_BYTES
-                else f"a frame of length {length}, expected at least {_ROUTE_BYTES}"
-            )
+        if length < _ROUTE_BYTES:
+            raise BadInput(f"a frame of length {length}, expected at least {_ROUTE_BYTES}")
+        if length > most + _ROUTE_BYTES:
+            raise BadInput(f"a frame of {length - _ROUTE_BYTES} bytes, expected at most {most}")
         if number is not None and number not in self.routes:
             raise BadInput(f"a frame on route {number}, which was not announced")

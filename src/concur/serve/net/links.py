@@ -246,25 +246,24 @@ class Link(asyncio.Protocol):
             self.owner.drop_the_largest()
 
     def _handle_control(self, message: ControlMessage) -> None:
-        kind = type(message)
-        if kind is Refused:
-            why = f"rejected by the peer: {cast(Refused, message).why[:500]!r}"
+        if isinstance(message, Refused):
+            why = f"rejected by the peer: {message.why[:500]!r}"
             self.owner.trouble(self, why)
             self.drop(why)
         elif not self.up:
-            if kind is not Hello:
-                raise BadInput(f"{kind.__name__} before the handshake")
-            self._handle_hello(cast(Hello, message))
-        elif kind is Announce:
-            self._handle_announce(cast(Announce, message))
-        elif kind is Ping:
+            if not isinstance(message, Hello):
+                raise BadInput(f"{type(message).__name__} before the handshake")
+            self._handle_hello(message)
+        elif isinstance(message, Announce):
+            self._handle_announce(message)
+        elif isinstance(message, Ping):
             self._pinged = True
-            self._send_pong(Pong(cast(Ping, message).at))
-        elif kind is Pong:
-            if self._ping_at and cast(Pong, message).at == self._ping_at:
+            self._send_pong(Pong(message.at))
+        elif isinstance(message, Pong):
+            if self._ping_at and message.at == self._ping_at:
                 self.rtt_s = (time.monotonic_ns() - self._ping_at) * 1e-9
                 self._ping_at = 0
-        elif kind is Bye:
+        elif isinstance(message, Bye):
             self._close(GOODBYE)
         else:
             raise BadInput("received a second Hello")
@@ -287,23 +286,14 @@ class Link(asyncio.Protocol):
 
     def _handle_announce(self, message: Announce) -> None:
         """Register a route, if it leads from an id that the peer hosts to one hosted here."""
-        if message.source.partition("/")[0] not in self.ids:
-            raise BadInput(
-                f"a route from {format_ids([message.source])}, expected {format_ids(self.ids)}"
-            )
-        hosted = self.owner.identity.hosted
-        if message.target not in hosted:
-            raise BadInput(
-                f"a route to {format_ids([message.target])}, expected {format_ids(hosted)}"
-            )
+        source, target, hosted = message.source, message.target, self.owner.identity.hosted
+        if source.partition("/")[0] not in self.ids:
+            raise BadInput(f"a route from {format_ids([source])}, expected {format_ids(self.ids)}")
+        if target not in hosted:
+            raise BadInput(f"a route to {format_ids([target])}, expected {format_ids(hosted)}")
         if not 1 <= message.number <= ROUTES_MAX:
             raise BadInput(f"route number {message.number}, expected 1 to {ROUTES_MAX}")
-        self._reader.routes[message.number] = (
-            message.group,
-            message.source,
-            message.target,
-            message.path,
-        )
+        self._reader.routes[message.number] = message.group, source, target, message.path
 
     # --- lifecycle --------------------------------------------------------------------------------
 

@@ -285,7 +285,7 @@ class Transport:
         if self._accepted <= self.limits.connections_max and not self._closed:
             return True
         self.counters["dropped: too many connections"] += 1
-        self._log_once("", logging.WARNING, "at the limit of %d connections", self._accepted - 1)
+        self._log_once("", logging.WARNING, f"at the limit of {self._accepted - 1} connections")
         return False
 
     def forget(self, link: Link) -> None:
@@ -313,7 +313,7 @@ class Transport:
                     older.to == link.to and not older.dialled and not link.dialled
                 ):
                     why = f"replaced by a newer connection from {link.host}"
-                    self._log_once(f"{id} again", logging.WARNING, "%s: %s", id, why)
+                    self._log_once(f"{id} again", logging.WARNING, f"{id}: {why}")
                     older.drop(why)
         for id in link.ids:
             self._links_by_id.setdefault(id, []).append(link)
@@ -344,32 +344,26 @@ class Transport:
         """Log that a dial attempt failed or that an outgoing link ended."""
         dialler.tried.set()
         self.counters["redials"] += 1
+        line = f"{dialler.id} at {dialler.address}: {why}"
         if why == GOODBYE:  # a deliberate shutdown needs no warning
-            self._log_once(
-                dialler.id, logging.INFO, "%s at %s: %s", dialler.id, dialler.address, why
-            )
-            return
-        text = "%s at %s: %s; retrying at least every %g s"
-        most = self.limits.back_off_s[1]
-        self._log_once(dialler.id, logging.WARNING, text, dialler.id, dialler.address, why, most)
+            self._log_once(dialler.id, logging.INFO, line)
+        else:
+            retry = f"retrying at least every {self.limits.back_off_s[1]:g} s"
+            self._log_once(dialler.id, logging.WARNING, f"{line}; {retry}")
 
     def trouble(self, link: Link, why: str) -> None:
         """Log a rejection by either side of an incoming link. The dialler logs outgoing ones."""
         if not link.dialled:
             who = format_ids(link.ids) if link.ids else "a peer"
             subject = f"{who} from {link.host}"
-            self._log_once(subject, logging.WARNING, "%s: link dropped: %s", subject, why)
+            self._log_once(subject, logging.WARNING, f"{subject}: link dropped: {why}")
 
     def tls_arguments(self, context: ssl.SSLContext | None) -> dict[str, Any]:
         """Return the TLS keyword arguments for `create_server` and `create_connection`."""
         if context is None:
             return {}
         seconds = self.limits.handshake_s
-        return {
-            "ssl": context,
-            "ssl_handshake_timeout": seconds,
-            "ssl_shutdown_timeout": seconds,
-        }
+        return {"ssl": context, "ssl_handshake_timeout": seconds, "ssl_shutdown_timeout": seconds}
 
     # --- internals --------------------------------------------------------------------------------
 
@@ -419,9 +413,8 @@ class Transport:
             if link.up:
                 link.on_ping_round()
 
-    def _log_once(self, subject: str, level: int, text: str, *values: object) -> None:
+    def _log_once(self, subject: str, level: int, line: str) -> None:
         """Log a message, unless it repeats the last one about the same subject."""
-        line = text % values
         if self._last_logged.get(subject) == line:
             return
         if len(self._last_logged) >= LAST_LOGGED_MAX:

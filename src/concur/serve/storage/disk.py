@@ -268,10 +268,8 @@ def _lock(lock: int) -> str:
 def _is_dead(process: str) -> bool:
     try:
         os.kill(int(process), 0)
-    except ProcessLookupError:
-        return True
-    except (ValueError, OverflowError, OSError):
-        return False
+    except (ValueError, OverflowError, OSError) as error:
+        return isinstance(error, ProcessLookupError)
     return False
 
 

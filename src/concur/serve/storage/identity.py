@@ -138,7 +138,5 @@ def read(disk: Disk, identity: Identity) -> Record | None:
     for field in identity.__struct_fields__:
         expected, stored = getattr(identity, field), getattr(record, field)
         if expected != stored:
-            raise Mismatch(
-                f"{disk}: holds the storage of {field} {stored!r}, expected {expected!r}"
-            )
+            raise Mismatch(f"{disk}: is storage of {field} {stored!r}, expected {expected!r}")
     return record

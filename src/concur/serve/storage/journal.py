@@ -302,10 +302,9 @@ class Journal:
             self._full = True
 
     def close(self) -> None:
-        if self._file >= 0:
-            self.disk.close(self._file)
-        if self._next_file >= 0:
-            self.disk.close(self._next_file)
+        for file in (self._file, self._next_file):
+            if file >= 0:
+                self.disk.close(file)
         self._file = self._next_file = -1
         self.failed = self.failed or f"{self.disk}: the store is closed"
 

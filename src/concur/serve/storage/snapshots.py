@@ -332,8 +332,7 @@ def newest(disk: Disk) -> dict[tuple[str, str], int]:
     """Return the index of the newest snapshot file for each (slot, path)."""
     found: dict[tuple[str, str], int] = {}
     for name in disk.names():
-        owner = parse_name(name)
-        if owner is not None:
+        if owner := parse_name(name):
             place, path, index = owner
             found[place, path] = max(index, found.get((place, path), -1))
     return found
@@ -344,10 +343,7 @@ def remove_older(disk: Disk, keep: dict[tuple[str, str], int]) -> None:
     older = []
     for name in disk.names():
         owner = parse_name(name)
-        if owner is None:
-            continue
-        place, path, index = owner
-        if index < keep.get((place, path), 0):
+        if owner is not None and owner[2] < keep.get(owner[:2], 0):
             older.append(name)
     disk.discard(older)
 

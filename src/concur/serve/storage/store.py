@@ -43,31 +43,12 @@ from concur.parts.transfer import SNAPSHOT_BYTES_MAX
 from concur.runtime.durable import start_kind
 from concur.serve import cluster_id
 from concur.serve.storage import identity as identities
-from concur.serve.storage import layout
+from concur.serve.storage import layout, snapshots
 from concur.serve.storage.disk import Damaged, Disk, Locked, Mismatch, Missing, SyncFailed
 from concur.serve.storage.fields import Fields, Image
-from concur.serve.storage.identity import (
-    ADVICE,
-    FILE,
-    INITIALISING,
-    READY,
-    WIPING,
-    Identity,
-    Record,
-)
+from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
 from concur.serve.storage.snapshot_reader import Images
-from concur.serve.storage.snapshots import (
-    Job,
-    Saver,
-    check_required,
-    content,
-    name_of,
-    newest,
-    parse_name,
-    read_snapshot,
-    remove_older,
-)
 
 SEGMENT_BYTES_MAX = 64 << 20
 SET_ASIDE = layout.SET_ASIDE
@@ -135,7 +116,7 @@ class Store:
         self.machine = machine
         self._fields = fields
         self._journal = Journal(disk, identity, fields, size)
-        self._saver = Saver(disk)
+        self._saver = snapshots.Saver(disk)
         self._reader = Images(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
@@ -245,11 +226,11 @@ class Store:
     def _initialise(self, found: Record | None) -> None:
         disk = self.disk
         names = [name for name in disk.names() if not name.startswith(FILE)]
-        if found is not None and found.state != INITIALISING:
+        if found is not None and found.state != identities.INITIALISING:
             raise BadInput(f"{disk}: already initialised; start the node without --init")
         if found is None and names:
             raise BadInput(f"{disk}: contains {names[0]}, expected an empty directory")
-        self._write_identity(INITIALISING, "new")
+        self._write_identity(identities.INITIALISING, "new")
         for name in self._own_names():
             if name.startswith("journal-"):  # left by an interrupted attempt, and never used
                 disk.remove(name)
@@ -259,7 +240,7 @@ class Store:
         """Return the files that this node created, which are all that it may move or remove."""
         names = []
         for name in filter(layout.is_own, self.disk.names()):
-            owner = parse_name(name.removesuffix(".part"))
+            owner = snapshots.parse_name(name.removesuffix(".part"))
             if owner is None or owner[0] in self._fields.places:
                 names.append(name)
         return names
@@ -280,7 +261,7 @@ class Store:
             disk.rename(FILE, f"{folder}/{FILE}")
             disk.sync_names(folder)
             disk.sync_names()
-        self._write_identity(WIPING, "wiped")
+        self._write_identity(identities.WIPING, "wiped")
         for name in names:
             disk.rename(name, f"{folder}/{name}")
         if names:
@@ -291,7 +272,7 @@ class Store:
     def _begin(self, kind: str) -> None:
         """Create an empty journal and mark the storage as ready."""
         self._journal.begin()
-        self._write_identity(READY, kind)
+        self._write_identity(identities.READY, kind)
         self.kind = kind
         self.images = {place: {} for place in self._fields.places}
         self.snapshots = {place: {} for place in self._fields.places}
@@ -302,9 +283,9 @@ class Store:
             if disk.names():
                 raise Damaged(f"{disk}: {FILE} is missing; {ADVICE}")
             raise Missing(f"{disk}: empty, expected the storage of {self.identity.node}")
-        if found.state == INITIALISING:
+        if found.state == identities.INITIALISING:
             raise Missing(f"{disk}: initialisation was interrupted; start again with --init")
-        if found.state != READY:
+        if found.state != identities.READY:
             raise Damaged(f"{disk}: a wipe was interrupted; open the storage as wiped again")
         self.cluster = cluster_id.read(disk)
         journal.recover(found.format)
@@ -321,16 +302,18 @@ class Store:
                 disk.remove(name)
         disk.sync_names()  # the checkpoint will require the snapshots that were found
         journal.begin()
-        self._write_identity(READY, found.began)  # last: no segment of an older format remains
-        remove_older(disk, journal.saved)
+        self._write_identity(
+            identities.READY, found.began
+        )  # last: no segment of an older format remains
+        snapshots.remove_older(disk, journal.saved)
 
     def _read_snapshots(self) -> None:
         disk, journal = self.disk, self._journal
-        on_disk = newest(disk)
-        check_required(disk, on_disk, journal.saved)
+        on_disk = snapshots.newest(disk)
+        snapshots.check_required(disk, on_disk, journal.saved)
         self.snapshots = {place: {} for place in self._fields.places}
         for (place, path), index in on_disk.items():
-            name = name_of(place, path, index)
+            name = snapshots.name_of(place, path, index)
             image = journal.images.get(place)
             if image is None:
                 places = ", ".join(journal.images)
@@ -339,7 +322,7 @@ class Store:
             if not known and not any(f"{key}/".startswith(f"{path}/") for key, _ in image):
                 disk.remove(name)  # its node was dropped
                 continue
-            self.snapshots[place][path] = read_snapshot(disk, name, self.machine)
+            self.snapshots[place][path] = snapshots.read_snapshot(disk, name, self.machine)
             self._record_size(name)
             journal.saved[place, path] = index
 
@@ -397,10 +380,12 @@ class Store:
             done()
             self._record_size(name)
             self._reader.saved()
-            remove_older(self.disk, {(place, path): snapshot.index})
+            snapshots.remove_older(self.disk, {(place, path): snapshot.index})
 
-        name = name_of(place, path, snapshot.index)
-        self._saver.save(Job(name, lambda: content(name, snapshot, machine), saved))
+        name = snapshots.name_of(place, path, snapshot.index)
+        self._saver.save(
+            snapshots.Job(name, lambda: snapshots.content(name, snapshot, machine), saved)
+        )
 
     @property
     def snapshot_error(self) -> str:
