@@ -18,6 +18,7 @@ from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient
 from concur.serve.storage.sectors import BLANK
 from concur.serve.storage.store import Damaged
+from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import Nodes, nodes
 
@@ -51,16 +52,20 @@ def damage(cluster: Nodes, name: str, draws: Stream, how: str = "flipped") -> No
 def test_one_damaged_disk_after_the_other_loses_nothing(
     kind: type[Protocol], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
+    # In the short suite each protocol gets another kind of damage, and only the first gets two.
+    first = scaled(DURABLE.index(kind), 0)
+    names = scaled(("r3",) if first else ("r3", "r2"), ("r1", "r2", "r3", "r1"))
+
     async def main() -> None:
         draws = Stream(3, "damage", kind.name)
         async with (
             nodes(tmp_path, kind()) as cluster,
             await AsyncClient.connect(tmp_path / "cluster") as c,
         ):
-            for number, name in enumerate(("r1", "r2", "r3", "r1")):
+            for number, name in enumerate(names):
                 await asyncio.gather(*[c.propose(Put(f"{number}.{i}", i)) for i in range(50)])
                 await cluster.crash(name)
-                damage(cluster, name, draws, ("flipped", "cut", "zeroed")[number % 3])
+                damage(cluster, name, draws, ("flipped", "cut", "zeroed")[(first + number) % 3])
                 server = await cluster.start(name)
                 assert server.host.places[name].node.began == "wiped"
                 await c.propose(Put("newest", number))
@@ -69,12 +74,12 @@ def test_one_damaged_disk_after_the_other_loses_nothing(
                     or server.host.counters["recovered"] == 0
                 ):
                     await asyncio.sleep(0.01)
-            for number in range(4):
+            for number in range(len(names)):
                 found = await asyncio.gather(*[c.read(Get(f"{number}.{i}")) for i in range(50)])
                 assert found == [*range(50)]
 
     runs(main)
-    assert caplog.text.count("begins as wiped, and recovers from the others") == 4
+    assert caplog.text.count("begins as wiped, and recovers from the others") == len(names)
 
 
 def test_a_damaged_unreplicated_node_does_not_start(tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from concur.serve.net.frames import (
     decode_control,
     header,
 )
+from tests.scale import scaled
 
 LIMIT = 1 << 16
 CONTROL_MESSAGES = [
@@ -63,7 +64,7 @@ frames = st.lists(st.tuples(st.integers(0, 3), st.binary(max_size=300)), max_siz
 
 
 @given(frames, st.lists(st.integers(0, 1 << 20), max_size=40))
-@settings(deadline=None)
+@settings(deadline=None, max_examples=scaled(25, 100))
 def test_frames_round_trip_wherever_the_stream_is_split(
     sent: list[tuple[int, bytes]], places: list[int]
 ) -> None:
@@ -74,14 +75,14 @@ def test_frames_round_trip_wherever_the_stream_is_split(
 
 
 @given(frames)
-@settings(deadline=None, max_examples=30)
+@settings(deadline=None, max_examples=scaled(10, 30))
 def test_a_stream_may_come_byte_by_byte(sent: list[tuple[int, bytes]]) -> None:
     stream = b"".join(frame(route, body) for route, body in sent)
     assert read(reader(1, 2, 3), [stream[i : i + 1] for i in range(len(stream))]) == sent
 
 
 @given(frames, st.integers(0, 1 << 20))
-@settings(deadline=None)
+@settings(deadline=None, max_examples=scaled(25, 100))
 def test_a_stream_that_breaks_off_gives_a_prefix_of_whole_frames(
     sent: list[tuple[int, bytes]], place: int
 ) -> None:
@@ -91,7 +92,7 @@ def test_a_stream_that_breaks_off_gives_a_prefix_of_whole_frames(
 
 
 @given(st.lists(st.binary(max_size=400), max_size=10))
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=scaled(50, 300))
 def test_garbage_is_rejected_or_waited_for_and_never_piles_up(chunks: list[bytes]) -> None:
     made = reader(1)
     with contextlib.suppress(BadInput):
@@ -158,7 +159,7 @@ def test_control_messages_round_trip(message: Control) -> None:
 
 
 @given(st.binary(max_size=100))
-@settings(deadline=None)
+@settings(deadline=None, max_examples=scaled(25, 100))
 def test_arbitrary_bytes_decode_to_a_control_message_or_bad_input(body: bytes) -> None:
     try:
         message = decode_control(body)

@@ -27,6 +27,7 @@ from concur.serve.storage.store import Store
 from concur.testing.disks import MemoryDisk, PowerLoss
 from concur.testing.storage import IDENTITY, KINDS, MACHINE, Entry, SampleNode, StoreModel, same
 from concur.values import Map, Set
+from tests.scale import scaled
 
 SEED = checksum_seed(1, 2, 3, 4)
 
@@ -40,6 +41,7 @@ def sectors_of(group: bytes) -> list[bytes]:
 # --- what a group proves --------------------------------------------------------------------------
 
 
+@settings(max_examples=scaled(25, 100))
 @given(st.lists(payloads, max_size=3), st.binary(max_size=3).map(lambda b: b * SECTOR_BYTES))
 def test_a_group_round_trips_with_its_end_offset(parts: list[bytes], behind: bytes) -> None:
     group = seal(parts, SEED)
@@ -53,6 +55,7 @@ def test_a_small_group_is_one_sector() -> None:
     assert len(seal([b"x" * (CONTENT_BYTES - 3)], SEED)) == 2 * SECTOR_BYTES
 
 
+@settings(max_examples=scaled(25, 100))
 @given(payloads, st.data())
 def test_a_group_of_which_any_sector_was_never_written_was_never_synced(
     payload: bytes, data: st.DataObject
@@ -64,6 +67,7 @@ def test_a_group_of_which_any_sector_was_never_written_was_never_synced(
     assert unseal(memoryview(left + space), 0, SEED) is None
 
 
+@settings(max_examples=scaled(25, 100))
 @given(payloads, st.data())
 def test_any_other_damage_is_damage(payload: bytes, data: st.DataObject) -> None:
     group = bytearray(seal([payload], SEED))
@@ -128,7 +132,7 @@ images = st.fixed_dictionaries(
 )
 
 
-@settings(max_examples=50)
+@settings(max_examples=scaled(15, 50))
 @given(images)
 def test_durable_state_round_trips_through_records(image: dict[tuple[str, str], Any]) -> None:
     fields, found = Fields(KINDS), {}
@@ -208,7 +212,8 @@ def test_the_journal_of_a_bounded_node_is_bounded() -> None:
     one = journal(disk, 16 << 10)
     one.begin()
     most = 0
-    for number in range(3000):
+    syncs = scaled(300, 3000)
+    for number in range(syncs):
         one.append("r1", Persist((Change("", "term", number), Change("", "leader", "x" * 100))))
         one.sync()
         most = max(most, sum(len(data) for data in disk.files().values()))
@@ -217,7 +222,7 @@ def test_the_journal_of_a_bounded_node_is_bounded() -> None:
     one.close()
     again = journal(disk)
     again.recover()
-    assert again.images["r1"]["", "term"] == 2999
+    assert again.images["r1"]["", "term"] == syncs - 1
 
 
 def test_a_checkpoint_is_spread_over_later_syncs() -> None:
@@ -232,12 +237,13 @@ def test_a_checkpoint_is_spread_over_later_syncs() -> None:
         write(file, data, at)
 
     disk.write = watch  # type: ignore[method-assign]
-    for index in range(6000):
+    syncs = scaled(1200, 6000)
+    for index in range(syncs):
         one.append("r1", entry(index))
         one.sync()
     assert one.segments <= 2
     assert max(writes) < 2 * CHUNK_BYTES + 4096
-    assert len(one.images["r1"]["", "log"]) == 6000
+    assert len(one.images["r1"]["", "log"]) == syncs
     one.close()
     again = journal(disk)
     again.recover()
@@ -277,11 +283,12 @@ def test_damage_at_any_sector_is_harmless_or_detected() -> None:
     disk = MemoryDisk()
     one = journal(disk, 12 << 10)
     one.begin()
+    stride = scaled(11, 1)
     for index in range(30):
         one.append("r1", entry(index, 400 * (index % 4)))
         one.sync()
         for name, data in disk.files().items():
-            for at in range(0, len(data), SECTOR_BYTES):
+            for at in range(index % stride * SECTOR_BYTES, len(data), stride * SECTOR_BYTES):
                 flipped = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
                 zeroed = data[:at].ljust(len(data), b"\0")
                 hole = zeroed[: at + SECTOR_BYTES] + data[at + SECTOR_BYTES :]
@@ -374,7 +381,7 @@ def test_a_restart_relies_on_no_snapshot_whose_name_may_be_lost() -> None:
         disk.crash_at = at
         with contextlib.suppress(PowerLoss):
             Store.open(disk, IDENTITY, KINDS, MACHINE).close()
-        for seed in range(30):
+        for seed in range(scaled(10, 30)):
             Store.open(disk.survivor(Stream(seed, "left")), IDENTITY, KINDS, MACHINE).close()
 
 
@@ -414,10 +421,11 @@ def test_format_1_is_upgraded_whenever_the_power_fails(
                 old.sync()
                 pasts.append(written.copy())
     room = BLANK * (written.reserve_bytes // SECTOR_BYTES)
+    stride = scaled(5, 1)
     for count, past in enumerate(pasts, 1):
         for name, data in past.files().items():
             past.put(name, data.removesuffix(room).replace(BLANK, bytes(SECTOR_BYTES)))
-        for at in range(1, 20):
+        for at in range(1 + count % stride, 20, stride):
             disk = past.copy()
             disk.crash_at = at
             with contextlib.suppress(PowerLoss):

@@ -12,11 +12,12 @@ from concur.serve.storage.identity import WIPING
 from concur.serve.storage.store import Store
 from concur.testing.disks import MemoryDisk
 from concur.testing.storage import CHECKS, Check, CheckFailed, check_storage
+from tests.scale import scaled
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
 def test_the_store_conforms(check: Check) -> None:
-    check(Store.open, 150)
+    check(Store.open, scaled(20, 150))
 
 
 @pytest.mark.campaign

@@ -50,6 +50,24 @@ WAIT_S = 30.0
 
 T = TypeVar("T")
 
+PRELUDE = """
+import atexit, logging, select, sys
+from pathlib import Path
+from concur.effects import Change, Persist, SaveSnapshot, Snapshot
+from concur.machines.kv import KeyValue
+from concur.node import Node, durable
+from concur.serve.storage.store import Identity, Locked, Store
+from concur.sessions import Sessions
+
+class Term(Node):
+    term: int = durable(0)
+
+def open_store(machine=KeyValue(), **how):
+    identity = Identity("c", "n1", "keeper", "kv")
+    return Store.open(Path(sys.argv[1]), identity, {"r1": Term}, machine, **how)
+"""
+"""The start of each subprocess's program. It avoids `concur.testing`, which is slow to import."""
+
 
 def open_store(directory: Path, **how: Any) -> Store:
     return Store.open(directory, IDENTITY, KINDS, KeyValue(), **how)
@@ -198,14 +216,7 @@ def test_a_locked_directory_is_rejected_to_all_others(directory: Path) -> None:
         open_store(directory)
     with pytest.raises(Locked):
         open_store(directory, wiped=True)
-    code = (
-        "import sys; from pathlib import Path; from concur.machines.kv import KeyValue\n"
-        "from concur.serve.storage.store import Identity, Locked, Store\n"
-        "from concur.testing.storage import SampleNode\n"
-        "try: Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'), "
-        "{'r1': SampleNode}, KeyValue())\n"
-        "except Locked: print('locked')"
-    )
+    code = PRELUDE + "try: open_store()\nexcept Locked: print('locked')"
     there = subprocess.run(
         [sys.executable, "-c", code, str(directory)], capture_output=True, text=True, check=True
     )
@@ -532,20 +543,15 @@ def _eventually(attempt: Callable[[], T]) -> T:
 
 
 def test_the_snapshot_child_runs_no_exit_handlers(tmp_path: Path) -> None:
-    code = (
-        "import atexit, logging, select, sys; from pathlib import Path\n"
-        "from concur.machines.kv import KeyValue\n"
-        "from concur.effects import SaveSnapshot\n"
-        "from concur.serve.storage.store import Identity, Store\n"
-        "from concur.testing.storage import SampleNode, snapshot_at\n"
+    code = PRELUDE + (
         "atexit.register(print, 'at exit'); logging.basicConfig()\n"
         "class Bad(KeyValue):\n"
         "    def snapshot(self, state): raise SystemExit(3)\n"
-        "store = Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'),"
-        " {'r1': SampleNode}, Bad(), initialise=True)\n"
+        "store = open_store(Bad(), initialise=True)\n"
+        "snapshot = Snapshot(1, (1, ''), Bad().capture(Bad().initial()), Sessions(), ('r1',))\n"
         "try:\n"
         "    print('once')\n"
-        "    store.save('r1', SaveSnapshot(snapshot_at(1)), lambda: print('done'))\n"
+        "    store.save('r1', SaveSnapshot(snapshot), lambda: print('done'))\n"
         "    select.select([store.completions_fd], [], [])\n"
         "    store.completed()\n"
         "finally: print('finally')\n"
@@ -700,14 +706,8 @@ def test_the_snapshot_of_an_adapted_object_is_of_its_moment(tmp_path: Path) -> N
 
 def test_a_killed_process_loses_nothing_that_was_synced(tmp_path: Path) -> None:
     """kill -9 at any moment: every record reported as synced is recovered."""
-    code = (
-        "import sys; from pathlib import Path; from concur.machines.kv import KeyValue\n"
-        "from concur.effects import Change, Persist\n"
-        "from concur.serve.storage.store import Identity, Store\n"
-        "from concur.testing.storage import SampleNode\n"
-        "store = Store.open(Path(sys.argv[1]), Identity('c', 'n1', 'keeper', 'kv'),"
-        " {'r1': SampleNode}, KeyValue(), initialise=not Path(sys.argv[1]).exists(),"
-        " segment_bytes_max=4096)\n"
+    code = PRELUDE + (
+        "store = open_store(initialise=not Path(sys.argv[1]).exists(), segment_bytes_max=4096)\n"
         "number = store.images['r1'].get(('', 'term'), 0)\n"
         "while True:\n"
         "    number += 1\n"

@@ -25,6 +25,7 @@ from concur.serve.net.frames import (
     header,
 )
 from concur.serve.net.transport import Limits
+from tests.scale import scaled
 from tests.serve.sites import (
     DEADLINE_S,
     QUICK,
@@ -344,7 +345,7 @@ async def peer_of(site: Site) -> tuple[asyncio.subprocess.Process, str]:
 @on_each_loop
 def test_a_stopped_peer_is_detected_and_delays_no_other_link(play: Play) -> None:
     async def scenario() -> None:
-        here = await Site("r1", limits=limits(silent_pings_max=20)).listen()
+        here = await Site("r1", limits=limits(silent_pings_max=scaled(5, 20))).listen()
         other = await Site("r3").listen()
         peer, address = await peer_of(here)
         try:
@@ -745,7 +746,7 @@ def test_arbitrary_input_on_one_link_affects_no_other(loop: str) -> None:
             raw.close()
 
         @given(streams)
-        @settings(deadline=None, max_examples=100)
+        @settings(deadline=None, max_examples=scaled(20, 100))
         def fuzz(stream: tuple[bool, list[bytes], list[int]]) -> None:
             runner.run(asyncio.wait_for(visit(*stream), DEADLINE_S))
             assert not crashes, crashes
