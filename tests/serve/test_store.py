@@ -152,7 +152,7 @@ def test_a_node_without_durable_fields_is_new_once(tmp_path: Path) -> None:
 
     Store.make(tmp_path / "a", IDENTITY, {"r1": Forgetful}, KeyValue())
     assert [kinds_of(), kinds_of()] == ["new", "restart"]
-    assert [kinds_of(wiped=True), kinds_of()] == ["wiped", "restart"]
+    assert [kinds_of(wiped=True), kinds_of()] == ["wiped", "wiped"]
 
 
 def test_a_directory_is_for_one_node_that_is_initialised_once(directory: Path) -> None:

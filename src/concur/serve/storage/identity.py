@@ -10,8 +10,9 @@ set-up is never mistaken for a node with an empty history:
 | `ready` | a journal exists | normally, or `wiped=True` |
 
 `began` is the node's start kind when its journal was created, `new` or `wiped`. The node starts
-with that kind again until it has persisted something. A node without durable fields never persists
-anything, so `handed` decides instead: it records whether the store was ever handed to a node.
+with that kind again until it has persisted something (`concur.runtime.durable.start_kind`). A node
+without durable fields writes no records, so `handed` keeps it from starting as `new` twice: it
+records whether the store was ever handed to a node.
 
 `incarnation` increases each time the store is opened, and is durable before the store is returned.
 It is the stored value plus one or the Unix time in seconds, whichever is greater. A node that lost
