@@ -10,15 +10,16 @@ LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-lowest verify lint fix bench campaign clean env-plots env-dev
+.PHONY: help demo docs test test-long test-lowest verify lint fix bench campaign clean env-plots env-dev
 
 help:
 	@echo "make demo         compare the protocols under faults, write concur-report.html"
 	@echo "make test         run the tests"
 	@echo "make test-long    run the tests with more seeds and larger bounds"
 	@echo "make test-lowest  run the main commands with the lowest versions of the dependencies"
-	@echo "make verify       ruff, mypy and the tests; changes no file of yours"
-	@echo "make lint         the first half of verify: ruff and mypy"
+	@echo "make docs         build the manual and the API reference in site/"
+	@echo "make verify       ruff, mypy, the docs and the tests; changes no file of yours"
+	@echo "make lint         ruff and mypy"
 	@echo "make fix          format, and repair what ruff can"
 	@echo "make bench        measure: speed, and the simulator against theory"
 	@echo "make campaign     a swarm of short runs with faults, for each protocol"
@@ -29,7 +30,9 @@ demo: env-plots
 	  --faults leader-crash --seconds 20 --seeds 0:4 --html concur-report.html
 
 # Tests that must not run side by side share @pytest.mark.xdist_group("processes").
+# Many tests start processes, so compile the sources once even if PYTHONDONTWRITEBYTECODE is set.
 test: env-dev
+	@$(BIN)/python -m compileall -q src tests
 	$(BIN)/python -m pytest -n auto --dist loadgroup $(PYTEST_ARGS)
 
 test-long: env-dev
@@ -44,7 +47,10 @@ test-lowest:
 	  --no-compile -e '.[all]' -c $(LOWEST)/pins.txt
 	CONCUR_PURE=1 $(LOWEST)/bin/python tests/lowest.py run
 
-verify: lint test
+docs: env-dev
+	$(BIN)/mkdocs build
+
+verify: lint docs test
 
 lint: env-dev
 	$(BIN)/ruff check
@@ -74,7 +80,7 @@ campaign: env-plots
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
 
 clean:
-	rm -rf .venv $(LOWEST) build dist .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
+	rm -rf .venv $(LOWEST) build dist site .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html
 	rm -f src/concur/compiled/*.so
 	find src tests benchmarks examples -type d \( -name __pycache__ -o -name '*.egg-info' \) \
 	  -prune -exec rm -rf {} + 2>/dev/null || true

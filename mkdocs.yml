@@ -1,0 +1,46 @@
+site_name: Concur
+site_description: Consensus and replication protocols behind one Python API
+use_directory_urls: false  # so that the site also works from the file system
+strict: true
+exclude_docs: "*.py"
+theme:
+  name: readthedocs
+  highlightjs: false  # it would load from another host
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [src]
+          options:
+            docstring_style: numpy
+            docstring_section_style: list
+            docstring_options: {warn_unknown_params: false, warn_missing_types: false}  # struct fields
+            members_order: source
+            filters: ["!^_"]
+            merge_init_into_class: true
+            show_root_heading: true
+            show_source: false
+nav:
+  - index.md
+  - Choose a protocol: [choose.md, compare.md, networks.md, workloads.md, faults.md]
+  - Run a cluster: [cluster.md, clients.md, redis.md]
+  - Check a database: [check.md, consistency.md, explained.md]
+  - Write a protocol: [add-a-protocol.md, contract.md, testing.md, verify.md, diagrams.md]
+  - Protocols: [paxos-raft-vr.md, elections.md, jit-paxos.md, mu.md, network-ordered.md]
+  - Evidence: [benchmarks.md, campaigns.md, mutants.md, rejected.md]
+  - API reference:
+      - api/core.md
+      - api/values.md
+      - api/parts.md
+      - api/protocols.md
+      - api/machines.md
+      - api/simulate.md
+      - api/verify.md
+      - api/histories.md
+      - api/testing.md
+      - api/clients.md
