@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar, overload
 import immutables
 import msgspec
 
-from concur._internal.transient import Draft
+from concur._internal.transient import Transient
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -191,13 +191,13 @@ class Map(Generic[K, V]):
         exchanges overwrite, so call `settle` on a version that is kept for long.
         """
         items: Any
-        items, old = Draft.exchange(self._items, pairs)
+        items, old = Transient.exchange(self._items, pairs)
         return _map(items, _link(self._recent, tuple(pairs))), old
 
     def settle(self) -> None:
         """Detach a result of `exchange` from later versions. The contents do not change."""
         items: Any = self._items
-        if type(items) is Draft:
+        if type(items) is Transient:
             self._items = items.settled()
 
     def without(self, keys: Iterable[K]) -> "Map[K, V]":
@@ -351,13 +351,13 @@ def decode_collection(kind: Any, plain: Any) -> object:
         (item,) = args or (Any,)
         members = Set(_convert(plain, tuple[item, ...]))  # type: ignore[valid-type]
         if len(members) != len(plain):
-            raise ValueError("a member of a set comes twice")
+            raise ValueError("duplicate member in a set")
         return members
     if origin is Map:
         key, value = args or (Any, Any)
         pairs = Map(_convert(plain, tuple[tuple[key, value], ...]))  # type: ignore[valid-type]
         if len(pairs) != len(plain):
-            raise ValueError("a key of a map comes twice")
+            raise ValueError("duplicate key in a map")
         return pairs
     make: Callable[..., object] | None = getattr(origin, "_from_plain", None)
     if make is not None:

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from concur._internal.transient import Draft
+from concur._internal.transient import Transient
 from concur.machines import Batch, Redis
 from concur.machines.redis import Set
 from concur.messages import encode
@@ -69,18 +69,18 @@ def test_a_very_old_version_is_rebuilt_and_freed_without_recursion() -> None:
 
 
 def test_a_snapshot_keeps_nothing_alive_of_what_is_written_after_it() -> None:
-    def drafts() -> int:
+    def transients() -> int:
         gc.collect()
-        return sum(type(each) is Draft for each in gc.get_objects())
+        return sum(type(each) is Transient for each in gc.get_objects())
 
     def written(state: Any, batches: int) -> Any:
         for number in range(batches):
             state, _ = machine.apply(state, (Set(b"a", b"%d" % number), Set(b"b", b"")))
         return state
 
-    machine, before = Batch(Redis()), drafts()
+    machine, before = Batch(Redis()), transients()
     state = written(machine.initial(), 3)
     captured = machine.capture(state)
     state = written(state, 100)
-    assert drafts() - before == 1
+    assert transients() - before == 1
     assert (captured.values[b"a"], state.values[b"a"]) == (b"2", b"99")

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Any
 from unittest import mock
 
-from concur._internal.gc_pause import resting
+from concur._internal.gc_pause import gc_paused
 from concur.machines import check, check_machine, probe
 from tests.scale import LONG
 
@@ -17,7 +17,7 @@ def quick_check(machine: Any, commands: Iterable[Any] | None = None) -> None:
         return
     # Hypothesis registers a garbage collector callback that reads a clock, which the probe
     # would attribute to the machine.
-    with resting(), mock.patch.object(check, "_run", _run_here):
+    with gc_paused(), mock.patch.object(check, "_run", _run_here):
         check_machine(machine, commands, seeds=[0])
 
 

@@ -221,7 +221,7 @@ def test_indices_agree_with_values_and_expired_keys_are_as_if_absent(commands: l
     now = 0
     for command in commands:
         if type(command) is Tick:
-            now = max(now, command.now_ms) if len(state.agenda) else command.now_ms
+            now = max(now, command.now_ms) if len(state.by_expiry) else command.now_ms
         state, _ = REDIS.run(state, REDIS.encode(command))
         if type(command) is Tick:
             plain = {k: (v, t) for k, (v, t) in plain.items() if t is None or t > now}

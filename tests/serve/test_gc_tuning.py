@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from concur._internal.gc_pause import resting
+from concur._internal.gc_pause import gc_paused
 from concur.serve.net.addresses import split_address
 from concur.serve.redis.server import RedisServer
 from concur.serve.system import gc_tuning
@@ -91,7 +91,7 @@ def test_connections_that_end_leave_nothing_to_the_collector(tmp_path: Path) -> 
             addresses, guarded = server.addresses, RedisServer(server.redis.gateway)
             port = await guarded.listen("127.0.0.1", 0, ours)
             request = b"GET /%b HTTP/1.1\r\nHost: localhost\r\n\r\n"
-            with resting():
+            with gc_paused():
                 for _ in range(2):  # what is made once and for all is made the first time
                     gc.collect()
                     await visit(addresses["redis"], b"SET a b\r\nMULTI\r\nGET a\r\nNO\r\nQUIT\r\n")
@@ -110,7 +110,7 @@ def test_connections_that_end_leave_nothing_to_the_collector(tmp_path: Path) -> 
 def test_a_closed_client_link_leaves_no_cycle() -> None:
     async def scenario() -> None:
         node, client = await Site("r1").listen(), Site("c9")
-        with resting():
+        with gc_paused():
             client.dial(node)
             await until(lambda: node.reaches("c9"))
             (link,) = map(weakref.ref, node.transport._connections)

@@ -9,7 +9,7 @@ NEVER = 1 << 30
 
 
 @contextmanager
-def resting() -> Iterator[None]:
+def gc_paused() -> Iterator[None]:
     """Disable cyclic garbage collection within the block.
 
     Immutable values form no cycles, and scanning a large heap for cycles takes a substantial share

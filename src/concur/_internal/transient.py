@@ -1,10 +1,10 @@
 """A transient hash trie: the newest version is updated in place, older ones are rebuilt on demand.
 
 A persistent put copies every trie node on the path to its key, and in a large trie those nodes miss
-the CPU cache. The copying is wasted if the older version is never read again. A `Draft` therefore
-passes its nodes to its successor and keeps only an undo record of the overwritten values. Reading
-an old version rebuilds it from the newest one and the undo records, so every version still behaves
-as an immutable map.
+the CPU cache. The copying is wasted if the older version is never read again. A `Transient`
+therefore passes its nodes to its successor and keeps only an undo record of the overwritten values.
+Reading an old version rebuilds it from the newest one and the undo records, so every version still
+behaves as an immutable map.
 
 Source: Baker, "Shallow binding makes functional arrays fast", SIGPLAN Notices 26(8), 1991.
 """
@@ -19,7 +19,7 @@ Trie = immutables.Map[Any, Any]
 _ABSENT = object()
 
 
-class Draft:
+class Transient:
     """A replacement for the `immutables.Map` inside a `concur.values.Map`."""
 
     __slots__ = ("_newer", "_nodes", "_overwritten")
@@ -28,19 +28,19 @@ class Draft:
         # An open mutation; an immutable trie once settled; None while a newer version owns the
         # nodes.
         self._nodes = nodes
-        self._newer: Draft | None = None
+        self._newer: Transient | None = None
         self._overwritten: tuple[tuple[Any, ...], list[Any]] = (), []  # undo record: keys, values
 
     @staticmethod
-    def exchange(items: "Trie | Draft", pairs: dict[Any, Any]) -> "tuple[Draft, list[Any]]":
+    def exchange(items: "Trie | Transient", pairs: dict[Any, Any]) -> "tuple[Transient, list[Any]]":
         """Return `items` updated with `pairs`, and the previous values (None for absent keys)."""
-        before = items if isinstance(items, Draft) else Draft(items)
+        before = items if isinstance(items, Transient) else Transient(items)
         nodes = before._readable()
         old = list(map(nodes.get, pairs))
         if isinstance(nodes, immutables.Map):
-            after = Draft(nodes.mutate())
+            after = Transient(nodes.mutate())
         else:
-            after = Draft(nodes)
+            after = Transient(nodes)
             kept = [nodes.get(key, _ABSENT) for key in pairs] if None in old else old[:]
             before._nodes, before._newer, before._overwritten = None, after, (tuple(pairs), kept)
         after._nodes.update(pairs)
@@ -85,7 +85,7 @@ class Draft:
     def __len__(self) -> int:
         return len(self._readable())
 
-    def set(self, key: object, value: object) -> "Trie | Draft":
+    def set(self, key: object, value: object) -> "Trie | Transient":
         trie = self.settled()
         after = trie.set(key, value)
         return self if after is trie else after
@@ -97,7 +97,7 @@ class Draft:
         return iter(self.settled())
 
     def __eq__(self, other: object) -> bool:
-        return self.settled() == (other.settled() if isinstance(other, Draft) else other)
+        return self.settled() == (other.settled() if isinstance(other, Transient) else other)
 
     def __hash__(self) -> int:
         return hash(self.settled())

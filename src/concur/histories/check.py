@@ -17,7 +17,7 @@ from functools import cached_property
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from concur._internal.gc_pause import resting
+from concur._internal.gc_pause import gc_paused
 from concur.errors import BadInput
 from concur.histories.certificate import merged, verify
 from concur.histories.explain import on_key
@@ -54,7 +54,7 @@ def steps_within(budget_s: float) -> int:
     return max(STEPS_MAX, int(min(budget_s, 1e9) * STEPS_PER_S))
 
 
-@resting()
+@gc_paused()
 def check(
     history: History,
     machine: Specification | str = "",

@@ -37,7 +37,7 @@ C = TypeVar("C")
 if TYPE_CHECKING:
     Scalar: TypeAlias = bool | int | str | bytes | None
 else:
-    # msgspec does not support a union of str and bytes, so `refuse_scalar` checks the type.
+    # msgspec does not support a union of str and bytes, so `scalar_error` checks the type.
     Scalar = Any
 
 INT_MIN = -(1 << 63)
@@ -427,7 +427,7 @@ def same(a: Any, b: Any) -> bool:
     return bool(a == b) and type(a) is type(b)
 
 
-def refuse_scalar(value: Any, length_max: int) -> str | None:
+def scalar_error(value: Any, length_max: int) -> str | None:
     """Return why `value` is not a scalar of at most `length_max` characters or bytes, or None."""
     kind = type(value)
     if kind is str or kind is bytes:

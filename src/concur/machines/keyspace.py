@@ -5,7 +5,7 @@ maps a bucket number to a sorted tuple of keys:
 
 * `by_hash` buckets all keys by checksum. SCAN visits the buckets in order, so its cursor is a plain
   number, needs no server-side state, and misses no key that exists throughout the scan.
-* `agenda` buckets the keys that have a TTL by expiry time.
+* `by_expiry` buckets the keys that have a TTL by expiry time.
 
 **Time.** `now_ms` is the time recorded in the replicated log, and `advance` moves it. A key is
 expired if and only if its expiry time is at or before `now_ms`, whether or not it has been swept.
@@ -56,7 +56,7 @@ class Keyspace(msgspec.Struct, frozen=True, array_like=True):
 
     values: Map[bytes, bytes | Expiring] = Map()
     by_hash: Index = Map()
-    agenda: Index = Map()
+    by_expiry: Index = Map()
     now_ms: int = 0
     horizon: int = 0
 
@@ -77,35 +77,35 @@ def expiry_at(space: Keyspace, key: bytes) -> int | None:
 
 def bind(space: Keyspace, key: bytes, value: bytes, at_ms: int | None = None) -> Keyspace:
     """Return a keyspace with `key` set to `value`, expiring at `at_ms` if that is given."""
-    values, by_hash, agenda, now_ms, horizon = (
-        space.values, space.by_hash, space.agenda, space.now_ms, space.horizon,
+    values, by_hash, by_expiry, now_ms, horizon = (
+        space.values, space.by_hash, space.by_expiry, space.now_ms, space.horizon,
     )  # fmt: skip
     old = values.get(key)
     if at_ms is None and type(old) is bytes:  # fast path: overwrite without a TTL
-        return Keyspace(values.put(key, value), by_hash, agenda, now_ms, horizon)
+        return Keyspace(values.put(key, value), by_hash, by_expiry, now_ms, horizon)
     if at_ms is not None and at_ms <= now_ms:
         return unbind(space, key)
     if old is None:
         by_hash = _add(by_hash, _scan_bucket(key), key)
     elif type(old) is Expiring:
-        agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
+        by_expiry = _remove(by_expiry, old.at_ms >> EXPIRY_SHIFT, key)
     if at_ms is not None:
-        agenda = _add(agenda, at_ms >> EXPIRY_SHIFT, key)
+        by_expiry = _add(by_expiry, at_ms >> EXPIRY_SHIFT, key)
     stored = value if at_ms is None else Expiring(value, at_ms)
-    return Keyspace(values.put(key, stored), by_hash, agenda, now_ms, horizon)
+    return Keyspace(values.put(key, stored), by_hash, by_expiry, now_ms, horizon)
 
 
 def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
     """Return a keyspace with all `pairs` set, without TTLs."""
     values, before = space.values.exchange(pairs)  # type: ignore[arg-type]
-    by_hash, agenda = space.by_hash, space.agenda
+    by_hash, by_expiry = space.by_hash, space.by_expiry
     if set(map(type, before)) != {bytes}:
         for key, old in zip(pairs, before, strict=True):
             if old is None:
                 by_hash = _add(by_hash, _scan_bucket(key), key)
             elif type(old) is Expiring:
-                agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
-    return Keyspace(values, by_hash, agenda, space.now_ms, space.horizon)
+                by_expiry = _remove(by_expiry, old.at_ms >> EXPIRY_SHIFT, key)
+    return Keyspace(values, by_hash, by_expiry, space.now_ms, space.horizon)
 
 
 def unbind(space: Keyspace, key: bytes) -> Keyspace:
@@ -113,11 +113,11 @@ def unbind(space: Keyspace, key: bytes) -> Keyspace:
     old = space.values.get(key)
     if old is None:
         return space
-    agenda = space.agenda
+    by_expiry = space.by_expiry
     if type(old) is Expiring:
-        agenda = _remove(agenda, old.at_ms >> EXPIRY_SHIFT, key)
+        by_expiry = _remove(by_expiry, old.at_ms >> EXPIRY_SHIFT, key)
     by_hash = _remove(space.by_hash, _scan_bucket(key), key)
-    return Keyspace(space.values.remove(key), by_hash, agenda, space.now_ms, space.horizon)
+    return Keyspace(space.values.remove(key), by_hash, by_expiry, space.now_ms, space.horizon)
 
 
 def cleared(space: Keyspace) -> Keyspace:
@@ -133,25 +133,29 @@ def advance(space: Keyspace, now_ms: int) -> Keyspace:
 
     The time does not go back while any key has a TTL.
     """
-    if not len(space.agenda):
-        return Keyspace(space.values, space.by_hash, space.agenda, now_ms, now_ms >> EXPIRY_SHIFT)
+    if not len(space.by_expiry):
+        return Keyspace(
+            space.values, space.by_hash, space.by_expiry, now_ms, now_ms >> EXPIRY_SHIFT
+        )
     now_ms = max(now_ms, space.now_ms)
     end = now_ms >> EXPIRY_SHIFT
     horizon, left = end, SWEEP_MAX
     for number in _buckets_before(space, end):
-        bucket = space.agenda[number]
+        bucket = space.by_expiry[number]
         for key in bucket[:left]:
             space = unbind(space, key)
         left -= len(bucket)
         if left < 0:
             horizon = number
             break
-    return Keyspace(space.values, space.by_hash, space.agenda, now_ms, max(horizon, space.horizon))
+    return Keyspace(
+        space.values, space.by_hash, space.by_expiry, now_ms, max(horizon, space.horizon)
+    )
 
 
 def due(space: Keyspace, now_ms: int) -> bool:
     """Return whether a tick at `now_ms` is needed: it would sweep a key, or the time is stale."""
-    if not len(space.agenda):
+    if not len(space.by_expiry):
         return False
     late = now_ms - space.now_ms >= STALE_MS
     return late or any(True for _ in _buckets_before(space, now_ms >> EXPIRY_SHIFT))
@@ -159,13 +163,13 @@ def due(space: Keyspace, now_ms: int) -> bool:
 
 def _buckets_before(space: Keyspace, end: int) -> Iterator[int]:
     """Iterate over the numbers of the non-empty expiry buckets before `end`, in order."""
-    agenda, begin = space.agenda, space.horizon
+    by_expiry, begin = space.by_expiry, space.horizon
     numbers: Iterable[int]
-    if end - begin > len(agenda):
-        numbers = [number for number in agenda if number < end]
+    if end - begin > len(by_expiry):
+        numbers = [number for number in by_expiry if number < end]
     else:
         numbers = range(begin, end)
-    return (number for number in numbers if number in agenda)
+    return (number for number in numbers if number in by_expiry)
 
 
 # --- scans ----------------------------------------------------------------------------------------
@@ -174,7 +178,7 @@ def _buckets_before(space: Keyspace, end: int) -> Iterator[int]:
 def walk(space: Keyspace, cursor: int) -> Iterator[tuple[int, tuple[bytes, ...]]]:
     """Yield the number and the unexpired keys of each scan bucket from `cursor` on."""
     bucket = space.by_hash.get
-    some_expire = len(space.agenda) > 0
+    some_expire = len(space.by_expiry) > 0
     for number in range(cursor, SCAN_BUCKETS):
         keys = bucket(number)
         if keys is None:

@@ -16,8 +16,8 @@ from concur.machines.base import (
     Refused,
     Scalar,
     length_error,
-    refuse_scalar,
     same,
+    scalar_error,
 )
 from concur.values import Map
 
@@ -142,7 +142,7 @@ class KeyValue(Machine[KvState, KvCommand]):
         else:
             values = (command.value,)  # type: ignore[union-attr]
         for value in values:
-            if problem := refuse_scalar(value, VALUE_LENGTH_MAX):
+            if problem := scalar_error(value, VALUE_LENGTH_MAX):
                 raise BadInput(f"kv value: {problem}")
         if kind is Append and type(values[0]) not in (str, bytes):
             raise BadInput(f"kv append: {values[0]!r}, expected a str or bytes")

@@ -16,7 +16,7 @@ from concur.machines.base import (
     Refused,
     Scalar,
     length_error,
-    refuse_scalar,
+    scalar_error,
 )
 from concur.values import Map
 
@@ -118,7 +118,7 @@ class Queue(Machine[QueueState, QueueCommand]):
         if isinstance(command, Enqueue):
             if command.value is None:
                 raise BadInput("queue value: None, expected a value; None tells that it is empty")
-            if problem := refuse_scalar(command.value, VALUE_LENGTH_MAX):
+            if problem := scalar_error(command.value, VALUE_LENGTH_MAX):
                 raise BadInput(f"queue value: {problem}")
 
     def read_only(self, command: QueueCommand) -> bool:

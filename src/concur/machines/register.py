@@ -3,7 +3,7 @@
 from typing import Any
 
 from concur.errors import BadInput
-from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, refuse_scalar, same
+from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, same, scalar_error
 
 VALUE_LENGTH_MAX = 1 << 20
 """Maximum characters or bytes in a value. A value must fit in one message."""
@@ -57,7 +57,7 @@ class Register(Machine[Scalar, RegisterCommand]):
             return
         values = (command.value,) if isinstance(command, Write) else (command.old, command.new)
         for value in values:
-            if problem := refuse_scalar(value, VALUE_LENGTH_MAX):
+            if problem := scalar_error(value, VALUE_LENGTH_MAX):
                 raise BadInput(f"register value: {problem}")
 
     def read_only(self, command: RegisterCommand) -> bool:

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from concur._internal.gc_pause import resting
+from concur._internal.gc_pause import gc_paused
 from concur.effects import Snapshot, SnapshotSaved, Timer
 from concur.errors import BadInput
 from concur.logs import Mark
@@ -90,7 +90,7 @@ class Outgoing(msgspec.Struct, frozen=True, array_like=True):
 def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
     """Return the encoding for transfer and storage, identical on all replicas at that position."""
     held = snapshot.machine
-    with resting():
+    with gc_paused():
         state = None if held is None else machine.snapshot(machine.release(held))
     return encode((snapshot.index, snapshot.mark, state, snapshot.sessions, snapshot.members))
 
@@ -98,7 +98,7 @@ def encode_snapshot(snapshot: Snapshot, machine: Any) -> bytes:
 def decode_snapshot(data: bytes, machine: Any) -> Snapshot:
     """Decode a snapshot. Raise BadInput if `data` is malformed; `machine.restore` may raise too."""
     kind = tuple[int, Mark, bytes | None, Sessions, tuple[str, ...]]
-    with resting():
+    with gc_paused():
         index, mark, state, sessions, members = decode(data, kind)
         held = None if state is None else machine.capture(machine.restore(state))
     return Snapshot(index, mark, held, sessions, members)

@@ -303,7 +303,7 @@ class Server:
         leads = replica.replica_status().leader in (None, replica.id)
         space: Keyspace = replica.machine_state
         ahead_s = (space.now_ms - now_ms) / 1000
-        if leads and len(space.agenda) and ahead_s > CLOCK_AHEAD_S:
+        if leads and len(space.by_expiry) and ahead_s > CLOCK_AHEAD_S:
             if not self._told_of_time:
                 log.warning(
                     "the time of the log is %.0f s ahead of this node's clock, so keys expire as "

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import structs
 
-from concur._internal.gc_pause import resting
+from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol, checked_properties
 from concur.effects import (
     Complete,
@@ -182,7 +182,7 @@ class World:
         self._until = until_ns
         agenda = self._agenda
         agenda.add(until_ns, AFTER_ALL, self._reach, until_ns)
-        with resting():
+        with gc_paused():
             while not self._halted:
                 action = agenda.take()
                 self.now = agenda.time

@@ -238,7 +238,7 @@ def test_cas_cannot_mismatch_a_value_that_was_present_throughout() -> None:
     write = Call(0, "write", None, 1, 0, 10, result=1)
     refused = Call(1, "cas", None, (1, 2), 20, 30, "fail", (1, 2), "mismatch")
     assert explained(write, refused) == [
-        "process 1: cas((1, 2)) -> refused (mismatch), 0.00000002s to 0.00000003s (events 2-3)",
+        "process 1: cas((1, 2)) -> failed (mismatch), 0.00000002s to 0.00000003s (events 2-3)",
         "  but the value was 1 throughout",
         "  process 0: write(1) -> 1, 0s to 0.00000001s (events 0-1)",
     ]

@@ -107,7 +107,7 @@ def test_a_thin_air_read_breaks_every_model_and_names_a_failed_write() -> None:
     verdict = check_consistency(history_of(calls), Register(), "monotonic-reads")
     assert verdict.anomaly[1:] == (
         "  but 1 was never written, except by a write that failed:",
-        "process 0: write(1) -> refused (overloaded), 0s to 0.00000001s (events 0-1)",
+        "process 0: write(1) -> failed (overloaded), 0s to 0.00000001s (events 0-1)",
     )
 
 

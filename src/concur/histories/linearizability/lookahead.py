@@ -23,7 +23,7 @@ Lookahead = Callable[[Any, Any, Any, Iterable[Any]], bool]
 """(state, read command, its result, commands that may precede it) -> False if impossible."""
 
 
-def kv_hopeful(
+def kv_lookahead(
     state: Any, reading: Any, wanted: Scalar, available: Iterable[Any], absent: Scalar = None
 ) -> bool:
     """The lookahead for one key of `KeyValue`. Absent keys read as `absent`.
@@ -66,7 +66,7 @@ def _extends(wanted: Scalar, start: Scalar) -> bool:
     return same(start, wanted)
 
 
-LOOKAHEADS: dict[type, Lookahead] = {KeyValue: kv_hopeful}
+LOOKAHEADS: dict[type, Lookahead] = {KeyValue: kv_lookahead}
 """Lookaheads by machine type. Each applies to the operations on one key."""
 
 
@@ -158,12 +158,12 @@ PROSPECTS: dict[type, Callable[[Sequence[Fact]], Prospect]] = {Queue: QueueProsp
 """Prospects by machine type. Each applies to the operations on one key."""
 
 
-def found_it_empty(command: QueueCommand, type_: str, result: Any) -> bool:
+def is_empty_dequeue(command: QueueCommand, type_: str, result: Any) -> bool:
     """Return whether this is a dequeue that found the queue empty, and so changed nothing."""
     return type(command) is Dequeue and type_ == "ok" and result is None
 
 
-OBSERVERS: dict[type, Callable[[Any, str, Any], bool]] = {Queue: found_it_empty}
+OBSERVERS: dict[type, Callable[[Any, str, Any], bool]] = {Queue: is_empty_dequeue}
 """By machine type: (command, outcome type, result) -> True if a mutating command changed
 nothing.
 """

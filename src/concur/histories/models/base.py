@@ -15,7 +15,7 @@ from concur.histories.history import Event
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import MISMATCH
 from concur.histories.opaque import Opaque
-from concur.machines.base import Machine, refuse_scalar
+from concur.machines.base import Machine, scalar_error
 
 
 class Unset:
@@ -80,7 +80,7 @@ class Model(Machine[Any, Any]):
 
     def starting(self, initial: Any) -> Any:
         """Validate `initial` and return the value or state to start from. Raises BadInput."""
-        wrong = refuse_scalar(initial, LENGTH_MAX)
+        wrong = scalar_error(initial, LENGTH_MAX)
         if wrong:
             raise self.wrong_initial(initial, "null, a boolean, an integer, a string or bytes")
         return initial

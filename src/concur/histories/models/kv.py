@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from concur.histories.identity import identity
-from concur.histories.linearizability.lookahead import Lookahead, kv_hopeful
+from concur.histories.linearizability.lookahead import Lookahead, kv_lookahead
 from concur.histories.models.base import Model, any_value, name_of
 from concur.machines.base import Refused
 from concur.machines.kv import (
@@ -58,7 +58,7 @@ class KvModel(Model, KeyValue):
         absent = self.start
 
         def hopeful(state: Any, reading: Any, wanted: Any, available: Iterable[Any]) -> bool:
-            return kv_hopeful(state, reading, wanted, available, absent)
+            return kv_lookahead(state, reading, wanted, available, absent)
 
         return hopeful
 

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.linearizability.lookahead import found_it_empty
+from concur.histories.linearizability.lookahead import is_empty_dequeue
 from concur.histories.models.base import Model, name_of, values_of
-from concur.machines.base import refuse_scalar
+from concur.machines.base import scalar_error
 from concur.machines.queue import VALUE_LENGTH_MAX, Items, Queue, QueueCommand, QueueState
 from concur.values import Map
 
@@ -25,11 +25,11 @@ class QueueModel(Model, Queue):
     name = "queue"
     starts = ()
     blind = ("enqueue",)
-    observes = staticmethod(found_it_empty)
+    observes = staticmethod(is_empty_dequeue)
 
     def starting(self, initial: Any) -> tuple[Any, ...]:
         values = values_of(self, initial)
-        if any(refuse_scalar(value, VALUE_LENGTH_MAX) for value in values):
+        if any(scalar_error(value, VALUE_LENGTH_MAX) for value in values):
             raise self.wrong_initial(initial, "a list of scalars")
         return values
 
