@@ -23,7 +23,7 @@ from concur.machines.keyspace import Keyspace, bind
 from concur.messages import digest
 from concur.parts.transfer import decode_snapshot, encode_snapshot
 from concur.serve.storage.disk import Disk
-from concur.serve.storage.snapshot_reader import Images
+from concur.serve.storage.snapshot_reader import SnapshotReader
 from concur.serve.storage.snapshots import content, name_of
 from concur.sessions import Sessions
 
@@ -51,7 +51,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=".") as folder:
         name = name_of("r1", "", keys)
         Path(folder, name).write_bytes(content(name, snapshot, machine))
-        images = Images(Disk(Path(folder)))
+        images = SnapshotReader(Disk(Path(folder)))
         part = partial(images.part, "r1", "", keys)
         reading = [
             cpu_ms(partial(part, at, CHUNK_BYTES)) for at in range(0, len(data), CHUNK_BYTES)

@@ -133,7 +133,7 @@ def test_who_is_stopped_in_order_alarms_nobody(
                 await asyncio.sleep(0.01)
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
-    goodbyes = [record for record in caplog.records if "said goodbye" in record.getMessage()]
+    goodbyes = [record for record in caplog.records if "the peer shut down" in record.getMessage()]
     assert goodbyes
     assert {record.levelno for record in goodbyes} == {logging.INFO}
 

@@ -16,7 +16,7 @@ from concur.parts.transfer import FetchSnapshot
 from concur.protocols import all_protocols
 from concur.serve.client import AsyncClient
 from concur.serve.storage.disk import Disk
-from concur.serve.storage.snapshot_reader import UNREAD_MAX, Images
+from concur.serve.storage.snapshot_reader import UNREAD_MAX, SnapshotReader
 from concur.serve.storage.snapshots import content, name_of
 from concur.sessions import Sessions
 from tests.parts.test_transfer import lagging
@@ -97,7 +97,7 @@ def test_a_file_stays_open_as_long_as_it_is_read_and_not_for_ever(tmp_path: Path
     for name, snapshot in files.values():
         (tmp_path / name).write_bytes(content(name, snapshot, kv))
     whole = transfer.encode_snapshot(files[1][1], kv)
-    images = Images(Disk(tmp_path))
+    images = SnapshotReader(Disk(tmp_path))
     assert images.part("r1", "", 3, 0, 9) is None
     first = images.part("r1", "", 1, 0, 9)
     assert first is not None

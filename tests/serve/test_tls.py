@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from concur.errors import BadInput
 from concur.serve.net.tls import (
     certificate_names,
+    check_exposure,
     client_context,
     is_mutual,
-    refuse_exposed,
     server_context,
 )
 from tests.serve.sites import (
@@ -282,22 +282,22 @@ def test_names_are_those_of_the_subject_and_its_alternatives() -> None:
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.8.9.1", "[::1]", "localhost"])
 def test_loopback_needs_nothing(host: str) -> None:
-    refuse_exposed(f"{host}:7000", False)
+    check_exposure(f"{host}:7000", False)
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]", "10.0.0.1", "example", "localhost.example"])
 def test_what_others_can_reach_needs_a_guard(host: str) -> None:
-    refuse_exposed(f"{host}:7000", True)
-    refuse_exposed(f"{host}:7000", False, insecure=True)
+    check_exposure(f"{host}:7000", True)
+    check_exposure(f"{host}:7000", False, insecure=True)
     with pytest.raises(BadInput, match=r"clients at .* it lacks TLS and AUTH; .* insecure = true"):
-        refuse_exposed(f"{host}:7000", False, server="clients", needs="TLS and AUTH")
+        check_exposure(f"{host}:7000", False, server="clients", needs="TLS and AUTH")
 
 
 @given(st.text(max_size=30))
 @settings(deadline=None)
 def test_no_address_but_loopback_is_let_through(address: str) -> None:
     try:
-        refuse_exposed(address, False)
+        check_exposure(address, False)
     except BadInput:
         return
     host = address.rpartition(":")[0]

@@ -90,5 +90,5 @@ def read(disk: Disk) -> Record | None:
     if stored is None:
         return None
     if stored.checksum != _checksum(stored.record):
-        raise Damaged(f"{disk}: {FILE} is damaged: its checksum differs; {ADVICE}")
+        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch; {ADVICE}")
     return stored.record

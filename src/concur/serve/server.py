@@ -29,7 +29,7 @@ from concur.serve.client import (
 from concur.serve.config import NodeConfig, universe
 from concur.serve.host import Host
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
-from concur.serve.net.tls import client_context, door_context, refuse_exposed, server_context
+from concur.serve.net.tls import check_exposure, client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops import profiler as layers
 from concur.serve.ops.admin import Admin
@@ -127,7 +127,7 @@ class Server:
             ):
                 if address:
                     guarded, insecure = tls and bool(secret), security.insecure
-                    refuse_exposed(address, guarded, server=server, needs=needs, insecure=insecure)
+                    check_exposure(address, guarded, server=server, needs=needs, insecure=insecure)
 
     # --- storage ----------------------------------------------------------------------------------
 
@@ -203,7 +203,7 @@ class Server:
         gateways = sum(bool(server.config.listen.redis) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
-            door = door_context(*files) if files else None
+            door = endpoint_context(*files) if files else None
             await server._begin(self._opened, door, gateway_share(max(gateways, 1)))
         for name, address in config.nodes.items():
             if name != config.node:

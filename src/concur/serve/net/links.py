@@ -41,7 +41,7 @@ from concur.serve.net.frames import (
     header,
 )
 from concur.serve.net.handshake import format_ids, rejection_reason
-from concur.serve.net.sockets import SECONDS_MAX, Option, harden, keep_alive
+from concur.serve.net.sockets import SECONDS_MAX, Option, keep_alive, set_options
 from concur.serve.net.tls import certificate_names
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
 WRITE_BUFFER_BYTES = 256 << 10
 """How much the event loop may buffer before a link holds further data in its own queue."""
-GOODBYE = "the other side said goodbye"
+GOODBYE = "the peer shut down"
 
 
 class Link(asyncio.Protocol):
@@ -305,7 +305,7 @@ class Link(asyncio.Protocol):
             self.host = where[0]
             self.address = join_address(*where[:2])
         self._transport.set_write_buffer_limits(WRITE_BUFFER_BYTES)
-        harden(transport.get_extra_info("socket"), _options(limits))
+        set_options(transport.get_extra_info("socket"), _options(limits))
         self._deadline = self.owner.loop.call_later(limits.handshake_s, self._on_handshake_timeout)
         if not self.owner.admit(self):
             self.drop(f"the limit of {limits.connections_max} connections is reached")

@@ -24,7 +24,7 @@ def keep_alive(silent_s: float) -> list[Option]:
     ]
 
 
-def harden(sock: "socket.socket | None", options: Iterable[Option]) -> None:
+def set_options(sock: "socket.socket | None", options: Iterable[Option]) -> None:
     """Set the options that this platform supports on a socket obtained from an event loop."""
     if sock is None:
         return

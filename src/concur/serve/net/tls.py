@@ -24,7 +24,7 @@ def server_context(certificate: str | Path, key: str | Path, authority: str | Pa
     return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
 
 
-def door_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
+def endpoint_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
     """Return `listener_context`, after checking that `authority` is usable. Raises BadInput."""
     context = listener_context(certificate, key)
     _load_authority(context, authority)
@@ -80,7 +80,7 @@ def is_mutual(context: "ssl.SSLContext | None") -> bool:
     return context is not None and context.verify_mode == ssl.CERT_REQUIRED
 
 
-def refuse_exposed(
+def check_exposure(
     address: str,
     guarded: bool,
     *,

@@ -33,7 +33,7 @@ from concur.serve.net.addresses import cannot_listen, join_address, split_addres
 from concur.serve.net.dialler import Dialler
 from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
-from concur.serve.net.tls import is_mutual, refuse_exposed
+from concur.serve.net.tls import check_exposure, is_mutual
 
 __all__ = ["Limits", "LinkStatus", "Peer", "Transport"]
 
@@ -160,7 +160,7 @@ class Transport:
         Raises BadInput if the address is malformed, cannot be bound, or is exposed without mutual
         TLS.
         """
-        refuse_exposed(address, is_mutual(self.server_tls), insecure=self.insecure)
+        check_exposure(address, is_mutual(self.server_tls), insecure=self.insecure)
         host, port = split_address(address, "peers")
         try:
             # Bind only the first address of a name, or port 0 would yield several ports.

@@ -36,7 +36,7 @@ from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.serve.config import NodeConfig
 from concur.serve.net.addresses import is_loopback, split_address
-from concur.serve.net.tls import listener_context, refuse_exposed
+from concur.serve.net.tls import check_exposure, listener_context
 from concur.serve.ops import metrics
 from concur.serve.ops.http import HttpServer, Limits, Request, Response
 from concur.serve.ops.readiness import Readiness
@@ -72,7 +72,7 @@ class Admin:
         tls = tls_of(config)
         self.exposed = not is_loopback(split_address(config.listen.admin, "listen.admin")[0])
         configured = config.secret(config.security.token_file)
-        refuse_exposed(
+        check_exposure(
             config.listen.admin,
             tls is not None and bool(configured),
             server="admin",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 
 from concur.machines.redis import COUNT_MAX, KEY_LENGTH_MAX, WRITTEN_MAX, Exec, Get, Set
-from concur.serve.net.sockets import harden, keep_alive
+from concur.serve.net.sockets import keep_alive, set_options
 from concur.serve.redis.commands import CommandError, CommandSpec, is_slow, unknown, wrong_arity
 from concur.serve.redis.local import TABLE, LocalCommand
 from concur.serve.redis.replies import BULK, DONE, Reply, transaction_reply
@@ -102,7 +102,7 @@ class RespConnection:
             self._transport.close()
             return
         self._transport.set_write_buffer_limits(high=self._gateway.limits.output_low_bytes)
-        harden(self._transport.get_extra_info("socket"), KEEP_ALIVE)
+        set_options(self._transport.get_extra_info("socket"), KEEP_ALIVE)
         self._start_auth_timer()
 
     def data_received(self, data: bytes) -> None:

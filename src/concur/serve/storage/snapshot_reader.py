@@ -27,7 +27,7 @@ class OpenSnapshot(msgspec.Struct, frozen=True):
     digest: bytes
 
 
-class Images:
+class SnapshotReader:
     """The snapshot files open for reading, at most one for each replica or child node."""
 
     def __init__(self, disk: Disk) -> None:

@@ -48,7 +48,7 @@ from concur.serve.storage.disk import Damaged, Disk, Locked, Mismatch, Missing, 
 from concur.serve.storage.fields import Fields, Image
 from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
-from concur.serve.storage.snapshot_reader import Images
+from concur.serve.storage.snapshot_reader import SnapshotReader
 
 SEGMENT_BYTES_MAX = 64 << 20
 SET_ASIDE = layout.SET_ASIDE
@@ -117,7 +117,7 @@ class Store:
         self._fields = fields
         self._journal = Journal(disk, identity, fields, size)
         self._saver = snapshots.Saver(disk)
-        self._reader = Images(disk)
+        self._reader = SnapshotReader(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
         self.cluster: cluster_id.Record | None = None  # as read on opening
