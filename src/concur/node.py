@@ -25,7 +25,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self, TypeVar
 import msgspec
 from msgspec.structs import astuple
 
-from concur._internal.declarations import (
+from concur._internal.slots import Slotted
+from concur.declarations import (
     Trigger,
     collect_fields,
     collect_handlers,
@@ -33,7 +34,6 @@ from concur._internal.declarations import (
     invariant,
     on,
 )
-from concur._internal.slots import Slotted
 from concur.effects import (
     CancelTimer,
     Change,

@@ -23,7 +23,6 @@ MOVED = {
     "cli.up": "cli.cluster.up",
     "cli.verified": "cli.verify.report",
     "collector": "_internal.gc_pause",
-    "declarations": "_internal.declarations",
     "drafts": "_internal.transient",
     "files": "_internal.output",
     "histories.admission": "histories.linearizability.admission",
