@@ -62,12 +62,11 @@ fix: env-dev
 	$(BIN)/ruff format
 
 # One after the other, so that they do not slow each other down; a failure does not hide the rest.
+BENCHMARKS = $(subst /,.,$(basename $(shell grep -l __main__ benchmarks/*/*.py)))
 bench: env-dev
-	@files=benchmarks/run.py; failed=; \
-	[ -f "$$files" ] || files=$$(ls benchmarks/[a-z]*.py benchmarks/papers/[a-z]*.py 2>/dev/null) || true; \
-	if [ -z "$$files" ]; then echo "error: there is nothing to run in benchmarks/" >&2; exit 1; fi; \
-	for file in $$files; do \
-	  echo "== $$file"; $(BIN)/python $$file || failed="$$failed $$file"; \
+	@failed=; \
+	for module in $(BENCHMARKS); do \
+	  echo "== $$module"; $(BIN)/python -m $$module || failed="$$failed $$module"; \
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
 

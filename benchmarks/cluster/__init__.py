@@ -1,1 +1,1 @@
-"""Ours and the peers as real clusters on this machine, under one load. See cluster_speed.py."""
+"""Benchmarks of a real cluster and of its components. `harness/` starts and drives the servers."""

@@ -15,9 +15,9 @@ import itertools
 from typing import Any
 
 import msgspec
-import setting
-from nopaxos import measure
 
+from benchmarks.papers import setting
+from benchmarks.papers.nopaxos import measure
 from concur.faults.catalogue import ClockSkew, Crash
 from concur.faults.schedule import Schedule
 from concur.protocols.hydra import Hydra

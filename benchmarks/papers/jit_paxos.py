@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
-import nopaxos
-from setting import COSTS, RACK, show
 
+from benchmarks.papers import nopaxos
+from benchmarks.papers.setting import COSTS, RACK, show
 from concur._internal.parallel import in_processes
 from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput

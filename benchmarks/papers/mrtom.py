@@ -12,9 +12,8 @@ from collections import Counter
 from statistics import mean
 from typing import Any
 
-import setting
-from nopaxos import measure
-
+from benchmarks.papers import setting
+from benchmarks.papers.nopaxos import measure
 from concur.effects import Deliver
 from concur.protocols.mrtom import MRTOM
 from concur.protocols.nopaxos import NOPaxos

@@ -23,8 +23,7 @@ import argparse
 import statistics
 from typing import Any
 
-import setting
-
+from benchmarks.papers import setting
 from concur import MultiPaxos
 from concur._internal.rng import Stream
 from concur.base import Protocol

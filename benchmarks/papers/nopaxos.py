@@ -16,8 +16,8 @@ import itertools
 from typing import Any
 
 import msgspec
-import setting
 
+from benchmarks.papers import setting
 from concur import MultiPaxos, Simulation, Unreplicated
 from concur.base import Protocol
 from concur.faults.catalogue import Crash

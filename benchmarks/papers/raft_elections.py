@@ -22,14 +22,12 @@ the broadcast time, for several sizes. It elects again and again; pre-vote chang
 
 import argparse
 import statistics
-import sys
 from pathlib import Path
 from typing import Any, NamedTuple
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
-import canary
 import msgspec
 
+from benchmarks import calibration
 from concur import Raft, Simulation
 from concur._internal.parallel import in_processes
 from concur._internal.rng import Stream
@@ -256,7 +254,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--figure", type=Path, default=None, metavar="FILE.svg")
     arguments = parser.parse_args()
-    canary.show()
+    calibration.show()
     times = elections(arguments.trials, arguments.jobs)
     sensitivity(max(1, arguments.trials // 4), arguments.jobs)
     calm = thrashing(max(1, arguments.trials // 200), arguments.jobs)

@@ -11,12 +11,7 @@ One rack, one cost model, written down before the first figure was made; each co
 * Nothing is written to disks: these papers keep their logs in memory, all of them.
 """
 
-import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).parents[1]))
-import canary
-
+from benchmarks import calibration
 from concur.simulate.costs import Costs, Cpu, Disk
 from concur.simulate.networks import network
 
@@ -41,7 +36,7 @@ def show() -> None:
             f"sent, {cpu.byte_ps / 1e3:g} ns a byte"
         )
     print("clients cost nothing; nothing is written to disks")
-    canary.show()
+    calibration.show()
 
 
 if __name__ == "__main__":

@@ -20,14 +20,10 @@ import argparse
 import statistics
 import sys
 from collections.abc import Iterable
-from pathlib import Path
 from time import process_time
 from typing import Any
 
-import canary
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
+from benchmarks import calibration
 from concur.base import Protocol
 from concur.verify import Budget, Scenario, Verification, explore, verify_scenario
 from concur.verify.counterexamples.counterexample import Counterexample
@@ -124,7 +120,7 @@ def main(words: Iterable[str]) -> int:
             missed += not hunted(found, given.seeds, given.states)
     for bug in MODELS if not given.names else ():
         missed += not modelled(bug, is_right=given.right)
-    print(f"canary {canary.loop_s():.2f} s")
+    print(f"canary {calibration.loop_s():.2f} s")
     return 1 if missed else 0
 
 

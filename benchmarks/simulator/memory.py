@@ -13,8 +13,7 @@ import resource
 import subprocess
 import sys
 
-import canary
-
+from benchmarks import calibration
 from concur import MultiPaxos, Simulation
 
 UNIT = 1 if sys.platform == "darwin" else 1024
@@ -41,10 +40,12 @@ def main() -> None:
     if arguments.one:
         run(arguments.commands)
         return
-    canary.show()
+    calibration.show()
     for share in (100, 10, 1):
         commands = str(arguments.commands // share)
-        subprocess.run([sys.executable, __file__, "--one", "--commands", commands], check=True)
+        subprocess.run(
+            [sys.executable, "-m", __spec__.name, "--one", "--commands", commands], check=True
+        )
 
 
 if __name__ == "__main__":

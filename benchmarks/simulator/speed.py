@@ -17,8 +17,7 @@ from multiprocessing import get_context
 from statistics import median
 from unittest.mock import patch
 
-import canary
-
+from benchmarks import calibration
 from concur import MultiPaxos, Simulation
 from concur.compiled import IN_USE
 from concur.simulate.campaign import campaign
@@ -56,7 +55,7 @@ def main() -> None:
                 patch.dict(os.environ, CONCUR_PURE=str(int(how == "pure"))),
                 get_context("spawn").Pool(1) as fresh,
             ):
-                loop_s = fresh.apply(canary.loop_s, (time.process_time,))
+                loop_s = fresh.apply(calibration.loop_s, (time.process_time,))
                 rate, deliveries, operations = fresh.apply(
                     deliveries_per_second, (arguments.seconds,)
                 )
@@ -69,7 +68,7 @@ def main() -> None:
         print(f"{how}: median {median(found):,.0f}, from {min(found):,.0f} to {max(found):,.0f}")
     if not arguments.seeds:
         return
-    canary.show()
+    calibration.show()
     campaign_s(2, 2)  # let the workers start
     one, two = campaign_s(arguments.seeds, 1), campaign_s(arguments.seeds, 2)
     print(f"campaign of {arguments.seeds} seeds: {one:.1f} s with --jobs 1, {two:.1f} s with 2")

@@ -6,12 +6,11 @@ import json
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-from cluster.gap import GAP_S_MAX, INTERVAL_S
-from cluster.processes import Absent, Broken, Process
-from cluster.system import HOST, System
+from benchmarks.cluster.harness.gap import GAP_S_MAX, INTERVAL_S
+from benchmarks.cluster.harness.processes import Absent, Broken, Process
+from benchmarks.cluster.harness.system import HOST, System
 from concur.serve.local import free_ports
 
 
@@ -31,8 +30,7 @@ class PySyncObj(System):
 
     def spawn(self, index: int) -> Process:
         me, *others = [f"{host}:{port}" for host, port in self.doors[index:] + self.doors[:index]]
-        program = str(Path(__file__).with_name("pysyncobj_node.py"))
-        command = [sys.executable, program, self.setting, me, *others]
+        command = [sys.executable, "-m", f"{__package__}.pysyncobj_node", self.setting, me, *others]
         log = self.folder / f"n{index}.log"
         return Process(f"pysyncobj {index}", command, log, talks=True)
 

@@ -19,10 +19,10 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
-import canary
 import trustme
 import uvloop
 
+from benchmarks import calibration
 from concur.serve.net.tls import client_context, server_context
 from concur.serve.net.transport import Transport
 
@@ -130,7 +130,7 @@ async def send(address: str, size: int, turn: int, seconds: float, folder: str) 
 
 
 def measure(loop: str, folder: str, size: int, turn: int, seconds: float) -> None:
-    command = [sys.executable, __file__, "--receive", "--loop", loop]
+    command = [sys.executable, "-m", __spec__.name, "--receive", "--loop", loop]
     command += ["--turn", str(turn), "--tls", folder]
     receiver = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     try:
@@ -141,7 +141,7 @@ def measure(loop: str, folder: str, size: int, turn: int, seconds: float) -> Non
         receiver.kill()
         receiver.wait()
     what = f"{loop:<8} {'TLS' if folder else 'plain':<6} {size:>6,} {turn:>4}"
-    print(f"{what} {row} {canary.loop_s():>7.3f}", flush=True)
+    print(f"{what} {row} {calibration.loop_s():>7.3f}", flush=True)
 
 
 def main() -> None:

@@ -15,14 +15,10 @@ import resource
 import subprocess
 import sys
 from collections.abc import Callable
-from pathlib import Path
 from time import process_time
 from typing import Any, NamedTuple
 
-import canary
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
+from benchmarks import calibration
 from concur.verify import Model, explore
 from concur.verify.exploration import Strategy
 from tests.verify.paxos_register import paxos_register
@@ -82,7 +78,7 @@ def run(name: str) -> None:
     rate = found.unique_states / cpu
     print(
         f"{name:18} {row.what:29} {found.unique_states:>10,} {found.transitions:>11,} "
-        f"{cpu:6.2f} {found.seconds:6.2f} {rate:>10,.0f} {peak:5.0f}  {canary.loop_s():.3f}  "
+        f"{cpu:6.2f} {found.seconds:6.2f} {rate:>10,.0f} {peak:5.0f}  {calibration.loop_s():.3f}  "
         f"{row.target}",
         flush=True,
     )
@@ -104,7 +100,7 @@ def main() -> None:
         f"{'states/s':>10} {'MB':>5}  canary  target"
     )
     for name in arguments.rows or ROWS:
-        subprocess.run([sys.executable, __file__, "--one", name], check=True)
+        subprocess.run([sys.executable, "-m", __spec__.name, "--one", name], check=True)
 
 
 if __name__ == "__main__":

@@ -8,8 +8,7 @@ nobody is served. Figures are medians over the seeds.
 
 import argparse
 
-import canary
-
+from benchmarks import calibration
 from concur.score.compare import Comparison, compare
 
 PROTOCOLS = (
@@ -35,7 +34,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=50)
     parser.add_argument("--jobs", type=int, default=2)
     arguments = parser.parse_args()
-    canary.show()
+    calibration.show()
     for network, seconds in NETWORKS.items():
         runs: list[Comparison] = [
             compare(

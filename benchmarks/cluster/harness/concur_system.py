@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from cluster.processes import Process
-from cluster.system import System, four_letters, http_get
+from benchmarks.cluster.harness.processes import Process
+from benchmarks.cluster.harness.system import System, four_letters, http_get
 from concur.protocols import protocol
 from concur.serve import local
 from concur.serve.config import NodeConfig

@@ -18,13 +18,9 @@ import resource
 import sys
 import threading
 import time
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-
-from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
+from benchmarks.cluster.harness.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Answer, ErrorReply, More, Wire
 

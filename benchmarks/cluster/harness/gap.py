@@ -8,8 +8,8 @@ import asyncio
 import time
 from itertools import count
 
-from cluster.processes import Broken
-from cluster.system import System
+from benchmarks.cluster.harness.processes import Broken
+from benchmarks.cluster.harness.system import System
 from concur.errors import ConcurError
 from concur.serve.load.drive import Address, Load, RequestSource
 from concur.serve.load.wire import Answer, Wire

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from cluster.processes import Process, wait_for
-from cluster.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
+from benchmarks.cluster.harness.processes import Process, wait_for
+from benchmarks.cluster.harness.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
 from concur.serve.load.drive import Address, Load
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Wire
@@ -146,7 +146,7 @@ class System(ABC):
     async def served(self, without: int) -> float:
         """When, on the monotonic clock, a put that is asked from now on is acknowledged, by nodes
         other than `without`."""
-        from cluster.gap import served
+        from benchmarks.cluster.harness.gap import served
 
         return await served(self, [d for i, d in enumerate(self.doors) if i != without])
 

@@ -18,9 +18,9 @@ import tracemalloc
 from collections.abc import Callable
 from typing import Any
 
-import canary
 import msgspec
 
+from benchmarks import calibration
 from concur.effects import Ok
 from concur.machines import Batch, redis
 from concur.serve.redis import MACHINE, Gateway, RedisServer
@@ -233,14 +233,14 @@ def main() -> None:
     parser.add_argument("--connections", type=int, default=10_000)
     parser.add_argument("--requests", type=int, default=200_000)
     arguments = parser.parse_args()
-    canary.show()
+    calibration.show()
     show_layers()
     print()
-    canary.show()
+    calibration.show()
     files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files[1], files[1]))
     asyncio.run(serve(lambda gateway, port: idle(gateway, port, arguments.connections)))
-    canary.show()
+    calibration.show()
     run(serve(lambda gateway, port: load(port, arguments.requests)))
 
 

@@ -27,16 +27,13 @@ from pathlib import Path
 
 import msgspec
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-
-from cluster.placement import PLACEMENTS
-from cluster.point import Point, Setting, measure
-from cluster.processes import Broken
-from cluster.system import FILLING, System
-from cluster.systems import OURS, PEERS, SYSTEMS, running
-from cluster.tables import HEAD, line, show, show_layers, show_ratios
-from cluster.workload import ASKS
-
+from benchmarks.cluster.harness.placement import PLACEMENTS
+from benchmarks.cluster.harness.point import Point, Setting, measure
+from benchmarks.cluster.harness.processes import Broken
+from benchmarks.cluster.harness.system import FILLING, System
+from benchmarks.cluster.harness.systems import OURS, PEERS, SYSTEMS, running
+from benchmarks.cluster.harness.tables import HEAD, line, show, show_layers, show_ratios
+from benchmarks.cluster.harness.workload import ASKS
 from concur._internal.parallel import unwinding
 from concur.errors import ConcurError
 from concur.serve.system.process import run_loop

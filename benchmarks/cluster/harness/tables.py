@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import product
 from statistics import fmean, median
 
-from cluster.point import Point, Setting
+from benchmarks.cluster.harness.point import Point, Setting
 
 HEAD = (
     f"{'':32}{'placement':>10}{'conns':>6}{'per s':>9}{'least':>9}{'most':>9}{'p10 ms':>9}"

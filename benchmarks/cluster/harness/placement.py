@@ -6,8 +6,8 @@ best for all: a figure is said with its placement, and systems are compared each
 
 import os
 
-from cluster.processes import pin
-from cluster.system import System
+from benchmarks.cluster.harness.processes import pin
+from benchmarks.cluster.harness.system import System
 
 PLACEMENTS = {
     "free": "all processes may run on all CPUs",

@@ -25,8 +25,7 @@ from functools import partial
 from time import perf_counter
 from typing import Any, NamedTuple
 
-import canary
-
+from benchmarks import calibration
 from concur._internal.rng import Stream
 from concur.histories import History, check, model, read_jsonl
 from concur.histories.stream import check_stream
@@ -369,7 +368,7 @@ def show(row: Row) -> str:
     return (
         f"{name:<42} {row.operations:>9,} "
         f"{row.clients:>7} {answers:>10} {sum(v.seconds for v in verdicts):>8.3f} "
-        f"{canary.loop_s():>7.3f} {before >> 10:>7,} {peak >> 10:>6,}  {algorithms:<14} "
+        f"{calibration.loop_s():>7.3f} {before >> 10:>7,} {peak >> 10:>6,}  {algorithms:<14} "
         f"{row.theirs}"
     )
 
@@ -394,7 +393,7 @@ def files(operations: int) -> None:
             started = perf_counter()
             what()
             each = (perf_counter() - started) / operations / 2 * 1e6
-            print(f"{name:<14} {each:.2f} us an event (canary {canary.loop_s():.3f} s)")
+            print(f"{name:<14} {each:.2f} us an event (canary {calibration.loop_s():.3f} s)")
 
 
 def main() -> None:

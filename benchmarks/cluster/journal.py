@@ -22,8 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import canary
-
+from benchmarks import calibration
 from concur.effects import Change, Persist, SaveSnapshot, Snapshot
 from concur.logs import LogDelta
 from concur.machines import machine
@@ -195,15 +194,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=float, default=3.0, help="of each comparison")
     arguments = parser.parse_args()
-    canary.show()
-    print(f"canary: fsync of 4 KiB in {canary.fsync_ms():.2f} ms")
+    calibration.show()
+    print(f"canary: fsync of 4 KiB in {calibration.fsync_ms():.2f} ms")
     with tempfile.TemporaryDirectory(dir=".") as name:
         folder = Path(name)
         cpu_of_a_turn(folder)
         stalls(folder)
         compare(folder, arguments.seconds)
         forks(folder)
-    print(f"canary: fsync of 4 KiB in {canary.fsync_ms():.2f} ms")
+    print(f"canary: fsync of 4 KiB in {calibration.fsync_ms():.2f} ms")
 
 
 if __name__ == "__main__":

@@ -17,15 +17,12 @@ import sys
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-
-from cluster.canaries import look
-from cluster.ours import Ours
-from cluster.processes import folder_mb, memory_mb
-from cluster.system import System
-from cluster.systems import OURS, running
-from cluster.workload import GetsOfAll, Puts, Table
-
+from benchmarks.cluster.harness.calibration import look
+from benchmarks.cluster.harness.concur_system import Ours
+from benchmarks.cluster.harness.processes import folder_mb, memory_mb
+from benchmarks.cluster.harness.system import System
+from benchmarks.cluster.harness.systems import OURS, running
+from benchmarks.cluster.harness.workload import GetsOfAll, Puts, Table
 from concur._internal.parallel import unwinding
 from concur.serve.load.drive import Address, Load
 from concur.serve.load.measurements import Latencies

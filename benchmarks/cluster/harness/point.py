@@ -7,10 +7,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from cluster import placement
-from cluster.canaries import look
-from cluster.processes import cpu_s
-from cluster.system import System
+from benchmarks.cluster.harness import placement
+from benchmarks.cluster.harness.calibration import look
+from benchmarks.cluster.harness.processes import cpu_s
+from benchmarks.cluster.harness.system import System
 
 T = TypeVar("T")
 

@@ -4,10 +4,10 @@ import json
 import shutil
 from pathlib import Path
 
-from cluster.etcd_wire import EtcdWire
-from cluster.processes import Absent, Process
-from cluster.system import HOST, System, four_letters, http_get
-from cluster.zookeeper_wire import ZooKeeperWire
+from benchmarks.cluster.harness.etcd_wire import EtcdWire
+from benchmarks.cluster.harness.processes import Absent, Process
+from benchmarks.cluster.harness.system import HOST, System, four_letters, http_get
+from benchmarks.cluster.harness.zookeeper_wire import ZooKeeperWire
 from concur.serve.load.resp import RespWire
 from concur.serve.local import free_ports
 

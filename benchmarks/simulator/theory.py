@@ -10,8 +10,7 @@ batches of b commands it is 2 + 2(N-1)/b. So MultiPaxos should reach 1/N of Unre
 
 import argparse
 
-import canary
-
+from benchmarks import calibration
 from concur import MultiPaxos, Simulation, Unreplicated
 from concur.base import Protocol
 from concur.protocols.multi_paxos.recovery import Replica
@@ -39,7 +38,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=400)
     parser.add_argument("--seconds", type=float, default=0.2, help="virtual seconds of each run")
     arguments = parser.parse_args()
-    canary.show()
+    calibration.show()
     bound = throughput(Unreplicated(), 1, arguments.clients, arguments.seconds)
     base = bound.metrics_["throughput"]
     print(f"unreplicated: {base:,.0f}/s; closed form {1e9 / 4_000:,.0f}/s")

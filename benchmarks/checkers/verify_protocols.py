@@ -23,8 +23,7 @@ import sys
 from time import process_time
 from typing import Any
 
-import canary
-
+from benchmarks import calibration
 from concur._internal.plural import counted
 from concur.machines.kv import Put
 from concur.protocols import all_protocols
@@ -139,7 +138,7 @@ def run(name: str, budget_s: float) -> None:
         f"{name:58} {answer.verdict + stopped:28} {answer.unique_states:>11,} "
         f"{answer.transitions:>12,} {took:>7.1f} s {memory:>6.0f} MB   "
         f"{answer.unique_states / max(took, 1e-9):>8,.0f}/s   "
-        f"{canary.loop_s():.3f}\n    {answer.bounds}",
+        f"{calibration.loop_s():.3f}\n    {answer.bounds}",
         flush=True,
     )
 
@@ -150,7 +149,7 @@ def factors(name: str, budget_s: float) -> None:
     The second line is the plain search, which is quicker for each state than the one with
     reductions is when all of them are off.
     """
-    print(f"\n{name}  (canary {canary.loop_s():.3f} s)")
+    print(f"\n{name}  (canary {calibration.loop_s():.3f} s)")
     budget = Budget(budget_s, bytes=12 << 30)
     took: list[float] = []
     for reductions in ("all", "none"):
@@ -183,7 +182,7 @@ def rates() -> None:
         )
         rate = answer.unique_states / (process_time() - begin)
         print(f"{kind.name:32} {answer.unique_states:>8,} states {rate:>8,.0f}/s", flush=True)
-    canary.show(process_time)
+    calibration.show(process_time)
 
 
 def main() -> None:
@@ -212,7 +211,15 @@ def main() -> None:
     for name in table:
         if asked.only in name:
             more = ["--factors"] if asked.factors else []
-            command = [sys.executable, __file__, "--row", name, "--budget-s", str(asked.budget_s)]
+            command = [
+                sys.executable,
+                "-m",
+                __spec__.name,
+                "--row",
+                name,
+                "--budget-s",
+                str(asked.budget_s),
+            ]
             subprocess.run([*command, *more], check=True)
 
 

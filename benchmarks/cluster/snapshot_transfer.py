@@ -15,8 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import canary
-
+from benchmarks import calibration
 from concur.effects import Snapshot
 from concur.machines import Batch, Redis
 from concur.machines.keyspace import Keyspace, bind
@@ -45,7 +44,7 @@ def main() -> None:
     for number in range(keys):
         space = bind(space, b"key:%012d" % number, b"v" * 128)
     snapshot = Snapshot(keys, (keys, "1"), machine.capture(space), Sessions(), ("r1",))
-    canary.show()
+    calibration.show()
     data = encode_snapshot(snapshot, machine)
     encoding = cpu_ms(lambda: digest(encode_snapshot(snapshot, machine)))
     with tempfile.TemporaryDirectory(dir=".") as folder:

@@ -21,14 +21,11 @@ import time
 from pathlib import Path
 from statistics import median, quantiles
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-
-from cluster.canaries import look
-from cluster.ours import Ours
-from cluster.processes import Broken
-from cluster.system import System
-from cluster.systems import SYSTEMS, running
-
+from benchmarks.cluster.harness.calibration import look
+from benchmarks.cluster.harness.concur_system import Ours
+from benchmarks.cluster.harness.processes import Broken
+from benchmarks.cluster.harness.system import System
+from benchmarks.cluster.harness.systems import SYSTEMS, running
 from concur._internal.parallel import unwinding
 from concur.errors import ConcurError
 from concur.serve.system.process import run_loop

@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from cluster.ours import Ours
-from cluster.peers import Etcd, Redis, ZooKeeper
-from cluster.processes import Absent, Broken
-from cluster.pysyncobj_system import PySyncObj, PySyncObjByDefault
-from cluster.system import System
+from benchmarks.cluster.harness.concur_system import Ours
+from benchmarks.cluster.harness.peers import Etcd, Redis, ZooKeeper
+from benchmarks.cluster.harness.processes import Absent, Broken
+from benchmarks.cluster.harness.pysyncobj_system import PySyncObj, PySyncObjByDefault
+from benchmarks.cluster.harness.system import System
 from concur.protocols import all_protocols
 from concur.serve.load.drive import Unreachable
 

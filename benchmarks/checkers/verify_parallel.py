@@ -20,13 +20,9 @@ import subprocess
 import sys
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any, NamedTuple
 
-import canary
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
+from benchmarks import calibration
 from concur.machines.kv import Put
 from concur.protocols.paxos import Paxos
 from concur.verify import Budget, Model, Scenario, explore
@@ -77,7 +73,7 @@ def cpu_s() -> float:
 
 def run(name: str, way: str) -> None:
     row = ROWS[name]
-    before, begin, idle = canary.loop_s(), cpu_s(), memory_bytes()
+    before, begin, idle = calibration.loop_s(), cpu_s(), memory_bytes()
     if way == "exact":
         found = explore(row.make(), symmetry=False)
     elif way == "fingerprints":
@@ -98,7 +94,7 @@ def run(name: str, way: str) -> None:
     print(
         f"{name:9} {row.what:29} {words:13} {found.unique_states:>10,} {cpu:6.2f} "
         f"{found.seconds:6.2f} {peak / 1e6:5.0f} {(peak - idle) / share:6.0f}  {missed:6} "
-        f"{ended:7} {before:.3f} {canary.loop_s():.3f} {os.getloadavg()[0]:5.1f}",
+        f"{ended:7} {before:.3f} {calibration.loop_s():.3f} {os.getloadavg()[0]:5.1f}",
         flush=True,
     )
 
@@ -125,7 +121,9 @@ def main() -> None:
             for way in ("exact", "fingerprints", str(arguments.processes)):
                 if way == "fingerprints" and not ROWS[name].megabytes:
                     continue
-                subprocess.run([sys.executable, __file__, "--one", way, name], check=True)
+                subprocess.run(
+                    [sys.executable, "-m", __spec__.name, "--one", way, name], check=True
+                )
 
 
 if __name__ == "__main__":

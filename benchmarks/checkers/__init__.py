@@ -1,0 +1,1 @@
+"""Benchmarks of the history checkers and of the model checker."""

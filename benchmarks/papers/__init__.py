@@ -1,0 +1,1 @@
+"""Reproductions of figures from published papers, in the simulator."""

@@ -1,0 +1,1 @@
+"""Benchmarks of the simulator, and of protocols in the simulator."""
