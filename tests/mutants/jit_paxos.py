@@ -21,14 +21,14 @@ LAZY: dict[str, Any] = {"sync_s": 0.2}
 """Much is committed that only the quorum has."""
 
 
-class TakesTiesForDoubles(Replica):
+class TreatsTiesAsDuplicates(Replica):
     last_result: bytes | None = None
 
-    def foresee(self) -> bytes | None:
-        self.last_result = super().foresee()
+    def execute_speculatively(self) -> bytes | None:
+        self.last_result = super().execute_speculatively()
         return self.last_result
 
-    def take_request(self, source: str, m: ClientRequest) -> None:
+    def handle_client_request(self, source: str, m: ClientRequest) -> None:
         last = self.log.last_index
         if m.time == self.stamp[0] and m.view == self.view and (self.leads() or self.guesses):
             checksum = self.checksum()
@@ -39,7 +39,7 @@ class TakesTiesForDoubles(Replica):
             reply = ClientReply(*m.command.id, self.view, True, last, checksum, result=result)
             self.send(source, reply)
         else:
-            super().take_request(source, m)
+            super().handle_client_request(source, m)
 
 
 class TicksInMilliseconds(JITClient):
@@ -61,23 +61,23 @@ class J1(Coarse):
     """A command with the time of the last one is taken for its double, and answered as that was."""
 
     name = "mutant-j1"
-    replica = TakesTiesForDoubles
+    replica = TreatsTiesAsDuplicates
 
 
-class TakesGuessesForCompared(Replica):
-    def compare(self, source: str, m: Sync) -> None:
-        if self.is_current(source, m.epoch, m.view):
-            self.settle()
+class ConfirmsAllGuesses(Replica):
+    def handle_sync(self, source: str, m: Sync) -> None:
+        if self.check_primary(source, m.epoch, m.view):
+            self.reconcile_guesses()
             if len(self.guesses):
-                self.confirm(len(self.guesses), m.checksum)
-        super().compare(source, m)
+                self.confirm_guesses(len(self.guesses), m.checksum)
+        super().handle_sync(source, m)
 
 
 class J3(JITPaxos):
     """When the primary says where it is, all that a backup has guessed counts as compared."""
 
     name = "mutant-j3"
-    replica = TakesGuessesForCompared
+    replica = ConfirmsAllGuesses
 
 
 class J6(JITPaxos):
@@ -92,7 +92,7 @@ class J6(JITPaxos):
 class WaitsForAll(JITClient):
     @on(Timer("retry"))
     def retry(self, op: int) -> None:
-        if op not in self.tries:
+        if op not in self.fast_attempts:
             super().retry(op)
 
 
@@ -104,7 +104,7 @@ class J7(JITPaxos):
 
 
 class DropsGuesses(Replica):
-    def go_beyond(self) -> None:
+    def extend_chosen_log(self) -> None:
         pass
 
 
@@ -116,10 +116,10 @@ class J8(JITPaxos):
 
 
 class UndoesNothing(Replica):
-    def forget_ahead(self) -> None:
-        if self.foreseen > self.committed:
-            self.machine_state = self.ahead_state
-        super().forget_ahead()
+    def discard_speculation(self) -> None:
+        if self.speculated > self.committed:
+            self.machine_state = self.speculative_state
+        super().discard_speculation()
 
 
 class J8Undo(JITPaxos):
@@ -129,16 +129,16 @@ class J8Undo(JITPaxos):
     replica = UndoesNothing
 
 
-class BelievesOne(NezhaReplica):
-    def agreed(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
-        return Replica.agreed(self, guesses)
+class TrustsOneVote(NezhaReplica):
+    def guesses_to_keep(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
+        return Replica.guesses_to_keep(self, guesses)
 
 
 class NezhaBelievesOne(Nezha):
     """A new leader takes over what one replica has guessed, as if the quorum had been named."""
 
     name = "mutant-nezha-believes-one"
-    replica = BelievesOne
+    replica = TrustsOneVote
 
 
 WHOLE, LAZILY = JITPaxos(), JITPaxos(**LAZY)

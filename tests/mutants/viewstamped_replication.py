@@ -27,12 +27,12 @@ class NormalTooEarly(Replica):
     # The rule that it breaks is a local property, which would tell at once.
     a_normal_replica_has_the_log_of_its_view = None  # type: ignore[assignment]
 
-    def leave_log(self) -> None:
+    def on_view_started(self) -> None:
         self.last_normal_view = self.view
 
 
-class BelievesThePaper(NormalTooEarly):
-    def leave_log(self) -> None:
+class TruncatesOnHigherView(NormalTooEarly):
+    def on_view_started(self) -> None:
         self.log = self.log.truncate(min(self.committed, self.op_number))
         self.last_normal_view = self.view
 
@@ -42,7 +42,7 @@ class V1(ViewstampedReplication):
     counts as one that has been normal in that view (VRR 5.2, read literally)."""
 
     name = "mutant-v1"
-    replica = BelievesThePaper
+    replica = TruncatesOnHigherView
 
 
 class V1View(ViewstampedReplication):
@@ -55,7 +55,7 @@ class V1View(ViewstampedReplication):
 # --- V2: recovery ---------------------------------------------------------------------------------
 
 
-class TrustsTheForgetful(Replica):
+class IgnoresCrashVectors(Replica):
     def is_latest_incarnation(self, source: str, born: int) -> bool:
         return True
 
@@ -64,7 +64,7 @@ class V2(ViewstampedReplication):
     """What a memory said that was lost since is counted: no crash vectors (VRR 4.3)."""
 
     name = "mutant-v2"
-    replica = TrustsTheForgetful
+    replica = IgnoresCrashVectors
 
 
 class RecoversAtOnce(Replica):
@@ -111,7 +111,7 @@ class V3(ViewstampedReplication):
 
 
 @send_before_durable
-class Hasty(ReplicaOnDisk):
+class RepliesBeforeSync(ReplicaOnDisk):
     pass
 
 
@@ -119,7 +119,7 @@ class SendsBeforeSync(ViewstampedReplicationOnDisk):
     """Acknowledgements leave while the disk is still writing what they promise."""
 
     name = "mutant-vr-sends-before-sync"
-    replica = Hasty
+    replica = RepliesBeforeSync
 
 
 class ProposesAhead(ReplicaOnDisk):
@@ -141,7 +141,7 @@ class PrimaryForgets(ViewstampedReplicationOnDisk):
     replica = ProposesAhead
 
 
-STORIES = "tests/mutants/schedules"
+SCHEDULES = "tests/mutants/schedules"
 """Schedules of faults that set a stage. What then comes about is drawn from the seed.
 
 * `v1.json`: r2 does not hear r1, and begins view 1 with r3's log, while messages get lost. r3 may
@@ -162,31 +162,31 @@ PATIENT: dict[str, Any] = {"election_timeout_s": (0.15, 0.2)}
 EAGER: dict[str, Any] = {"retry_s": 0.05, **PATIENT}
 """Clients that find the new primary while it leads."""
 
-WHOLE, STAGED = ViewstampedReplication(), ViewstampedReplication(**PATIENT)
+WHOLE, UNBROKEN_PATIENT = ViewstampedReplication(), ViewstampedReplication(**PATIENT)
 DISK = ViewstampedReplicationOnDisk(**HASTY)
 UNBROKEN = tuple(range(100))
 """Seeds with which the unbroken protocol lives through the same stories."""
 
 
-def staged(
+def scheduled(
     protocol: ViewstampedReplication,
     seed: int,
-    story: str,
-    unbroken: ViewstampedReplication = STAGED,
+    schedule: str,
+    unbroken: ViewstampedReplication = UNBROKEN_PATIENT,
     spares: int = 0,
 ) -> Mutant:
     """A mutant that is caught by one of the stories."""
-    faults = f"{STORIES}/{story}.json"
+    faults = f"{SCHEDULES}/{schedule}.json"
     return Mutant(protocol, 3, SAFETY, seed, unbroken, faults, spares, unbroken_seeds=UNBROKEN)
 
 
 VR_MUTANTS: tuple[Mutant, ...] = (
-    staged(V1(**PATIENT), 69, "v1"),
-    staged(V1View(**PATIENT), 7, "v1_early"),
-    staged(V2(**PATIENT), 0, "v2"),
+    scheduled(V1(**PATIENT), 69, "v1"),
+    scheduled(V1View(**PATIENT), 7, "v1_early"),
+    scheduled(V2(**PATIENT), 0, "v2"),
     Mutant(NoRecovery(), 3, SAFETY, 1, WHOLE),
-    staged(EpochsForget(), 0, "epochs", WHOLE, 1),
-    staged(V3(**EAGER), 0, "v3", ViewstampedReplication(**EAGER)),
+    scheduled(EpochsForget(), 0, "epochs", WHOLE, 1),
+    scheduled(V3(**EAGER), 0, "v3", ViewstampedReplication(**EAGER)),
     Mutant(SendsBeforeSync(**HASTY), 3, SAFETY, 0, DISK),
     Mutant(PrimaryForgets(), 3, SAFETY, 0, ViewstampedReplicationOnDisk()),
 )

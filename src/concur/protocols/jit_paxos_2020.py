@@ -57,7 +57,7 @@ DEFECTS = ("J1", "J2", "J3", "J4", "J5", "J8")
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
-    """A value and its time. Who asked for it is only there if J1 is repaired."""
+    """A value and its time. Who pending for it is only there if J1 is repaired."""
 
     value: bytes
     time: int
@@ -105,7 +105,7 @@ class RepairRequest(Message, frozen=True):
 
 
 class RepairReply(Message, frozen=True):
-    """The primary's log up to the index asked for."""
+    """The primary's log up to the index pending for."""
 
     view: int
     client: str
@@ -142,8 +142,8 @@ class Replica(Node["JITPaxos2020"]):
     log_view: int = 1
     sync_index: int = 0
     view_change_replies: Map[str, ViewChangeReply] = Map()
-    begins: tuple[Entry, ...] | None = None  # what this new primary has sent to itself
-    held: tuple[tuple[str, Message], ...] = ()  # what has to wait until this one is in sync
+    chosen_log: tuple[Entry, ...] | None = None  # what this new primary has sent to itself
+    deferred: tuple[tuple[str, Message], ...] = ()  # what has to wait until this one is in sync
     result: bytes = b""  # of the last entry
 
     @property
@@ -151,15 +151,15 @@ class Replica(Node["JITPaxos2020"]):
         return quorum_of(self.view, self.config.members)
 
     @on(Start)
-    def start(self, event: Start) -> None:
-        self.wait()
+    def handle_start(self, event: Start) -> None:
+        self.reset_view_timer()
 
     # --- the normal path -------------------------------------------------------------------------
 
     @on(ClientRequest)
-    def take_request(self, source: str, m: ClientRequest) -> None:
+    def handle_client_request(self, source: str, m: ClientRequest) -> None:
         if self.status != IN_SYNC:
-            self.held = (*self.held, (source, m))
+            self.deferred = (*self.deferred, (source, m))
         elif m.view > self.view:
             self.reply(source, m.request, succeeded=False)
             self.change_view(m.view)
@@ -191,30 +191,30 @@ class Replica(Node["JITPaxos2020"]):
     # --- reconciliation --------------------------------------------------------------------------
 
     @on(ReconcileRequest)
-    def reconcile(self, source: str, m: ReconcileRequest) -> None:
+    def handle_reconcile_request(self, source: str, m: ReconcileRequest) -> None:
         if self.status != IN_SYNC:
-            self.held = (*self.held, (source, m))
+            self.deferred = (*self.deferred, (source, m))
         elif m.view == self.view:
             if self.sync_index >= m.index:
-                self.vouch(source, m.request, m.index)
+                self.send_reconcile_reply(source, m.request, m.index)
             elif self.quorum[0] != self.id:
                 self.status = REPAIR
                 self.send(self.quorum[0], RepairRequest(m.view, source, m.request, m.index))
 
-    def vouch(self, client: str, request: int, index: int) -> None:
+    def send_reconcile_reply(self, client: str, request: int, index: int) -> None:
         checksum = self.log.truncate(index).chain()
         self.send(client, ReconcileReply(self.view, request, True, index, checksum))
 
     @on(RepairRequest)
-    def send_log(self, source: str, m: RepairRequest) -> None:
+    def handle_repair_request(self, source: str, m: RepairRequest) -> None:
         if self.status != IN_SYNC:
-            self.held = (*self.held, (source, m))
+            self.deferred = (*self.deferred, (source, m))
         elif m.view == self.view:
             log = self.log.since(0, m.index)
             self.send(source, RepairReply(m.view, m.client, m.request, log))
 
     @on(RepairReply)
-    def repair(self, source: str, m: RepairReply) -> None:
+    def handle_repair_reply(self, source: str, m: RepairReply) -> None:
         if self.status != REPAIR or m.view != self.view:
             return
         index = len(m.log)
@@ -224,60 +224,60 @@ class Replica(Node["JITPaxos2020"]):
             rest = tuple(self.log)[index - 1 :]
         self.log = Log((*m.log, *rest))
         self.sync_index = index if "J3" in self.params.repaired else self.log.last_index
-        self.vouch(m.client, m.request, index)
-        self.go_on()
+        self.send_reconcile_reply(m.client, m.request, index)
+        self.resume()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         self.status = IN_SYNC
-        held, self.held = self.held, ()
+        held, self.deferred = self.deferred, ()
         for source, message in held:
             self._handle(source, message)
 
     # --- view changes ----------------------------------------------------------------------------
 
-    def wait(self) -> None:
+    def reset_view_timer(self) -> None:
         self.set_timer("view", self.jitter(*self.params.view_change_s))
 
     @on(Timer("view"))
-    def ask_for_view(self) -> None:
+    def on_view_change_timeout(self) -> None:
         """Any replica may, at any time."""
         self.broadcast(self.config.members, ViewChangeRequest(self.view + 1))
-        self.wait()
+        self.reset_view_timer()
 
     @on(ViewChangeRequest)
-    def leave_view(self, source: str, m: ViewChangeRequest) -> None:
+    def handle_view_change_request(self, source: str, m: ViewChangeRequest) -> None:
         if m.view > self.view:
             self.change_view(m.view)
 
     def change_view(self, view: int) -> None:
         self.view, self.status = view, VIEW_CHANGE
-        self.view_change_replies, self.begins = Map(), None
+        self.view_change_replies, self.chosen_log = Map(), None
         self.send(self.quorum[0], ViewChangeReply(view, self.log_view, tuple(self.log)))
 
     @on(ViewChangeReply)
-    def choose_log(self, source: str, m: ViewChangeReply) -> None:
+    def handle_view_change_reply(self, source: str, m: ViewChangeReply) -> None:
         if m.view != self.view or self.status != VIEW_CHANGE:
             return
         self.view_change_replies = replies = self.view_change_replies.put(source, m)
         if 2 * len(replies) < len(self.config.members) or self.id not in replies:
             return
-        if self.begins is not None and "J5" in self.params.repaired:
+        if self.chosen_log is not None and "J5" in self.params.repaired:
             return
         latest = max(reply.log_view for reply in replies.values())
         quorum = quorum_of(latest, self.config.members)
         logs = [r.log for s, r in replies.items() if r.log_view == latest and s in quorum]
-        self.begins = self.choose(tuple(logs)) if logs else m.log
+        self.chosen_log = self.choose(tuple(logs)) if logs else m.log
         others = tuple(r for r in self.config.members if r != self.id)
-        self.broadcast(others, StartViewRequest(self.view, self.begins))
+        self.broadcast(others, StartViewRequest(self.view, self.chosen_log))
         self.set_timer("begin", OWN_COPY_NS)
 
     @on(Timer("begin"))
-    def begin(self) -> None:
-        if self.status == VIEW_CHANGE and self.begins is not None:
-            self.start_view(self.id, StartViewRequest(self.view, self.begins))
+    def on_begin_timeout(self) -> None:
+        if self.status == VIEW_CHANGE and self.chosen_log is not None:
+            self.handle_start_view(self.id, StartViewRequest(self.view, self.chosen_log))
 
     @on(StartViewRequest)
-    def start_view(self, source: str, m: StartViewRequest) -> None:
+    def handle_start_view(self, source: str, m: StartViewRequest) -> None:
         if m.view < self.view or (m.view == self.view and self.status != VIEW_CHANGE):
             return
         self.view = m.view
@@ -286,10 +286,10 @@ class Replica(Node["JITPaxos2020"]):
             self.machine_state, self.result = self.machine.initial(), b""
             for entry in m.log:
                 self.execute_entry(entry)
-        self.go_on()
+        self.resume()
 
 
-class Asked(msgspec.Struct, frozen=True, array_like=True):
+class Pending(msgspec.Struct, frozen=True, array_like=True):
     """An operation under way: with which request, in which view, and what came of it so far."""
 
     op: int
@@ -301,62 +301,62 @@ class Asked(msgspec.Struct, frozen=True, array_like=True):
 class Client(Node["JITPaxos2020"]):
     view: int = 1
     request: int = 0
-    asked: Map[int, Asked] = Map()
+    pending: Map[int, Pending] = Map()
 
     @on(Invoke)
-    def ask(self, op: int, value: bytes) -> None:
+    def send_request(self, op: int, value: bytes) -> None:
         self.request += 1
-        self.asked = self.asked.put(self.request, Asked(op, value, self.view))
+        self.pending = self.pending.put(self.request, Pending(op, value, self.view))
         # Time begins with 1, as in the specification: a log that is empty ends at 0.
         message = ClientRequest(self.view, self.request, value, self.now + 1)
         self.broadcast(quorum_of(self.view, self.config.members), message)
 
     @on(ClientReply, ReconcileReply)
-    def take_reply(self, source: str, m: ClientReply) -> None:
-        asked = self.asked.get(m.request)
+    def handle_reply(self, source: str, m: ClientReply) -> None:
+        pending = self.pending.get(m.request)
         self.view = max(self.view, m.view)
-        if asked is None:
+        if pending is None:
             return
-        if m.view != asked.view:
-            if m.view > asked.view:
-                self.ask_again(m.request, asked)
+        if m.view != pending.view:
+            if m.view > pending.view:
+                self.retry(m.request, pending)
             return
-        known = asked.replies.get(source)
+        known = pending.replies.get(source)
         if known is not None and known.succeeded:
             if not m.succeeded or "J4" not in self.params.repaired:
                 return
             m = msgspec.structs.replace(m, result=m.result or known.result)
-        asked = msgspec.structs.replace(asked, replies=asked.replies.put(source, m))
-        self.asked = self.asked.put(m.request, asked)
-        self.judge(m.request, asked)
+        pending = msgspec.structs.replace(pending, replies=pending.replies.put(source, m))
+        self.pending = self.pending.put(m.request, pending)
+        self.check_replies(m.request, pending)
 
-    def judge(self, request: int, asked: Asked) -> None:
-        quorum = quorum_of(asked.view, self.config.members)
-        primary = asked.replies.get(quorum[0])
+    def check_replies(self, request: int, pending: Pending) -> None:
+        quorum = quorum_of(pending.view, self.config.members)
+        primary = pending.replies.get(quorum[0])
         if primary is None:
             return
         if not primary.succeeded:
-            self.ask_again(request, asked)
+            self.retry(request, pending)
             return
         same = [
             r
-            for r, reply in asked.replies.items()
+            for r, reply in pending.replies.items()
             if reply.succeeded and reply.checksum == primary.checksum
         ]
         if len(same) == len(quorum):
-            self.asked = self.asked.remove(request)
-            self.decide(primary.index, Command(self.id, request, asked.value))
-            self.complete(asked.op, Ok(primary.result))
+            self.pending = self.pending.remove(request)
+            self.decide(primary.index, Command(self.id, request, pending.value))
+            self.complete(pending.op, Ok(primary.result))
             return
-        for replica in asked.replies:
+        for replica in pending.replies:
             if replica not in same:
-                self.send(replica, ReconcileRequest(asked.view, request, primary.index))
+                self.send(replica, ReconcileRequest(pending.view, request, primary.index))
 
-    def ask_again(self, request: int, asked: Asked) -> None:
+    def retry(self, request: int, pending: Pending) -> None:
         if "J8" in self.params.repaired:
             return
-        self.asked = self.asked.remove(request)
-        self.ask(asked.op, asked.value)
+        self.pending = self.pending.remove(request)
+        self.send_request(pending.op, pending.value)
 
 
 class JITPaxos2020(Protocol):

@@ -68,37 +68,37 @@ class NezhaReplica(Replica):
 
     held: tuple[Guess, ...] = ()  # in the order of their deadlines
 
-    def take(self, request: Guess) -> None:
+    def process_request(self, request: Guess) -> None:
         """Hold it back until its deadline, unless that is behind what was taken already."""
-        if not self.follows(request.stamp):
-            super().take(request)
+        if not self.is_in_order(request.stamp):
+            super().process_request(request)
         elif len(self.held) >= self.params.guesses_max:
             self.observe("guesses_full")
         elif request not in self.held:
             self.held = tuple(sorted((*self.held, request), key=_stamp))
-            self.take_due()
+            self.release_due()
 
     @on(Timer("release"))
-    def take_due(self) -> None:
+    def release_due(self) -> None:
         """Take what is due, and come back for the rest."""
         now = self.now
         due = sum([request.time <= now for request in self.held])
         ready, self.held = self.held[:due], self.held[due:]
         for request in ready:
             if self.status == NORMAL and not self.awaits_disk:
-                super().take(request)
+                super().process_request(request)
         if self.held:
             self.set_timer("release", self.held[0].time - now)
 
-    def refuse_late(self, request: Guess) -> None:
+    def on_late_request(self, request: Guess) -> None:
         """The leader's order is the order: it takes what is late, as the last."""
         self.admit(request.client, Request(request.command, True))
 
-    def begin_guessing(self) -> None:
-        super().begin_guessing()
+    def reset_guesses(self) -> None:
+        super().reset_guesses()
         self.held = ()
 
-    def agreed(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
+    def guesses_to_keep(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
         """Go on from the log with the command that enough replicas have next, as long as there is
         one. Enough are as many as any majority must hold of those that agreed. All others together
         are fewer, so no two commands can both be it; and who has had another command before does
@@ -136,9 +136,9 @@ class NezhaClient(JITClient):
     def retry(self, op: int) -> None:
         """If nobody has spoken, all may still hold it back: what was learned of other clients'
         clocks is not true any more, and no refusal will say so."""
-        known = self.tries.get(op)
-        if known is not None and not known.statements and not known.given_up:
-            self.ahead_ns = min(self.ahead_ns, 0)
+        attempt = self.fast_attempts.get(op)
+        if attempt is not None and not attempt.acks and not attempt.fell_back:
+            self.clock_offset_ns = min(self.clock_offset_ns, 0)
         super().retry(op)
 
 
@@ -146,7 +146,7 @@ class Nezha(JITPaxos):
     """Nezha: deadline-ordered multicast, and a fast quorum among all replicas."""
 
     name = "nezha"
-    summary = "Clocks order commands, and replicas hold them back until the order is known."
+    summary = "Clocks order commands, and replicas hold them back until the order is attempt."
     paper = "Geng et al., Nezha, PVLDB 16(4), 2022"
     tags = Tags(leader=True, needs=("synchronized_clock",))
 

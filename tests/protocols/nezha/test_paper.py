@@ -159,4 +159,4 @@ def test_a_command_that_was_held_up_teaches_nothing_of_the_clock() -> None:
     table.wires += late
     table.settle()
     assert table.saw("came_late")
-    assert table.nodes["c1"].ahead_ns == 0
+    assert table.nodes["c1"].clock_offset_ns == 0

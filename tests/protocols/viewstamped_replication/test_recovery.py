@@ -21,7 +21,7 @@ from concur.protocols.viewstamped_replication.messages import (
     RecoveryResponse,
     StartViewChange,
 )
-from concur.protocols.viewstamped_replication.replica import EARLY_BYTES_MAX
+from concur.protocols.viewstamped_replication.replica import REORDER_BYTES_MAX
 from concur.values import Map
 from tests.protocols.harness import KV, Table, apart
 from tests.protocols.viewstamped_replication.helpers import (
@@ -433,5 +433,5 @@ def test_what_comes_early_is_bounded_in_bytes() -> None:
     last = state(table, "r2").op_number
     for ahead in range(2, 102):
         table.step("r2", Deliver("r1", Prepare(0, 0, last + ahead, big, 0)))
-    assert 0 < state(table, "r2").early.size_bytes <= EARLY_BYTES_MAX
-    assert len(state(table, "r2").early.held) < 20
+    assert 0 < state(table, "r2").buffered.size_bytes <= REORDER_BYTES_MAX
+    assert len(state(table, "r2").buffered.held) < 20

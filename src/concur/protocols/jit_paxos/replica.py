@@ -60,7 +60,7 @@ the primary's log. But a client may hold an old statement about a command that t
 to get. So a statement tells the number of the memory that made it, the primary's tells which
 memories are known to be lost, and a client does not count what these have said (client.py). That is
 enough: say the primary states command n, and an older memory of X is counted for it. Then the
-primary had not heard that X lost it; when it hears, it has n, and with its answer X gets n back.
+primary had not responsive that X lost it; when it hears, it has n, and with its answer X gets n back.
 Votes of lost memories for the next view are told apart as in Viewstamped Replication. A replica
 that restarts finds its guesses on its disk.
 
@@ -102,7 +102,7 @@ from concur.protocols.viewstamped_replication.messages import (
 from concur.protocols.viewstamped_replication.replica import BaseReplica
 from concur.protocols.viewstamped_replication.state import (
     MESSAGE_COMMANDS_MAX,
-    NOBODY,
+    NO_CONFIGURATION,
     NORMAL,
     PASSIVE,
 )
@@ -112,8 +112,8 @@ from concur.values import Map
 if TYPE_CHECKING:
     from concur.protocols.jit_paxos import JITPaxos
 
-UNKNOWN = (0, b"")
-FIRST: Stamp = (0, "", 0)
+NO_CHECKSUM = (0, b"")
+STAMP_MIN: Stamp = (0, "", 0)
 
 
 class Replica(BaseReplica):
@@ -122,7 +122,7 @@ class Replica(BaseReplica):
     if TYPE_CHECKING:
         params: JITPaxos
 
-    configuration: Configuration = durable(NOBODY)
+    configuration: Configuration = durable(NO_CONFIGURATION)
     status: str = durable(PASSIVE)
     view: int = durable(0)
     last_normal_view: int = durable(0)
@@ -131,21 +131,23 @@ class Replica(BaseReplica):
     born: int = durable(UNBORN)
     reborn: Map[str, int] = durable(Map())
 
-    refused: tuple[Guess, ...] = ()  # commands that came late, and may be in the primary's log
-    stamp: Stamp = FIRST  # the highest that was taken
-    end: tuple[int, bytes] = UNKNOWN  # up to this index the primary's log has this checksum
-    sync: Sync | None = None  # it came before the log that it speaks of
+    rejected: tuple[Guess, ...] = ()  # commands that came late, and may be in the primary's log
+    stamp: Stamp = STAMP_MIN  # the highest that was taken
+    checksummed: tuple[int, bytes] = (
+        NO_CHECKSUM  # up to this index the primary's log has this checksum
+    )
+    pending_sync: Sync | None = None  # it came before the log that it speaks of
 
     placed: Map[tuple[str, int], int] = Map()  # where commands are that are not committed yet
-    foreseen: int = 0  # up to here the log is executed in
-    ahead_state: Any = None
-    ahead_sessions: Sessions = Sessions()
-    told: int = 0  # how far the others know that the log reaches
-    hurry: bool = False  # whether somebody waits for them to know more
-    syncing: bool = False
+    speculated: int = 0  # up to here the log is executed in
+    speculative_state: Any = None
+    speculative_sessions: Sessions = Sessions()
+    synced: int = 0  # how far the others know that the log reaches
+    sync_due: bool = False  # whether somebody waits for them to know more
+    sync_timer: bool = False
 
     replies: Map[str, ViewChangeReply] = Map()
-    beyond: tuple[tuple[int, tuple[Guess, ...]], ...] = ()
+    voted_guesses: tuple[tuple[int, tuple[Guess, ...]], ...] = ()
 
     @property
     def quorum(self) -> tuple[str, ...]:
@@ -154,75 +156,75 @@ class Replica(BaseReplica):
 
     def checksum(self) -> bytes:
         """Of the log; b"" if it is not known how the primary counts."""
-        index, checksum = self.end
+        index, checksum = self.checksummed
         if not checksum or index < self.log.base.index or index > self.log.last_index:
             return b""
         if index < self.log.last_index:
             for entry in self.log.since(index):
                 checksum = link(checksum, entry)
-            self.end = self.log.last_index, checksum
+            self.checksummed = self.log.last_index, checksum
         return checksum
 
-    def begin(self, event: Start) -> None:
+    def handle_start(self, event: Start) -> None:
         if len(self.guesses):
             self.stamp = self.guesses[self.guesses.last_index].stamp
-        super().begin(event)
+        super().handle_start(event)
 
     # --- fast path: receiving a command -----------------------------------------------------------
 
     @on(ClientRequest)
-    def take_request(self, source: str, m: ClientRequest) -> None:
+    def handle_client_request(self, source: str, m: ClientRequest) -> None:
         if self.status != NORMAL or self.awaits_disk or m.view > self.view:
             return
         if m.view < self.view:
-            self.refuse(source, m.command)
+            self.reject_request(source, m.command)
         elif self.id in self.quorum:
             now = self.now
             if m.time > now + seconds(self.params.ahead_s):
                 # Taken, it would have everybody else refused until time has caught up (J10).
-                self.refuse(source, m.command, now)
+                self.reject_request(source, m.command, now)
             else:
-                self.take(Guess(m.time, source, m.command, b""))
+                self.process_request(Guess(m.time, source, m.command, b""))
 
-    def take(self, request: Guess) -> None:
+    def process_request(self, request: Guess) -> None:
         if self.leads():
-            self.order(request)
+            self.order_request(request)
         else:
-            self.guess(request)
+            self.add_guess(request)
 
-    def follows(self, stamp: Stamp) -> bool:
+    def is_in_order(self, stamp: Stamp) -> bool:
         """Whether a command may follow the last one. Two that were sent at the same time are told
         apart by who sent them (mutant J1)."""
         return stamp > self.stamp
 
-    def refuse(self, client: str, command: Command, clock: int = 0) -> None:
+    def reject_request(self, client: str, command: Command, clock: int = 0) -> None:
         self.send(client, ClientReply(*command.id, self.view, False, clock=clock))
 
     # --- fast path: the primary -------------------------------------------------------------------
 
-    def order(self, request: Guess) -> None:
+    def order_request(self, request: Guess) -> None:
         source, command, stamp = request.client, request.command, request.stamp
         if command.id in self.placed:
-            return  # doubled, or its client has asked in the other way meanwhile
-        if not self.follows(stamp):
+            return  # doubled, or its client has unplaced in the other way meanwhile
+        if not self.is_in_order(stamp):
             # Others may have got it in time. They guess wrong until they know better.
             self.observe("came_late")
-            self.hurry = True
-            self.refuse_late(request)
+            self.sync_due = True
+            self.on_late_request(request)
         elif (
             len(self.placed) >= self.params.guesses_max
             or len(self.log) >= self.params.log_entries_max
             or not self.keeps_up()
         ):
             self.observe("overloaded")
-            self.hurry = True
+            self.sync_due = True
             self.send(source, Overloaded(*command.id))
         else:
             self.stamp = stamp
             self.log = self.log.append(Entry((command,)))
             index = self.op_number
             self.placed = self.placed.put(command.id, index)
-            result = self.foresee()
+            result = self.execute_speculatively()
             reply = ClientReply(
                 *command.id,
                 self.view,
@@ -235,51 +237,51 @@ class Replica(BaseReplica):
             )
             self.send(source, reply)
             if len(self.configuration.members) == 1:
-                self.count_acks()
-            elif not self.syncing:
-                self.syncing = True
+                self.advance_commit()
+            elif not self.sync_timer:
+                self.sync_timer = True
                 self.set_timer("sync", seconds(self.params.sync_s))
 
-    def refuse_late(self, request: Guess) -> None:
-        self.refuse(request.client, request.command, self.stamp[0])
+    def on_late_request(self, request: Guess) -> None:
+        self.reject_request(request.client, request.command, self.stamp[0])
 
-    def foresee(self) -> bytes | None:
+    def execute_speculatively(self) -> bytes | None:
         """Execute the log to its end, behind which nothing is known to be committed; the result of
         the last command. What is committed is executed once more, in its time."""
         committed = self.machine_state, self.sessions, self.executed
-        if self.foreseen > self.committed:
-            self.machine_state, self.sessions = self.ahead_state, self.ahead_sessions
+        if self.speculated > self.committed:
+            self.machine_state, self.sessions = self.speculative_state, self.speculative_sessions
         else:
-            self.foreseen = self.committed
+            self.speculated = self.committed
         result = None
-        for entry in self.log.since(self.foreseen):
+        for entry in self.log.since(self.speculated):
             for command in entry.commands:
                 result = self.execute(command)
-        self.foreseen = self.op_number
-        self.ahead_state, self.ahead_sessions = self.machine_state, self.sessions
+        self.speculated = self.op_number
+        self.speculative_state, self.speculative_sessions = self.machine_state, self.sessions
         self.machine_state, self.sessions, self.executed = committed
         return result
 
-    def forget_ahead(self) -> None:
-        self.placed, self.foreseen = Map(), 0
-        self.ahead_state, self.ahead_sessions = None, Sessions()
+    def discard_speculation(self) -> None:
+        self.placed, self.speculated = Map(), 0
+        self.speculative_state, self.speculative_sessions = None, Sessions()
 
     # --- fast path: backups -----------------------------------------------------------------------
 
-    def guess(self, guess: Guess) -> None:
-        self.settle()
-        if len(self.guesses) + len(self.refused) >= self.params.guesses_max:
+    def add_guess(self, guess: Guess) -> None:
+        self.reconcile_guesses()
+        if len(self.guesses) + len(self.rejected) >= self.params.guesses_max:
             self.observe("guesses_full")
-        elif self.follows(guess.stamp):
+        elif self.is_in_order(guess.stamp):
             self.stamp = guess.stamp
-            self.put_behind((guess,), corrected=False)
-        elif all(g.command != guess.command for g in (*self.guesses, *self.refused)):
+            self.append_guesses((guess,), corrected=False)
+        elif all(g.command != guess.command for g in (*self.guesses, *self.rejected)):
             self.observe("came_late")
-            self.refused = (*self.refused, guess)
-            self.refuse(guess.client, guess.command, self.stamp[0])
-            self.repair()
+            self.rejected = (*self.rejected, guess)
+            self.reject_request(guess.client, guess.command, self.stamp[0])
+            self.request_repair()
 
-    def put_behind(self, guesses: Iterable[Guess], *, corrected: bool) -> None:
+    def append_guesses(self, guesses: Iterable[Guess], *, corrected: bool) -> None:
         """Guess that these follow, and tell the clients what has changed for them."""
         index = self.guesses.last_index
         checksum = self.guesses[index].checksum if len(self.guesses) else self.checksum()
@@ -290,11 +292,11 @@ class Replica(BaseReplica):
             if checksum != guess.checksum:
                 guess = msgspec.structs.replace(guess, checksum=checksum)
                 if checksum:
-                    self.state_place(guess, index, checksum, corrected=corrected)
+                    self.send_position(guess, index, checksum, corrected=corrected)
             placed.append(guess)
         self.guesses = self.guesses.append(*placed)
 
-    def state_place(self, guess: Guess, index: int, checksum: bytes, *, corrected: bool) -> None:
+    def send_position(self, guess: Guess, index: int, checksum: bytes, *, corrected: bool) -> None:
         reply = ClientReply(
             *guess.command.id, self.view, True, index, checksum, born=self.born, corrected=corrected
         )
@@ -303,44 +305,44 @@ class Replica(BaseReplica):
     # --- Sync: the primary ------------------------------------------------------------------------
 
     @on(Timer("sync"))
-    def sync_waited(self) -> None:
-        self.syncing = False
-        if self.leads() and self.told < self.op_number:
-            self.tell()
+    def on_sync_timeout(self) -> None:
+        self.sync_timer = False
+        if self.leads() and self.synced < self.op_number:
+            self.send_sync()
 
-    def tell(self) -> None:
-        self.hurry, self.told = False, self.op_number
+    def send_sync(self) -> None:
+        self.sync_due, self.synced = False, self.op_number
         message = Sync(
             self.epoch, self.view, self.op_number, self.checksum(), self.stamp, self.committed
         )
         self.broadcast(self.others, message)
 
     def tick_heartbeat(self) -> None:
-        self.tell()  # also to those that have begun to guess since
+        self.send_sync()  # also to those that have begun to guess since
         super().tick_heartbeat()
 
     def begin_round(self) -> None:
-        if self.told < self.op_number:
-            self.tell()  # reads wait until all that precedes them is committed
+        if self.synced < self.op_number:
+            self.send_sync()  # reads wait until all that precedes them is committed
         super().begin_round()
 
     def turn_end_due(self) -> bool:
-        return self.hurry or super().turn_end_due()
+        return self.sync_due or super().turn_end_due()
 
     def end_turn(self) -> None:
-        if self.hurry and self.leads():
-            self.tell()
+        if self.sync_due and self.leads():
+            self.send_sync()
         super().end_turn()
 
     # --- Sync and repair: backups -----------------------------------------------------------------
 
     @on(Sync)
-    def compare(self, source: str, m: Sync) -> None:
+    def handle_sync(self, source: str, m: Sync) -> None:
         """The primary says where it is. If the guesses have the same checksum there, they are now
         the log, without a word about what is in it."""
-        if not self.is_current(source, m.epoch, m.view):
+        if not self.check_primary(source, m.epoch, m.view):
             return
-        self.settle()
+        self.reconcile_guesses()
         more = m.op_number - self.log.last_index
         if (
             0 < more <= len(self.guesses)
@@ -348,67 +350,67 @@ class Replica(BaseReplica):
             and not self.awaits_disk
             and len(self.log) < self.params.log_entries_max
         ):
-            self.confirm(more, m.checksum)
-        self.sync = m
+            self.confirm_guesses(more, m.checksum)
+        self.pending_sync = m
         if m.op_number <= self.log.last_index:
-            self.settle()
+            self.reconcile_guesses()
             self.send(source, PrepareOk(m.epoch, m.view, self.op_number))
         else:
-            self.heard = max(self.heard, m.op_number)
-            self.repair()
+            self.primary_end = max(self.primary_end, m.op_number)
+            self.request_repair()
         if m.commit_number > self.committed:
             self.commit(m.commit_number)
 
-    def confirm(self, count: int, checksum: bytes) -> None:
+    def confirm_guesses(self, count: int, checksum: bytes) -> None:
         right = [Entry((guess.command,)) for guess in self.guesses.since(self.op_number, count)]
         self.log = self.log.append(*right)
-        self.end = self.op_number, checksum
+        self.checksummed = self.op_number, checksum
         self.guesses = self.guesses.compact(self.op_number, (self.op_number, ""))
-        self.append_early()
+        self.append_buffered()
 
-    def repair(self) -> None:
-        """Ask for the rest of the primary's log, unless it has been asked for."""
-        if not self.asking or self.asked < 0:
+    def request_repair(self) -> None:
+        """Ask for the rest of the primary's log, unless it has been unplaced for."""
+        if not self.fetching or self.fetch_timeouts < 0:
             self.send(self.primary, GetState(self.epoch, self.view, self.op_number))
-            self.asking, self.asked = True, 0
+            self.fetching, self.fetch_timeouts = True, 0
             self.set_timer("catch-up", seconds(self.params.resend_s))
 
-    def take_state(self, source: str, m: NewState) -> None:
-        super().take_state(source, m)
-        if self.asking and self.missing() is None:
-            self.asking = False
+    def handle_new_state(self, source: str, m: NewState) -> None:
+        super().handle_new_state(source, m)
+        if self.fetching and self.next_get_state() is None:
+            self.fetching = False
             self.cancel_timer("catch-up")
         if self.status == NORMAL and not self.leads():
-            self.settle()
+            self.reconcile_guesses()
 
-    def settle(self) -> None:
+    def reconcile_guesses(self) -> None:
         """The log has grown, by the primary's word, or reaches what the last Sync was about.
         Correct what was said to clients, count as the primary does, and guess on behind the log."""
-        after, last, sync = self.guesses.base.index, self.log.last_index, self.sync
+        after, last, sync = self.guesses.base.index, self.log.last_index, self.pending_sync
         if sync is not None and not self.log.base.index <= sync.op_number <= last:
             sync = None
         if after == last and sync is None:
             return
         guesses = tuple(self.guesses)
-        left = self.left_of(after, guesses)
-        self.correct(guesses)
+        left = self.remaining_guesses(after, guesses)
+        self.send_corrections(guesses)
         if sync is not None:
-            self.sync, self.end = None, (sync.op_number, sync.checksum)
-            self.refused = tuple([g for g in self.refused if g.stamp > sync.stamp])
+            self.pending_sync, self.checksummed = None, (sync.op_number, sync.checksum)
+            self.rejected = tuple([g for g in self.rejected if g.stamp > sync.stamp])
         if left and left[0].checksum == link(self.checksum(), Entry((left[0].command,))):
             self.guesses = self.guesses.compact(last, (last, ""))
         else:
             if left is None:
                 self.observe("guessed_wrong")
-                passed = FIRST if sync is None else sync.stamp
-                left = self.to_guess_anew(after, guesses, passed)
+                passed = STAMP_MIN if sync is None else sync.stamp
+                left = self.guesses_to_retry(after, guesses, passed)
             self.guesses = Log((), Base(last))
-            self.put_behind(left, corrected=True)
+            self.append_guesses(left, corrected=True)
         if sync is not None:
-            stamp = self.guesses[self.guesses.last_index].stamp if len(self.guesses) else FIRST
+            stamp = self.guesses[self.guesses.last_index].stamp if len(self.guesses) else STAMP_MIN
             self.stamp = max(sync.stamp, stamp)
 
-    def left_of(self, after: int, guesses: tuple[Guess, ...]) -> tuple[Guess, ...] | None:
+    def remaining_guesses(self, after: int, guesses: tuple[Guess, ...]) -> tuple[Guess, ...] | None:
         """What stands behind the log, of guesses that were made behind `after`; None if the log has
         something else where some of them stand. It may lack entries at either end: what was cut off
         is not held against them, and who has learned of a later view has a shorter one."""
@@ -419,7 +421,7 @@ class Replica(BaseReplica):
             return None
         return guesses[last - after :]
 
-    def to_guess_anew(
+    def guesses_to_retry(
         self, after: int, guesses: tuple[Guess, ...], passed: Stamp
     ) -> tuple[Guess, ...]:
         """Which of these, made behind `after` and wrong, may yet follow the log: not what has come
@@ -428,26 +430,26 @@ class Replica(BaseReplica):
         known = {command.id for entry in entries for command in entry.commands}
         return tuple([g for g in guesses if g.stamp > passed and g.command.id not in known])
 
-    def correct(self, guesses: tuple[Guess, ...]) -> None:
+    def send_corrections(self, guesses: tuple[Guess, ...]) -> None:
         """Tell clients whose commands are now in the log elsewhere than guessed, or at all."""
-        index, checksum = self.end
+        index, checksum = self.checksummed
         if not checksum or index < self.log.base.index:
             return
-        asked = {g.command.id: g for g in (*guesses, *self.refused)}
+        unplaced = {g.command.id: g for g in (*guesses, *self.rejected)}
         for entry in self.log.since(index):
             index += 1
             checksum = link(checksum, entry)
             for command in entry.commands:
-                guess = asked.pop(command.id, None)
+                guess = unplaced.pop(command.id, None)
                 if guess is not None and guess.checksum != checksum:
-                    self.state_place(guess, index, checksum, corrected=True)
-        self.end = index, checksum
-        self.refused = tuple([g for g in self.refused if g.command.id in asked])
+                    self.send_position(guess, index, checksum, corrected=True)
+        self.checksummed = index, checksum
+        self.rejected = tuple([g for g in self.rejected if g.command.id in unplaced])
 
-    def begin_guessing(self) -> None:
+    def reset_guesses(self) -> None:
         """This replica is a backup of a view that has its log from the primary."""
-        self.guesses, self.refused = Log((), Base(self.log.last_index)), ()
-        self.end, self.stamp, self.sync = UNKNOWN, FIRST, None
+        self.guesses, self.rejected = Log((), Base(self.log.last_index)), ()
+        self.checksummed, self.stamp, self.pending_sync = NO_CHECKSUM, STAMP_MIN, None
 
     # --- slow path, reads and execution -----------------------------------------------------------
 
@@ -461,13 +463,13 @@ class Replica(BaseReplica):
             if index not in self.waiting:
                 self.in_flight_bytes += m.command.weight
             self.waiting = self.waiting.put(index, (source,))
-            self.hurry = True
+            self.sync_due = True
 
     def prepare(self, entry: Entry) -> None:
-        if self.told < self.op_number:
-            self.tell()  # what precedes it, or nobody can take it
+        if self.synced < self.op_number:
+            self.send_sync()  # what precedes it, or nobody can take it
         super().prepare(entry)
-        self.told = self.op_number
+        self.synced = self.op_number
 
     def read_index(self) -> int:
         """Everything in the log: what clients have seen to be committed is there, but which of it
@@ -487,68 +489,68 @@ class Replica(BaseReplica):
 
     # --- view change ------------------------------------------------------------------------------
 
-    def stop_leading(self) -> None:
-        super().stop_leading()
-        self.forget_ahead()
+    def step_down(self) -> None:
+        super().step_down()
+        self.discard_speculation()
         self.cancel_timer("sync")
-        self.syncing = self.hurry = False
+        self.sync_timer = self.sync_due = False
 
-    def do_view_change(self) -> None:
+    def send_do_view_change(self) -> None:
         after, guesses = self.guesses.base.index, tuple(self.guesses)
         self.send(self.primary, ViewChangeReply(self.vote(), after, guesses))
 
     @on(ViewChangeReply)
-    def count_reply(self, source: str, m: ViewChangeReply) -> None:
+    def handle_view_change_reply(self, source: str, m: ViewChangeReply) -> None:
         if source not in self.config.members:
             return
         known = self.replies.get(source)
         if known is None or m.vote.view >= known.vote.view:  # not one that is late
             self.replies = self.replies.put(source, m)
-        self.count_candidate(source, m.vote)
+        self.handle_do_view_change(source, m.vote)
 
-    def look_beyond(self, chosen: DoViewChange, counted: dict[str, DoViewChange]) -> None:
+    def on_log_chosen(self, chosen: DoViewChange, counted: dict[str, DoViewChange]) -> None:
         view = chosen.last_normal_view
         quorum = self.params.quorum(view, self.configuration.members)
         replies = [self.replies[member] for member in quorum if member in counted]
-        self.beyond = tuple(
+        self.voted_guesses = tuple(
             [(r.after, r.guesses) for r in replies if r.vote.last_normal_view == view]
         )
 
-    def go_beyond(self) -> None:
-        behind = [self.left_of(after, guesses) for after, guesses in self.beyond]
-        left = self.agreed(tuple([guesses for guesses in behind if guesses]))
+    def extend_chosen_log(self) -> None:
+        behind = [self.remaining_guesses(after, guesses) for after, guesses in self.voted_guesses]
+        left = self.guesses_to_keep(tuple([guesses for guesses in behind if guesses]))
         if left:
             self.observe("guesses_kept", len(left))
             self.log = self.log.append(*[Entry((guess.command,)) for guess in left])
 
-    def agreed(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
+    def guesses_to_keep(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
         """What may be committed of that which members of the quorum have behind the log."""
         return guesses[0] if guesses else ()
 
     def become_primary(self) -> None:
         """Checksums begin anew, each time otherwise: what was stated to clients under an earlier
         primary, or before this one was down, must not fit what is stated now."""
-        self.replies, self.beyond = Map(), ()
-        self.begin_guessing()
-        self.forget_ahead()
+        self.replies, self.voted_guesses = Map(), ()
+        self.reset_guesses()
+        self.discard_speculation()
         count = encode((self.epoch, self.view, self.incarnation))
-        self.end, self.stamp = (self.op_number, digest(count)), FIRST
-        self.told, self.hurry, self.syncing = 0, False, False
+        self.checksummed, self.stamp = (self.op_number, digest(count)), STAMP_MIN
+        self.synced, self.sync_due, self.sync_timer = 0, False, False
         super().become_primary()
 
-    def take_view(self) -> None:
+    def on_became_backup(self) -> None:
         """This replica has the log of its view, so the guesses of an earlier one have done their
         duty."""
-        self.replies, self.beyond = Map(), ()
-        self.begin_guessing()
+        self.replies, self.voted_guesses = Map(), ()
+        self.reset_guesses()
 
     # --- choosing a quorum ------------------------------------------------------------------------
 
     def check_quorum(self) -> None:
-        heard = self.responsive_peers()
+        responsive = self.responsive_peers()
         super().check_quorum()
-        if self.leads() and any(member not in heard for member in self.quorum[1:]):
-            self.choose_quorum(heard)
+        if self.leads() and any(member not in responsive for member in self.quorum[1:]):
+            self.choose_quorum(responsive)
 
     def choose_quorum(self, others: tuple[str, ...]) -> None:
         """Go on as the primary of a view in which some of `others` have to agree."""
@@ -561,15 +563,15 @@ class Replica(BaseReplica):
 
     # --- recovery ---------------------------------------------------------------------------------
 
-    def recovered(self) -> None:
-        super().recovered()
-        self.begin_guessing()
+    def end_recovery(self) -> None:
+        super().end_recovery()
+        self.reset_guesses()
 
     # --- invariants -------------------------------------------------------------------------------
 
     @invariant
     def guesses_stay_under_their_limit(self) -> bool:
-        return len(self.guesses) + len(self.refused) <= self.params.guesses_max
+        return len(self.guesses) + len(self.rejected) <= self.params.guesses_max
 
     @invariant
     def logs_stay_under_their_limit(self) -> bool:

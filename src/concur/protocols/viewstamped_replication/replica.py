@@ -57,9 +57,9 @@ operation either, and view 1 begins without it.
 **What closes it: crash vectors.** A memory is numbered: `born` is the incarnation in which it
 began, and is never used again. `reborn` is what a replica has heard of others' newest numbers.
 Recovery carries `born`; RecoveryResponse and DoViewChange carry both. Whoever collects answers from
-a quorum takes over all that they know of rebirths, and counts nothing that was said by a memory
+a quorum takes over all that they know of rebirths, and counts nothing that was found by a memory
 known to be lost. Such a quorum is *crash-consistent*: no member of it knows that what another one
-said was forgotten.
+found was forgotten.
 
 **Why that is enough.** All replicas below are members of one epoch, quorums are majorities; R(x) is
 the quorum that a memory x recovered by, D(v) that which view v began with. Neither R(x) nor an
@@ -190,7 +190,7 @@ from concur.protocols.viewstamped_replication.messages import (
 )
 from concur.protocols.viewstamped_replication.state import (
     MESSAGE_COMMANDS_MAX,
-    NOBODY,
+    NO_CONFIGURATION,
     NORMAL,
     PASSIVE,
     RECOVERING,
@@ -207,21 +207,21 @@ from concur.values import Map, Set
 if TYPE_CHECKING:
     from concur.protocols.viewstamped_replication import ViewstampedReplication  # noqa: F401
 
-EARLY_MAX = 1024
+REORDER_ENTRIES_MAX = 1024
 """Operations that a backup keeps although some before them are missing."""
 
-EARLY_BYTES_MAX = 1 << 24
+REORDER_BYTES_MAX = 1 << 24
 """Bytes of them together: what has no room comes again."""
 
 BACK_OFF_MAX = 4
 """How many times longer than usual a replica waits after view changes that came to nothing."""
 
 TIMEOUTS_MAX = 4
-"""Times that a newcomer may leave a WarmUp unanswered before the change is given up."""
+"""Times that a member may leave a WarmUp unanswered before the change is given up."""
 
 UNKNOWN = -1
 
-NOT_YET = -1
+NOT_SENT = -1
 
 
 class BaseReplica(
@@ -233,7 +233,7 @@ class BaseReplica(
 
     born: int = UNBORN
     reborn: Map[str, int] = Map()
-    configuration: Configuration = NOBODY
+    configuration: Configuration = NO_CONFIGURATION
     status: str = PASSIVE
     view: int = 0
     last_normal_view: int = 0
@@ -243,25 +243,27 @@ class BaseReplica(
     installed: int = 0  # entries up to it may be stale: a snapshot took their place
     waiting: Map[int, tuple[str, ...]] = Map()  # clients of a primary, by op-number
 
-    known: int = 0  # operations up to it are committed, somebody said,
-    teacher: str = ""  # namely this one
-    heard: int = 0  # the primary's log reaches to it
-    asking: bool = False
-    asked: int = 0  # how often without an answer
+    known_commit: int = 0  # operations up to it are committed, somebody found,
+    commit_source: str = ""  # namely this one
+    primary_end: int = 0  # the primary's log reaches to it
+    fetching: bool = False
+    fetch_timeouts: int = 0  # how often without an answer
 
-    begun: bool = False  # in a view change: the view has begun, and its log is needed
-    best: str = ""  # in a view change: whose log this new primary needs
+    view_started: bool = False  # in a view change: the view has begun, and its log is needed
+    log_source: str = ""  # in a view change: whose log this new primary needs
     goal: int = UNKNOWN  # in either case: up to where
-    arriving: tuple[Entry, ...] = ()  # the log of a view from behind what is executed,
-    arriving_after: int = 0  # that is, from behind this
+    staged: tuple[Entry, ...] = ()  # the log of a view from behind what is executed,
+    staged_after: int = 0  # that is, from behind this
 
     acks: Map[str, int] = Map()  # up to where the logs of the backups reach, as the primary knows
-    early: ReorderBuffer[int, Entry] = ReorderBuffer()  # what a backup got before what precedes it
+    buffered: ReorderBuffer[int, Entry] = (
+        ReorderBuffer()
+    )  # what a backup got before what precedes it
     failures: int = 0  # view changes since a primary was last heard
 
-    ready: Set[str] = Set()  # who has left the views below this one
-    candidates: Map[str, DoViewChange] = Map()
-    sent_after: int = 0  # what all of them have executed
+    joined: Set[str] = Set()  # who has left the views below this one
+    votes: Map[str, DoViewChange] = Map()
+    common_commit: int = 0  # what all of them have executed
 
     responses: Map[str, RecoveryResponse] = Map()
     target: Target | None = None
@@ -307,7 +309,7 @@ class BaseReplica(
         ballot = self.epoch, self.view
         return Leadership(ballot, self.log, self.committed) if self.leads() else None
 
-    def takes_part(self) -> bool:
+    def is_active(self) -> bool:
         """Whether it has a say in the views of its epoch."""
         return self.status == NORMAL or self.status == VIEW_CHANGE
 
@@ -321,7 +323,7 @@ class BaseReplica(
     # --- startup ----------------------------------------------------------------------------------
 
     @on(Start)
-    def begin(self, event: Start) -> None:
+    def handle_start(self, event: Start) -> None:
         self.load_saved(event.snapshot)
         first = self.config.members
         initial = Configuration(0, 0, first, (0,) * len(first))
@@ -334,7 +336,7 @@ class BaseReplica(
         if event.snapshot is not None:
             self.committed = event.snapshot.mark[0]
             self.installed = self.committed
-            self.go_on_from(event.snapshot)
+            self.rebase_log(event.snapshot)
         while self.committed < min(self.configuration.start, self.op_number):
             self.execute_next()  # what an epoch began with is committed
         if event.kind != "new":
@@ -345,20 +347,20 @@ class BaseReplica(
 
     def resume(self) -> None:
         """Go on in the status that was found on the disk, or chosen."""
-        self.heard = self.op_number
+        self.primary_end = self.op_number
         if self.status == RECOVERING:
             self.observe("recovering", self.born)
-            self.ask_to_recover()
+            self.send_recovery()
         elif self.status == VIEW_CHANGE:
-            self.ready = Set((self.id,))
-            self.wait_for_primary()
-            self.repeat()
+            self.joined = Set((self.id,))
+            self.reset_view_timer()
+            self.send_start_view_change()
         elif self.status == NORMAL:
             if self.leads():
                 self.become_primary()
             else:
                 self.leader, self.start = self.primary, self.op_number
-                self.wait_for_primary()
+                self.reset_view_timer()
         else:
             self.leader = self.primary
 
@@ -394,16 +396,16 @@ class BaseReplica(
         )
         self.broadcast(self.others, message)
         if len(configuration.members) == 1:
-            self.count_acks()
+            self.advance_commit()
 
     @on(PrepareOk, paper="4.1 step 5")
-    def count_ack(self, source: str, m: PrepareOk) -> None:
+    def handle_prepare_ok(self, source: str, m: PrepareOk) -> None:
         if m.view != self.view or m.epoch != self.epoch or not self.leads():
-            self.meet(source, m.epoch, m.view)
+            self.on_view_mismatch(source, m.epoch, m.view)
         else:
-            self.acknowledge(source, m.op_number)
+            self.record_ack(source, m.op_number)
 
-    def acknowledge(self, source: str, op_number: int) -> None:
+    def record_ack(self, source: str, op_number: int) -> None:
         """An operation is committed when a quorum holds it.
 
         Acknowledgements of a memory that was lost since are counted too, and do no harm: this
@@ -413,9 +415,9 @@ class BaseReplica(
         if op_number > self.acks.get(source, 0) and source in self.configuration.members:
             self.acks = self.acks.put(source, op_number)
             if op_number > self.committed:
-                self.count_acks()
+                self.advance_commit()
 
-    def count_acks(self) -> None:
+    def advance_commit(self) -> None:
         own = self.op_number
         others = [min(op, own) for op in self.acks.values()]
         held = sorted([own, *others], reverse=True)
@@ -433,25 +435,25 @@ class BaseReplica(
         return Commit(self.epoch, self.view, self.op_number, self.committed, self.round)
 
     @on(CommitOk)
-    def hear_ok(self, source: str, m: CommitOk) -> None:
+    def handle_commit_ok(self, source: str, m: CommitOk) -> None:
         if m.view != self.view or m.epoch != self.epoch or not self.leads():
-            self.meet(source, m.epoch, m.view)
+            self.on_view_mismatch(source, m.epoch, m.view)
         elif source in self.configuration.members:
-            self.acknowledge(source, m.op_number)  # a PrepareOk may have been lost
+            self.record_ack(source, m.op_number)  # a PrepareOk may have been lost
             if self.leads() and m.epoch == self.epoch:  # not if that ended the epoch
                 self.record_round_ack(source, m.round)
 
     # --- normal operation: backups (4.1) ----------------------------------------------------------
 
     @on(Prepare, paper="4.1 step 4")
-    def accept(self, source: str, m: Prepare) -> None:
+    def handle_prepare(self, source: str, m: Prepare) -> None:
         """Operations enter the log in order only, so that an acknowledgement says: all up to it."""
-        if not self.is_current(source, m.epoch, m.view):
+        if not self.check_primary(source, m.epoch, m.view):
             return
         op_number, last = m.op_number, self.log.last_index
         if op_number > last + 1 or self.awaits_disk:
-            if last < op_number <= last + EARLY_MAX:
-                self.keep_early(op_number, m.entry)
+            if last < op_number <= last + REORDER_ENTRIES_MAX:
+                self.buffer_entry(op_number, m.entry)
             self.notice_gap(op_number)
         else:
             if op_number == last + 1:
@@ -459,50 +461,50 @@ class BaseReplica(
                     self.observe("log_full")
                     return
                 self.log = self.log.append(m.entry)
-                if self.early.held:
-                    self.append_early()
+                if self.buffered.held:
+                    self.append_buffered()
             self.send(source, PrepareOk(m.epoch, m.view, self.log.last_index))
         if m.commit_number > self.committed:
             self.commit(m.commit_number)
 
-    def keep_early(self, op_number: int, entry: Entry) -> None:
-        early, size = self.early, weight(entry)
-        if early.size_bytes + size <= EARLY_BYTES_MAX and op_number not in early.held:
-            self.early = early.put(op_number, entry, size)
+    def buffer_entry(self, op_number: int, entry: Entry) -> None:
+        buffered, size = self.buffered, weight(entry)
+        if buffered.size_bytes + size <= REORDER_BYTES_MAX and op_number not in buffered.held:
+            self.buffered = buffered.put(op_number, entry, size)
 
-    def forget_early(self) -> None:
-        self.early = ReorderBuffer()
+    def clear_buffered(self) -> None:
+        self.buffered = ReorderBuffer()
 
-    def append_early(self) -> None:
-        early = self.early
-        if not early.held or self.awaits_disk:
+    def append_buffered(self) -> None:
+        buffered = self.buffered
+        if not buffered.held or self.awaits_disk:
             return
-        while (entry := early.get(self.op_number + 1)) is not None:
+        while (entry := buffered.get(self.op_number + 1)) is not None:
             if len(self.log) >= self.params.log_entries_max:
                 break
             self.log = self.log.append(entry)
-        self.early = early.without([op for op in early.held if op <= self.op_number])
+        self.buffered = buffered.without([op for op in buffered.held if op <= self.op_number])
 
     @on(Commit, paper="4.1 step 7")
-    def hear_commit(self, source: str, m: Commit) -> None:
-        if not self.is_current(source, m.epoch, m.view):
+    def handle_commit(self, source: str, m: Commit) -> None:
+        if not self.check_primary(source, m.epoch, m.view):
             return
         self.failures = 0
-        self.wait_for_primary()
+        self.reset_view_timer()
         self.send(source, CommitOk(m.epoch, m.view, self.op_number, m.round))
         self.notice_gap(m.op_number)
         if m.commit_number > self.committed:
             self.commit(m.commit_number)
 
-    def is_current(self, source: str, epoch: int, view: int) -> bool:
+    def check_primary(self, source: str, epoch: int, view: int) -> bool:
         """Whether the primary of this backup's view is speaking. If a later view has begun, or a
         later epoch, see to getting there; if the sender is behind, tell it."""
         if view == self.view and epoch == self.epoch and self.status == NORMAL:
             return source == self.primary and source != self.id
-        self.meet(source, epoch, view)
+        self.on_view_mismatch(source, epoch, view)
         return False
 
-    def meet(self, source: str, epoch: int, view: int) -> None:
+    def on_view_mismatch(self, source: str, epoch: int, view: int) -> None:
         """Somebody is, or was, in another view or epoch."""
         if source not in self.config.universe:
             return
@@ -513,17 +515,17 @@ class BaseReplica(
             self.catch_up(source, self.committed + 1)
         elif epoch < self.epoch:
             self.send(source, StartEpoch(self.configuration))
-        elif self.takes_part():
+        elif self.is_active():
             if view < self.view:
                 if self.leads():
                     self.send(source, self.heartbeat())
             elif source == self.configuration.primary(view) and (
                 view > self.view or self.status != NORMAL
             ):
-                self.follow(view)
-                self.wait_for_primary()  # it lives: whoever is still fetching its log is patient
-                if not self.asking:
-                    self.ask()
+                self.await_view_log(view)
+                self.reset_view_timer()  # it lives: whoever is still fetching its log is patient
+                if not self.fetching:
+                    self.request_state()
 
     # --- execution --------------------------------------------------------------------------------
 
@@ -545,7 +547,7 @@ class BaseReplica(
 
     def on_slice_executed(self) -> None:
         if not self.leads():
-            self.progress()
+            self.make_progress()
         elif self.reads:
             self.serve_reads()
 
@@ -581,37 +583,37 @@ class BaseReplica(
 
     # --- view change (4.2) ------------------------------------------------------------------------
 
-    def wait_for_primary(self) -> None:
+    def reset_view_timer(self) -> None:
         """(Re)start the timer of a backup; longer after failures, so that slow views get done."""
         low_s, high_s = self.params.election_timeout_s
-        patience = min(1 + self.failures, BACK_OFF_MAX)
-        self.set_timer("view", self.jitter(low_s * patience, high_s * patience))
+        factor = min(1 + self.failures, BACK_OFF_MAX)
+        self.set_timer("view", self.jitter(low_s * factor, high_s * factor))
 
     @on(Timer("view"), paper="4.2 step 1")
-    def suspect(self) -> None:
+    def on_view_change_timeout(self) -> None:
         """Nothing was heard of the primary, or the view change came to nothing."""
         if self.status == NORMAL and not self.leads():
             self.start_view_change(self.view + 1)
         elif self.status == VIEW_CHANGE:
-            if self.begun or self.is_quorum(tuple(self.ready)):
+            if self.view_started or self.is_quorum(tuple(self.joined)):
                 self.start_view_change(self.view + 1)
             else:
-                self.wait_for_primary()
+                self.reset_view_timer()
 
     def on_quorum_lost(self) -> None:
         self.start_view_change(self.view + 1)
 
     def start_view_change(self, view: int) -> None:
         if self.leads():
-            self.stop_leading()
+            self.step_down()
         self.failures += 1
-        self.leave_for(view)
-        self.ready = Set((self.id,))
+        self.enter_view_change(view)
+        self.joined = Set((self.id,))
         self.observe("campaign", (self.epoch, view))
-        self.wait_for_primary()
-        self.repeat()
+        self.reset_view_timer()
+        self.send_start_view_change()
 
-    def stop_leading(self) -> None:
+    def step_down(self) -> None:
         """What was under way may or may not be committed: clients ask again, elsewhere."""
         self.observe("stepped_down", (self.epoch, self.view))
         self.stop_heartbeats()
@@ -620,44 +622,44 @@ class BaseReplica(
             for client, command in zip(clients, self.log[index].commands, strict=True):
                 self.send(client, NotLeader(command.session, command.seq, ""))
         self.acks, self.waiting = Map(), Map()
-        self.let_clients_go()
+        self.redirect_clients()
 
-    def let_clients_go(self) -> None:
+    def redirect_clients(self) -> None:
         self.redirect_queued()
         self.reject_reads()
 
-    def leave_for(self, view: int) -> None:
+    def enter_view_change(self, view: int) -> None:
         """From here on this replica says nothing more in lower views."""
         self.status, self.view, self.leader = VIEW_CHANGE, view, ""
-        self.forget_view_change()
-        self.arriving = ()
-        self.forget_early()
+        self.reset_view_change()
+        self.staged = ()
+        self.clear_buffered()
 
-    def forget_view_change(self) -> None:
+    def reset_view_change(self) -> None:
         """It is over. Nothing is left of how it went: equal situations are equal states."""
-        self.ready, self.candidates, self.sent_after = Set(), Map(), 0
-        self.begun, self.best, self.goal = False, "", UNKNOWN
+        self.joined, self.votes, self.common_commit = Set(), Map(), 0
+        self.view_started, self.log_source, self.goal = False, "", UNKNOWN
 
     @on(Timer("repeat"))
-    def repeat(self) -> None:
+    def send_start_view_change(self) -> None:
         """Messages get lost: say it again until the view begins."""
-        if self.status != VIEW_CHANGE or self.begun:
+        if self.status != VIEW_CHANGE or self.view_started:
             return
         self.broadcast(self.others, StartViewChange(self.epoch, self.view))
-        if self.is_quorum(tuple(self.ready)):
-            self.do_view_change()
+        if self.is_quorum(tuple(self.joined)):
+            self.send_do_view_change()
         self.set_timer("repeat", seconds(self.params.heartbeat_s))
 
     @on(StartViewChange, paper="4.2 step 2")
-    def leave_too(self, source: str, m: StartViewChange) -> None:
-        if self.joins(source, m.epoch, m.view):
-            self.count_ready(source)
+    def handle_start_view_change(self, source: str, m: StartViewChange) -> None:
+        if self.join_view_change(source, m.epoch, m.view):
+            self.record_joined(source)
 
-    def joins(self, source: str, epoch: int, view: int) -> bool:
+    def join_view_change(self, source: str, epoch: int, view: int) -> bool:
         """Whether this replica is changing to `view` too, now that it has heard of it."""
         if epoch != self.epoch:
-            self.meet(source, epoch, view)
-        if epoch != self.epoch or not self.takes_part():
+            self.on_view_mismatch(source, epoch, view)
+        if epoch != self.epoch or not self.is_active():
             return False
         if source not in self.configuration.members:
             return False
@@ -669,14 +671,14 @@ class BaseReplica(
             return False
         return True
 
-    def count_ready(self, source: str) -> None:
-        if source not in self.ready:
-            before = self.is_quorum(tuple(self.ready))
-            self.ready = self.ready.add(source)
-            if not before and self.is_quorum(tuple(self.ready)):
-                self.do_view_change()
+    def record_joined(self, source: str) -> None:
+        if source not in self.joined:
+            before = self.is_quorum(tuple(self.joined))
+            self.joined = self.joined.add(source)
+            if not before and self.is_quorum(tuple(self.joined)):
+                self.send_do_view_change()
 
-    def do_view_change(self) -> None:
+    def send_do_view_change(self) -> None:
         self.send(self.primary, self.vote())
 
     def vote(self) -> DoViewChange:
@@ -696,69 +698,73 @@ class BaseReplica(
     # --- view change: the new primary -------------------------------------------------------------
 
     @on(DoViewChange, paper="4.2 step 3")
-    def count_candidate(self, source: str, m: DoViewChange) -> None:
+    def handle_do_view_change(self, source: str, m: DoViewChange) -> None:
         if source not in self.config.universe:
             return
         self.note_incarnation(source, m.born, m.reborn)
-        if not self.joins(source, m.epoch, m.view) or self.primary != self.id or self.begun:
+        if (
+            not self.join_view_change(source, m.epoch, m.view)
+            or self.primary != self.id
+            or self.view_started
+        ):
             return
-        self.count_ready(source)
-        if self.best:
+        self.record_joined(source)
+        if self.log_source:
             return  # chosen once, for good
-        self.candidates = self.candidates.put(source, m)
-        counted = self.without_lost(self.candidates)
+        self.votes = self.votes.put(source, m)
+        counted = self.without_lost(self.votes)
         if self.id in counted and self.is_quorum(tuple(counted)):
-            self.best, chosen = max(counted.items(), key=lambda pair: self.rank(pair[1]))
+            self.log_source, chosen = max(counted.items(), key=lambda pair: self.rank(pair[1]))
             self.goal = chosen.op_number
-            self.sent_after = min(c.commit_number for c in counted.values())
-            self.look_beyond(chosen, counted)
-            if self.best != self.id:
-                self.gather(chosen.commit_number, chosen.entries)
-            self.complete_choice()
-            if self.best and self.status == VIEW_CHANGE:
-                self.asked = 0
-                self.ask()
+            self.common_commit = min(c.commit_number for c in counted.values())
+            self.on_log_chosen(chosen, counted)
+            if self.log_source != self.id:
+                self.stage(chosen.commit_number, chosen.entries)
+            self.try_start_view()
+            if self.log_source and self.status == VIEW_CHANGE:
+                self.fetch_timeouts = 0
+                self.request_state()
 
     def rank(self, m: DoViewChange) -> tuple[int, int]:
         """Which log is chosen: the viewstamp of its end (V3)."""
         return m.last_normal_view, m.op_number
 
-    def complete_choice(self) -> None:
+    def try_start_view(self) -> None:
         """Begin the view, once the log that was chosen is here.
 
         What others know to be committed, this primary does not execute on their word, as the paper
         has it: they may have it from a view above this one, which has another log. It will be
         acknowledged here, or else this view has nothing to say.
         """
-        if self.status != VIEW_CHANGE or not self.best or self.awaits_disk:
+        if self.status != VIEW_CHANGE or not self.log_source or self.awaits_disk:
             return
-        if self.best != self.id:
-            if self.gathered() < self.goal:
+        if self.log_source != self.id:
+            if self.staged_end() < self.goal:
                 return
-            self.install_log()
-        self.go_beyond()
+            self.install_staged()
+        self.extend_chosen_log()
         self.last_normal_view, self.status = self.view, NORMAL
-        after = max(min(self.sent_after, self.op_number), self.log.base.index, self.installed)
+        after = max(min(self.common_commit, self.op_number), self.log.base.index, self.installed)
         entries = self.entries_after(after, self.op_number)
         self.broadcast(
             self.others,
             StartView(self.epoch, self.view, after, entries, self.op_number, self.committed),
         )
-        self.forget_view_change()
+        self.reset_view_change()
         self.become_primary()
 
-    def look_beyond(self, chosen: DoViewChange, counted: dict[str, DoViewChange]) -> None:
+    def on_log_chosen(self, chosen: DoViewChange, counted: dict[str, DoViewChange]) -> None:
         """The log to begin with has been `chosen` among those `counted`."""
 
-    def go_beyond(self) -> None:
+    def extend_chosen_log(self) -> None:
         """That log is here, and the view about to begin with it."""
 
     def become_primary(self) -> None:
         """This replica is the primary of a view that begins now, or of its view before a crash."""
         self.leader = self.id
-        self.start = self.heard = self.op_number
+        self.start = self.primary_end = self.op_number
         self.acks, self.waiting = Map(), Map()
-        self.forget_early()
+        self.clear_buffered()
         self.failures = 0
         self.cancel_timer("view")
         self.cancel_timer("repeat")
@@ -767,116 +773,116 @@ class BaseReplica(
         self.begin_quorum_period()
         self.tick_heartbeat()
         if len(self.configuration.members) == 1:
-            self.count_acks()
+            self.advance_commit()
 
     # --- view change: backups ---------------------------------------------------------------------
 
     @on(StartView, paper="4.2 step 5")
-    def start_view(self, source: str, m: StartView) -> None:
+    def handle_start_view(self, source: str, m: StartView) -> None:
         """Only in a view change: in a view that has begun here, newer entries would be lost."""
-        here = m.epoch == self.epoch and self.takes_part()
+        here = m.epoch == self.epoch and self.is_active()
         if not here or m.view < self.view or source != self.configuration.primary(m.view):
-            self.meet(source, m.epoch, m.view)
+            self.on_view_mismatch(source, m.epoch, m.view)
         elif m.view == self.view and self.status == NORMAL:
             self.send(source, PrepareOk(self.epoch, self.view, self.op_number))
         else:
-            self.follow(m.view)
+            self.await_view_log(m.view)
             self.goal = m.op_number
-            self.gather(m.after, m.entries)
-            self.complete_view()
-            self.believe(source, m.commit_number)
+            self.stage(m.after, m.entries)
+            self.try_become_backup()
+            self.commit_if_from_primary(source, m.commit_number)
             if self.status != NORMAL:
-                self.ask()  # it began behind what is executed here
+                self.request_state()  # it began behind what is executed here
 
-    def follow(self, view: int) -> None:
+    def await_view_log(self, view: int) -> None:
         """`view` has begun, and this replica lacks its log: ask for it, and change nothing yet."""
         if view != self.view or self.status != VIEW_CHANGE:
             if self.leads():
-                self.stop_leading()
-            self.leave_for(view)
-        if not self.begun:
-            self.begun, self.best, self.goal = True, "", UNKNOWN
-            self.leave_log()
-            self.failures, self.asked = 0, 0
+                self.step_down()
+            self.enter_view_change(view)
+        if not self.view_started:
+            self.view_started, self.log_source, self.goal = True, "", UNKNOWN
+            self.on_view_started()
+            self.failures, self.fetch_timeouts = 0, 0
             self.leader = self.primary
             self.cancel_timer("repeat")
-            self.wait_for_primary()
+            self.reset_view_timer()
 
-    def leave_log(self) -> None:
+    def on_view_started(self) -> None:
         """A later view has begun elsewhere. The log stays as it is (V1, state_transfer.py)."""
 
-    def complete_view(self) -> None:
+    def try_become_backup(self) -> None:
         """Be a backup of the view, once all of the log that it began with is here."""
-        waits = self.status == VIEW_CHANGE and self.begun and self.goal != UNKNOWN
-        if not waits or self.gathered() < self.goal or self.awaits_disk:
+        waits = self.status == VIEW_CHANGE and self.view_started and self.goal != UNKNOWN
+        if not waits or self.staged_end() < self.goal or self.awaits_disk:
             return
-        self.install_log()
+        self.install_staged()
         self.last_normal_view, self.status, self.start = self.view, NORMAL, self.goal
-        self.forget_view_change()
-        self.heard = self.op_number
-        self.wait_for_primary()
+        self.reset_view_change()
+        self.primary_end = self.op_number
+        self.reset_view_timer()
         self.send(self.primary, PrepareOk(self.epoch, self.view, self.op_number))
-        self.take_view()
+        self.on_became_backup()
 
-    def take_view(self) -> None:
+    def on_became_backup(self) -> None:
         """A view has begun here, with another primary."""
 
     # --- state transfer (5.2) ---------------------------------------------------------------------
 
     def notice_gap(self, op_number: int) -> None:
         """The primary has more. Perhaps it is only late, on a network that reorders: wait a bit."""
-        self.heard = max(self.heard, op_number)
-        if not self.asking and self.op_number < self.heard:
-            self.asking, self.asked = True, NOT_YET
+        self.primary_end = max(self.primary_end, op_number)
+        if not self.fetching and self.op_number < self.primary_end:
+            self.fetching, self.fetch_timeouts = True, NOT_SENT
             self.set_timer("catch-up", seconds(self.params.heartbeat_s))
 
     def catch_up(self, source: str, known: int) -> None:
         """`source` says that operations up to `known` are committed."""
-        if known > self.known:
-            self.known, self.teacher, self.asked = known, source, 0
-            if not self.asking:
-                self.ask()
+        if known > self.known_commit:
+            self.known_commit, self.commit_source, self.fetch_timeouts = known, source, 0
+            if not self.fetching:
+                self.request_state()
 
-    def missing(self) -> tuple[str, Message] | None:
+    def next_get_state(self) -> tuple[str, Message] | None:
         """Whom to ask for what, if anything is missing."""
-        if self.committed < self.known:
-            return self.teacher, GetState(self.epoch, NO_VIEW, self.committed)
+        if self.committed < self.known_commit:
+            return self.commit_source, GetState(self.epoch, NO_VIEW, self.committed)
         if self.status == NORMAL:
-            if self.op_number < self.heard and not self.leads():
+            if self.op_number < self.primary_end and not self.leads():
                 return self.primary, GetState(self.epoch, self.view, self.op_number)
         elif self.status == VIEW_CHANGE:
-            if self.begun and self.primary != self.id:
-                return self.primary, GetState(self.epoch, self.view, self.gathered())
-            if self.best:
-                return self.best, GetState(self.epoch, self.view, self.gathered())
+            if self.view_started and self.primary != self.id:
+                return self.primary, GetState(self.epoch, self.view, self.staged_end())
+            if self.log_source:
+                return self.log_source, GetState(self.epoch, self.view, self.staged_end())
         elif self.status == RECOVERING and (target := self.target) is not None:
-            return target.primary, GetState(target.epoch, target.view, self.gathered())
+            return target.primary, GetState(target.epoch, target.view, self.staged_end())
         return None
 
-    def ask(self) -> None:
+    def request_state(self) -> None:
         """Ask at once, and again while no answer comes."""
-        missing = self.missing()
+        missing = self.next_get_state()
         if missing is None:
             return
         to, message = missing
-        if self.asked > 0 and not (self.status == VIEW_CHANGE and self.best):
-            # Whoever was asked keeps silent, or does not have it. Others may.
+        if self.fetch_timeouts > 0 and not (self.status == VIEW_CHANGE and self.log_source):
+            # Whoever was asked keeps timeouts, or does not have it. Others may.
             sources = self.snapshot_sources()
-            to = sources[self.asked % len(sources)]
+            to = sources[self.fetch_timeouts % len(sources)]
         self.send(to, message)
-        self.asking = True
+        self.fetching = True
         self.set_timer("catch-up", seconds(self.params.resend_s))
 
     @on(Timer("catch-up"))
-    def ask_again(self) -> None:
-        self.asking = False
-        self.asked += 1
-        self.ask()
+    def on_catch_up_timeout(self) -> None:
+        self.fetching = False
+        self.fetch_timeouts += 1
+        self.request_state()
 
     @on(GetState, paper="5.2")
-    def give_state(self, source: str, m: GetState) -> None:
+    def handle_get_state(self, source: str, m: GetState) -> None:
         """Of a view's log, if this replica is in that view; else of what it knows is committed."""
-        same = self.takes_part() and (m.epoch, m.view) == (self.epoch, self.view)
+        same = self.is_active() and (m.epoch, m.view) == (self.epoch, self.view)
         last = self.op_number if same else min(self.committed, self.op_number)
         if m.after < max(self.log.base.index, self.installed):
             self.offer_snapshot(source)
@@ -898,17 +904,17 @@ class BaseReplica(
             )
 
     @on(NewState, paper="5.2")
-    def take_state(self, source: str, m: NewState) -> None:
+    def handle_new_state(self, source: str, m: NewState) -> None:
         if source not in self.config.universe or self.leads():
             return  # a primary's log is what its view is about: nobody tells it
-        before = self.committed, self.gathered(), self.op_number
-        self.learn(source, m)
+        before = self.committed, self.staged_end(), self.op_number
+        self.apply_committed(source, m)
         if m.epoch == self.epoch and m.view != NO_VIEW:
-            self.take_log(source, m)
-        if before != (self.committed, self.gathered(), self.op_number):
-            self.progress()
+            self.receive_view_log(source, m)
+        if before != (self.committed, self.staged_end(), self.op_number):
+            self.make_progress()
 
-    def learn(self, source: str, m: NewState) -> None:
+    def apply_committed(self, source: str, m: NewState) -> None:
         """Execute what is committed; see above for what becomes of the log."""
         learned = 0
         for index, entry in enumerate(m.entries, m.after + 1):
@@ -933,10 +939,10 @@ class BaseReplica(
         if learned:
             self.observe("caught_up", learned)
         same = self.status == NORMAL and (m.epoch, m.view) == (self.epoch, self.view)
-        if m.commit_number > self.known and not same:
-            self.known, self.teacher = m.commit_number, source
+        if m.commit_number > self.known_commit and not same:
+            self.known_commit, self.commit_source = m.commit_number, source
 
-    def take_log(self, source: str, m: NewState) -> None:
+    def receive_view_log(self, source: str, m: NewState) -> None:
         """A part of the log of the view that this replica is in, or needs the log of."""
         normal = m.last_normal_view == m.view
         if self.status == NORMAL and m.view == self.view and normal:
@@ -945,60 +951,60 @@ class BaseReplica(
                 room = self.params.log_entries_max - len(self.log)
                 self.log = self.log.append(*m.entries[skip : skip + max(room, 0)])
                 self.send(self.primary, PrepareOk(self.epoch, self.view, self.op_number))
-            self.append_early()
-            self.heard = max(self.heard, m.op_number)
-            self.believe(source, m.commit_number)
+            self.append_buffered()
+            self.primary_end = max(self.primary_end, m.op_number)
+            self.commit_if_from_primary(source, m.commit_number)
         elif self.status == VIEW_CHANGE and m.view == self.view:
             if normal:
-                self.follow(m.view)
+                self.await_view_log(m.view)
                 self.goal = m.start
-                self.gather(m.after, m.entries)
-                self.complete_view()
-                self.believe(source, m.commit_number)
-            elif source == self.best:
-                self.gather(m.after, m.entries)
-                self.complete_choice()
+                self.stage(m.after, m.entries)
+                self.try_become_backup()
+                self.commit_if_from_primary(source, m.commit_number)
+            elif source == self.log_source:
+                self.stage(m.after, m.entries)
+                self.try_start_view()
         elif self.status == RECOVERING and normal:
-            self.take_recovered_log(m)
+            self.receive_recovery_log(m)
 
-    def believe(self, source: str, commit_number: int) -> None:
+    def commit_if_from_primary(self, source: str, commit_number: int) -> None:
         """What the primary of a view says of its own log is true of all logs of that view. Another
         replica may have learned more, from a later view, and corrected its log."""
         if self.status == NORMAL and source == self.primary:
             self.commit(commit_number)
 
-    def gathered(self) -> int:
+    def staged_end(self) -> int:
         """Up to where the log of the view is here: executed, or in `arriving`."""
-        return max(self.committed, self.arriving_after + len(self.arriving))
+        return max(self.committed, self.staged_after + len(self.staged))
 
-    def gather(self, after: int, entries: tuple[Entry, ...]) -> None:
-        done = self.committed - self.arriving_after
-        self.arriving, self.arriving_after = self.arriving[done:], self.committed
-        skip = self.gathered() - after
+    def stage(self, after: int, entries: tuple[Entry, ...]) -> None:
+        done = self.committed - self.staged_after
+        self.staged, self.staged_after = self.staged[done:], self.committed
+        skip = self.staged_end() - after
         if 0 <= skip < len(entries):
-            self.arriving += entries[skip:]
+            self.staged += entries[skip:]
 
-    def install_log(self) -> None:
+    def install_staged(self) -> None:
         """What was gathered takes the place of all that is not committed."""
-        self.gather(self.committed, ())
+        self.stage(self.committed, ())
         last = self.log.last_index
-        if last > self.committed and self.ending and self.log[last] not in self.arriving:
+        if last > self.committed and self.ending and self.log[last] not in self.staged:
             self.observe("configuration_overwritten", last)
         self.log = self.log.truncate(self.committed)
-        if self.arriving:
-            self.log = self.log.append(*self.arriving)
-        self.arriving, self.arriving_after = (), 0
+        if self.staged:
+            self.log = self.log.append(*self.staged)
+        self.staged, self.staged_after = (), 0
 
-    def progress(self) -> None:
+    def make_progress(self) -> None:
         """Something has come that others waited for: go on with whatever that was."""
-        self.complete_view()
-        self.complete_choice()
-        self.complete_recovery()
-        self.asked = 0
-        if self.missing() is not None:
-            self.ask()
-        elif self.asking:
-            self.asking = False
+        self.try_become_backup()
+        self.try_start_view()
+        self.try_finish_recovery()
+        self.fetch_timeouts = 0
+        if self.next_get_state() is not None:
+            self.request_state()
+        elif self.fetching:
+            self.fetching = False
             self.cancel_timer("catch-up")
 
     # --- snapshots (5.1) --------------------------------------------------------------------------
@@ -1009,10 +1015,10 @@ class BaseReplica(
         return (str(c.epoch), str(c.start), *names)
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        said = configuration_in(snapshot)
-        decode(encode(said), Configuration)
-        if said.start > snapshot.mark[0] or not said.members or snapshot.mark[1]:
-            raise BadInput(f"snapshot at {snapshot.mark}: {said} cannot be")
+        found = configuration_in(snapshot)
+        decode(encode(found), Configuration)
+        if found.start > snapshot.mark[0] or not found.members or snapshot.mark[1]:
+            raise BadInput(f"snapshot at {snapshot.mark}: {found} cannot be")
 
     def executed_mark(self) -> Mark | None:
         # Not while `configuration` is another than that of the epoch in which this was executed.
@@ -1029,13 +1035,13 @@ class BaseReplica(
         """A fetched snapshot runs here. The log goes on from it once it is durable."""
         self.committed = self.installed = snapshot.mark[0]
         if self.saved is snapshot:
-            self.go_on_from(snapshot)
+            self.rebase_log(snapshot)
 
     def cut_log(self, snapshot: Snapshot) -> None:
         """`snapshot` is durable: keep some of what it covers, for those that lag a little."""
         index = snapshot.mark[0]
         if index == self.installed:
-            self.go_on_from(snapshot)
+            self.rebase_log(snapshot)
         if index <= self.installed:
             return  # an older one: the one that was fetched since follows, and the log is to wait
         last = min(index, self.committed)
@@ -1045,7 +1051,7 @@ class BaseReplica(
             self.log = self.log.compact(upto, (upto, ""))
             self.observe("log_cut", upto)
 
-    def go_on_from(self, snapshot: Snapshot) -> None:
+    def rebase_log(self, snapshot: Snapshot) -> None:
         """Entries that a fetched snapshot covers were perhaps never committed as they stand here;
         they go whole. Those behind it stay: what this replica acknowledged it must not forget. But
         not in another epoch. They are of one that is over, which committed nothing behind its last
@@ -1057,7 +1063,7 @@ class BaseReplica(
             self.log = log.compact(index, snapshot.mark)
         self.observe("log_cut", index)
         self.begin_epoch(configuration_in(snapshot))
-        self.progress()
+        self.make_progress()
 
     # --- recovery (4.3) ---------------------------------------------------------------------------
 
@@ -1066,13 +1072,13 @@ class BaseReplica(
         self.born, self.status = incarnation, RECOVERING
 
     @on(Timer("recovery"), paper="4.3 step 1")
-    def ask_to_recover(self) -> None:
+    def send_recovery(self) -> None:
         if self.status == RECOVERING:
             self.broadcast(self.snapshot_sources(), Recovery(self.born))
             self.set_timer("recovery", seconds(self.params.resend_s))
 
     @on(Recovery, paper="4.3 step 2")
-    def help_to_recover(self, source: str, m: Recovery) -> None:
+    def handle_recovery(self, source: str, m: Recovery) -> None:
         """Only in a normal status: in a view change nobody knows yet what will be."""
         if source not in self.config.universe:
             return
@@ -1094,7 +1100,7 @@ class BaseReplica(
             )
 
     @on(RecoveryResponse, paper="4.3 step 3")
-    def count_response(self, source: str, m: RecoveryResponse) -> None:
+    def handle_recovery_response(self, source: str, m: RecoveryResponse) -> None:
         if self.status != RECOVERING or m.nonce != self.born:
             return
         if source not in self.config.universe:
@@ -1121,42 +1127,42 @@ class BaseReplica(
             known = self.target
             if known is None or (known.epoch, known.view) != (newest.epoch, view):
                 self.target = Target(newest.epoch, view, primary, answer.op_number)
-                self.arriving = ()
-                if answer.commit_number > self.known:
-                    self.known, self.teacher = answer.commit_number, primary
-                self.progress()
+                self.staged = ()
+                if answer.commit_number > self.known_commit:
+                    self.known_commit, self.commit_source = answer.commit_number, primary
+                self.make_progress()
         else:
             self.leader = primary
             self.status = PASSIVE
-            self.recovered()
+            self.end_recovery()
 
-    def take_recovered_log(self, m: NewState) -> None:
+    def receive_recovery_log(self, m: NewState) -> None:
         target = self.target
         if target is not None and (m.epoch, m.view) == (target.epoch, target.view):
-            self.gather(m.after, m.entries)
-            self.complete_recovery()
+            self.stage(m.after, m.entries)
+            self.try_finish_recovery()
 
-    def complete_recovery(self) -> None:
+    def try_finish_recovery(self) -> None:
         """4.3 step 3: normal again, with the log of that view."""
         target = self.target
         if (
             self.status != RECOVERING
             or target is None
             or target.epoch != self.epoch
-            or self.gathered() < target.op_number
+            or self.staged_end() < target.op_number
             or self.awaits_disk
         ):
             return
-        self.install_log()
+        self.install_staged()
         self.view = self.last_normal_view = target.view
         self.status, self.leader, self.start = NORMAL, target.primary, target.op_number
-        self.heard = self.op_number
-        self.recovered()
-        self.wait_for_primary()
+        self.primary_end = self.op_number
+        self.end_recovery()
+        self.reset_view_timer()
         self.send(self.primary, PrepareOk(self.epoch, self.view, self.op_number))
 
-    def recovered(self) -> None:
-        self.responses, self.target, self.arriving = Map(), None, ()
+    def end_recovery(self) -> None:
+        self.responses, self.target, self.staged = Map(), None, ()
         self.cancel_timer("recovery")
         self.observe("recovered", self.born)
 
@@ -1174,7 +1180,7 @@ class BaseReplica(
 
     @invariant
     def only_members_take_part(self) -> bool:
-        return not self.takes_part() or self.id in self.configuration.members
+        return not self.is_active() or self.id in self.configuration.members
 
     @invariant
     def logs_stay_under_their_limit(self) -> bool:
@@ -1183,7 +1189,10 @@ class BaseReplica(
 
     @invariant
     def what_comes_early_stays_under_its_limits(self) -> bool:
-        return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX
+        return (
+            len(self.buffered.held) <= REORDER_ENTRIES_MAX
+            and 0 <= self.buffered.size_bytes <= REORDER_BYTES_MAX
+        )
 
     @invariant
     def a_replica_that_lost_its_memory_does_not_lead(self) -> bool:
@@ -1206,49 +1215,49 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         transitioning = self.status == TRANSITIONING
         super().resume()
         if transitioning:
-            self.hand_over()
+            self.send_start_epoch()
 
-    def stop_leading(self) -> None:
-        super().stop_leading()
-        self.give_up_change("it does not lead any more")
+    def step_down(self) -> None:
+        super().step_down()
+        self.abort_change("it does not lead any more")
 
     # --- reconfiguration (7) ----------------------------------------------------------------------
 
     @on(ChangeMembers, paper="7.1 step 1")
     @from_operators
-    def take_order(self, source: str, m: ChangeMembers) -> None:
+    def handle_change_members(self, source: str, m: ChangeMembers) -> None:
         known = self.config.universe
         members = tuple(dict.fromkeys(m.members))
         if not self.leads():
-            self.refuse(source, m.number, "it does not lead")
+            self.reject_order(source, m.number, "it does not lead")
         elif m.learners:
-            self.refuse(source, m.number, "there are no learners in Viewstamped Replication")
+            self.reject_order(source, m.number, "there are no learners in Viewstamped Replication")
         elif not members or set(members) - set(known):
-            self.refuse(source, m.number, f"members must be among {', '.join(known)}")
+            self.reject_order(source, m.number, f"members must be among {', '.join(known)}")
         elif self.ending:
-            self.refuse(source, m.number, "another change is under way")
+            self.reject_order(source, m.number, "another change is under way")
         elif set(members) == set(self.configuration.members):
-            self.give_up_change("a newer order took its place")
+            self.abort_change("a newer order took its place")
             self.acknowledge_order(source, m.number)
         elif self.change is not None and set(self.change.members) == set(members):
             self.change = msgspec.structs.replace(self.change, operator=source, number=m.number)
         elif self.change is not None and self.change.operator != source:
-            self.refuse(source, m.number, "another operator's change is under way")
+            self.reject_order(source, m.number, "another operator's change is under way")
         else:
-            self.give_up_change("a newer order took its place")
+            self.abort_change("a newer order took its place")
             self.changes += 1
             self.change = Change(members, source, m.number, self.committed)
             self.warm_up()
 
-    def refuse(self, operator: str, number: int, why: str) -> None:
+    def reject_order(self, operator: str, number: int, why: str) -> None:
         self.send(operator, Refused(number, self.leader, why))
 
-    def give_up_change(self, why: str) -> None:
+    def abort_change(self, why: str) -> None:
         change = self.change
         if change is not None:
             self.change = None
             self.cancel_timer("warm-up")
-            self.refuse(change.operator, change.number, why)
+            self.reject_order(change.operator, change.number, why)
             self.observe("change_given_up", why)
 
     # --- warming up new members (7.5) -------------------------------------------------------------
@@ -1258,7 +1267,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         """Of the order that is being prepared; never used again, not even by a later memory."""
         return (self.incarnation << 32) + self.changes
 
-    def newcomers(self) -> tuple[str, ...]:
+    def new_members(self) -> tuple[str, ...]:
         change, members = self.change, self.configuration.members
         return () if change is None else tuple(m for m in change.members if m not in members)
 
@@ -1268,34 +1277,34 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         change = self.change
         if change is None or not self.leads() or self.ending:
             return
-        silent = change.silent
-        for newcomer in self.newcomers():
-            if change.warm.get(newcomer, UNBORN) < self.reborn.get(newcomer, 0):
-                silent = silent.put(newcomer, silent.get(newcomer, 0) + 1)
-                self.send(newcomer, WarmUp(self.change_number, change.goal))
-        lost = [newcomer for newcomer, times in silent.items() if times > TIMEOUTS_MAX]
+        timeouts = change.timeouts
+        for member in self.new_members():
+            if change.warm.get(member, UNBORN) < self.reborn.get(member, 0):
+                timeouts = timeouts.put(member, timeouts.get(member, 0) + 1)
+                self.send(member, WarmUp(self.change_number, change.goal))
+        lost = [member for member, times in timeouts.items() if times > TIMEOUTS_MAX]
         if lost:
-            self.give_up_change(f"{', '.join(lost)} did not answer")
+            self.abort_change(f"{', '.join(lost)} did not answer")
         else:
-            self.change = msgspec.structs.replace(change, silent=silent)
+            self.change = msgspec.structs.replace(change, timeouts=timeouts)
             self.set_timer("warm-up", seconds(self.params.resend_s))
             self.propose_change()
 
     @on(WarmUp)
-    def be_warmed_up(self, source: str, m: WarmUp) -> None:
+    def handle_warm_up(self, source: str, m: WarmUp) -> None:
         if source in self.config.universe:
             self.send(source, Warm(m.number, self.committed, self.born))
             self.catch_up(source, m.op_number)
 
     @on(Warm)
-    def count_warm(self, source: str, m: Warm) -> None:
+    def handle_warm(self, source: str, m: Warm) -> None:
         change = self.change
         if change is None or not self.leads() or m.number != self.change_number:
             return
-        if source not in self.newcomers():
+        if source not in self.new_members():
             return
         self.note_incarnation(source, m.born)
-        change = msgspec.structs.replace(change, silent=change.silent.discard(source))
+        change = msgspec.structs.replace(change, timeouts=change.timeouts.discard(source))
         if m.op_number >= change.goal and m.born >= self.reborn.get(source, 0):
             change = msgspec.structs.replace(change, warm=change.warm.put(source, m.born))
         self.change = change
@@ -1307,8 +1316,8 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         if change is None or self.ending:
             return
         born = self.reborn.update(((self.id, self.born), *change.warm.items()))
-        for newcomer in self.newcomers():
-            if change.warm.get(newcomer, UNBORN) < self.reborn.get(newcomer, 0):
+        for member in self.new_members():
+            if change.warm.get(member, UNBORN) < self.reborn.get(member, 0):
                 return
         if self.op_number - self.committed >= self.params.pipeline_max or (
             len(self.log) >= self.params.log_entries_max
@@ -1330,52 +1339,52 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         before = self.configuration
         if change.epoch <= before.epoch:
             return
-        led, took_part = self.leads(), self.takes_part()
+        led, was_active = self.leads(), self.is_active()
         if led:  # the others of the old group learn that it is committed
             last = Commit(before.epoch, self.view, self.op_number, self.committed, self.round)
             self.broadcast(self.others, last)
             self.stop_heartbeats()
         self.configuration = change
         self.view = self.last_normal_view = 0
-        self.forget_view_change()
-        self.forget_early()
-        self.arriving = ()
+        self.reset_view_change()
+        self.clear_buffered()
+        self.staged = ()
         self.start, self.failures, self.started = change.start, 0, Set()
         self.cancel_timer("view")
         self.cancel_timer("repeat")
         self.observe("members", change.epoch, change.members)
         self.leader = change.primary(0)
         if self.id in change.members:
-            self.enter(change)
+            self.enter_epoch(change)
             gone = tuple(r for r in before.members if r not in change.members)
             if self.status == NORMAL:
                 self.broadcast(gone, EpochStarted(change.epoch))
         elif self.status != RECOVERING:
-            self.status = TRANSITIONING if took_part else PASSIVE
-            if took_part:
-                self.hand_over()
+            self.status = TRANSITIONING if was_active else PASSIVE
+            if was_active:
+                self.send_start_epoch()
         if led and self.status == NORMAL:
             new = tuple(r for r in change.members if r not in before.members)
             self.broadcast(new, StartEpoch(change))
         if led and not self.leads():
-            self.let_clients_go()
-        self.settle_orders()
+            self.redirect_clients()
+        self.resolve_change()
 
-    def enter(self, change: Configuration) -> None:
+    def enter_epoch(self, change: Configuration) -> None:
         """7.1.1: a member of the new epoch, with all that precedes it executed."""
         if not self.may_enter(change):
             if self.status != RECOVERING:
                 self.status = RECOVERING
-                self.ask_to_recover()
+                self.send_recovery()
             return
-        was_lost, self.status = self.status == RECOVERING, NORMAL
-        if was_lost:
-            self.recovered()
+        was_recovering, self.status = self.status == RECOVERING, NORMAL
+        if was_recovering:
+            self.end_recovery()
         if self.leads():
             self.become_primary()
         else:
-            self.heard = self.op_number
-            self.wait_for_primary()
+            self.primary_end = self.op_number
+            self.reset_view_timer()
 
     def may_enter(self, change: Configuration) -> bool:
         """Whether this is the first time that this replica enters the epoch: see above. One that
@@ -1383,7 +1392,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         return change.born_of(self.id) == self.born
 
     @on(Timer("epoch"), paper="7.1.2")
-    def hand_over(self) -> None:
+    def send_start_epoch(self) -> None:
         """Replaced, but not yet superfluous: see to it that the new members begin."""
         if self.status == TRANSITIONING:
             for member in self.configuration.members:
@@ -1392,14 +1401,14 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
             self.set_timer("epoch", seconds(self.params.resend_s))
 
     @on(StartEpoch, paper="7.1.1")
-    def learn_of_epoch(self, source: str, m: StartEpoch) -> None:
+    def handle_start_epoch(self, source: str, m: StartEpoch) -> None:
         if source not in self.config.universe:
             return
         epoch = m.configuration.epoch
         if epoch < self.epoch:
             self.send(source, StartEpoch(self.configuration))
         elif epoch == self.epoch:
-            if self.takes_part():
+            if self.is_active():
                 self.send(source, EpochStarted(epoch))
         else:
             if self.leads():
@@ -1409,7 +1418,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
             self.catch_up(source, m.configuration.start)
 
     @on(EpochStarted, paper="7.1.2")
-    def be_superfluous(self, source: str, m: EpochStarted) -> None:
+    def handle_epoch_started(self, source: str, m: EpochStarted) -> None:
         """When f' + 1 new members have begun, they need the old ones no more."""
         if self.status != TRANSITIONING or m.epoch != self.epoch:
             return
@@ -1424,7 +1433,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
                 self.change = None
                 self.send(change.operator, Done(change.number))
 
-    def settle_orders(self) -> None:
+    def resolve_change(self) -> None:
         """An epoch has begun: the order that was for it is fulfilled when a quorum takes part. The
         next round of this primary tells, or EpochStarted if it is none any more."""
         change = self.change
@@ -1434,31 +1443,31 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         if self.leads() and set(change.members) == set(self.configuration.members):
             self.acknowledge_order(change.operator, change.number)
         else:
-            self.refuse(change.operator, change.number, "another epoch has begun")
+            self.reject_order(change.operator, change.number, "another epoch has begun")
 
     # --- leadership transfer ----------------------------------------------------------------------
 
     @on(TransferLeadership)
     @from_operators
-    def hand_lead_over(self, source: str, m: TransferLeadership) -> None:
+    def handle_transfer_leadership(self, source: str, m: TransferLeadership) -> None:
         """A view change to a view of which `to` is the primary: any higher view will do (4.2)."""
         members = self.configuration.members
         if not self.leads():
-            self.refuse(source, m.number, "it does not lead")
+            self.reject_order(source, m.number, "it does not lead")
         elif m.to == self.id:
             self.acknowledge_order(source, m.number)
         elif m.to not in members:
-            self.refuse(source, m.number, f"{m.to} is no member")
+            self.reject_order(source, m.number, f"{m.to} is no member")
         elif self.change is not None or self.ending:
-            self.refuse(source, m.number, "members are being changed")
+            self.reject_order(source, m.number, "members are being changed")
         elif self.acked.get(m.to, 0) < self.quorum_mark:
-            self.refuse(source, m.number, f"{m.to} does not answer")
+            self.reject_order(source, m.number, f"{m.to} does not answer")
         else:
             steps = (members.index(m.to) - self.view) % len(members)
             self.start_view_change(self.view + steps)
             self.transfer = Transfer(source, m.number, self.view)
 
-    def take_view(self) -> None:
+    def on_became_backup(self) -> None:
         """A view has begun here, with another primary."""
         transfer = self.transfer
         if transfer is not None:
@@ -1466,13 +1475,13 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
             if transfer.view == self.view:
                 self.send(transfer.operator, Done(transfer.number))
             else:
-                self.refuse(transfer.operator, transfer.number, "another view has begun")
+                self.reject_order(transfer.operator, transfer.number, "another view has begun")
 
 
 class ReplicaOnDisk(Replica):
     """The same, with what others rely on kept on disk: a restart needs no recovery."""
 
-    configuration: Configuration = durable(NOBODY)
+    configuration: Configuration = durable(NO_CONFIGURATION)
     status: str = durable(PASSIVE)
     view: int = durable(0)
     last_normal_view: int = durable(0)

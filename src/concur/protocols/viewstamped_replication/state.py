@@ -16,7 +16,7 @@ MESSAGE_COMMANDS_MAX = 1024
 MESSAGE_BYTES_MAX = 1 << 20
 """Bytes of commands in one message, if it is more than one entry."""
 
-NOBODY = Configuration(0, 0, (), ())
+NO_CONFIGURATION = Configuration(0, 0, (), ())
 
 
 class Target(msgspec.Struct, frozen=True, array_like=True):
@@ -37,7 +37,7 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
     number: int
     goal: int
     warm: Map[str, int] = Map()
-    silent: Map[str, int] = Map()
+    timeouts: Map[str, int] = Map()
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True):
