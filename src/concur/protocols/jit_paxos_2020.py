@@ -1,42 +1,41 @@
-"""Just-In-Time Paxos as it was published: an exhibit, which is wrong.
+"""Just-In-Time Paxos as published in 2020: a known-incorrect protocol, kept for demonstration.
 
-In 2020 kuujo published Just-In-Time Paxos as a specification in TLA+. Here it runs, rule by rule,
-so that its faults can be seen: the model checker and the simulator find them (docs/jit-paxos.md
-shows how). **Do not deploy it.** `jit-paxos` is the protocol that it wanted to be; its file tells
-the idea.
+kuujo published Just-In-Time Paxos as a TLA+ specification. This module follows it rule by rule, so
+that the model checker and the simulator can show its defects (docs/jit-paxos.md). **Do not deploy
+it.** `concur.protocols.jit_paxos` is the corrected protocol, and explains the idea.
 
-**The rules.** A view has a primary and a quorum: the primary and the replicas that follow it. A
-client sends a command with the time to the quorum. A replica appends what is newer than the last
-entry of its log, and refuses what is older. The command is committed when all of the quorum have
-taken it and say the same of their logs. If the primary took it, and others did not or have another
-log, the client has these reconcile: they fetch the primary's log, up to that command, and say
-again. Any replica may ask for another view at any time; its primary takes the log of one who was in
-the quorum of the latest view before.
+**The rules.** A view has a primary and a quorum, which consists of the primary and the replicas
+that follow it. A client sends a timestamped command to the quorum. A replica appends a command that
+is newer than its last entry, and rejects an older one. The command is committed when the whole
+quorum has accepted it and reports the same log. If the primary accepted it but other members did
+not, or have another log, the client asks them to reconcile: they fetch the primary's log up to that
+command and reply again. Any replica may request a view change at any time. The new primary takes
+the log of a member of the latest earlier view's quorum.
 
-**What is wrong with it** (`repaired` takes some of it back, so that each can be seen alone):
+**Defects.** The parameter `repaired` fixes any of these, so that each can be seen alone:
 
-    J1  who has the time of the last entry is taken for its double, and told that it is done
-    J2  after a repair a replica keeps its old log from the last entry that was repaired, not from
-        the one behind it: a command is there twice, and executed twice by the next primary
-    J3  after a repair the old end of the log counts as compared, which it was not: from then on it
-        vouches for a log that nobody else has
-    J4  a client that has heard a replica say something wrong does not hear it say the right thing
-    J5  a new primary begins the view again with each vote that comes before it has begun itself
-    J8  who is refused asks again, although its command may be in the log of the next view
-        (repaired, it does not ask again, and waits for ever)
+    J1  A command with the last entry's timestamp counts as a duplicate and is acknowledged.
+    J2  A repair keeps the old log from the last repaired index, not from the next one. A command
+        is then in the log twice, and the next primary executes it twice.
+    J3  After a repair, the old tail counts as compared with the primary's log, although it was
+        not. The replica then confirms a log that no other replica has.
+    J4  After a wrong reply from a replica, a client ignores that replica's correct reply.
+    J5  A new primary restarts the view for each vote that arrives before its own StartViewRequest.
+    J8  A rejected client retries, although its command may be in the next view's log.
+        (If this is repaired, the client does not retry and waits forever.)
 
-The others, in the file of `jit-paxos`, are of what is not there: nobody sends anything twice,
-nobody learns what is committed, no log is ever cut, and nobody may crash.
+The other defects, listed in `concur.protocols.jit_paxos`, are omissions: nothing is retransmitted,
+replicas never learn what is committed, logs are never compacted, and no node may crash.
 
-    specification                      here
+    specification                      code
     cViewID, rViewID; cReqID           view; request
     value, timestamp                   value, time
     logViewID, syncIndex               log_view, sync_index
-    checksum: the log itself           checksum: a running hash of it
+    checksum: the log itself           checksum: a running hash of the log
 
-**Divergences.** The specification ends with a client's commit, and what the primary executes it
-leaves to its readme: here it executes its log, and begins anew with each view. The client that the
-primary refuses asks again with another time, as the readme has it. "At any time" is a timer.
+**Divergences.** The specification ends with the client's commit and leaves execution to its README.
+Here the primary executes its log, from the beginning in each view. As in the README, a client that
+the primary rejects retries with a new timestamp. A timer stands for "at any time".
 """
 
 from collections.abc import Iterable
@@ -52,12 +51,12 @@ from concur.values import Map
 
 IN_SYNC, REPAIR, VIEW_CHANGE = "in-sync", "repair", "view-change"
 OWN_COPY_NS = 1_000_000
-"""What a primary sends to itself takes its time too, as all that is sent in the specification."""
+"""Delay of a primary's message to itself. In the specification, every message can be delayed."""
 DEFECTS = ("J1", "J2", "J3", "J4", "J5", "J8")
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
-    """A value and its time. Who pending for it is only there if J1 is repaired."""
+    """A value and its timestamp. `client` and `request` are set only if J1 is repaired."""
 
     value: bytes
     time: int
@@ -77,7 +76,9 @@ class ClientRequest(Message, frozen=True):
 
 
 class ClientReply(Message, frozen=True):
-    """What `request` came to, and the replica's log up to `index`; the primary adds the result."""
+    """The outcome of `request`, and the checksum of the log up to `index`. Only the primary's reply
+    has a `result`.
+    """
 
     view: int
     request: int
@@ -94,7 +95,7 @@ class ReconcileRequest(Message, frozen=True):
 
 
 class ReconcileReply(ClientReply, frozen=True):
-    """As ClientReply, after a repair."""
+    """A ClientReply that is sent after a repair."""
 
 
 class RepairRequest(Message, frozen=True):
@@ -105,7 +106,7 @@ class RepairRequest(Message, frozen=True):
 
 
 class RepairReply(Message, frozen=True):
-    """The primary's log up to the index pending for."""
+    """The primary's log, up to the requested index."""
 
     view: int
     client: str
@@ -129,7 +130,7 @@ class StartViewRequest(Message, frozen=True):
 
 
 def quorum_of(view: int, members: tuple[str, ...]) -> tuple[str, ...]:
-    """The primary of a view, which are numbered from 1, and the replicas that follow it."""
+    """Return the primary of `view` and the replicas that follow it. Views are numbered from 1."""
     n = len(members)
     first = view % n + (view >= n) - 1
     return tuple(members[(first + i) % n] for i in range(n // 2 + 1))
@@ -142,9 +143,9 @@ class Replica(Node["JITPaxos2020"]):
     log_view: int = 1
     sync_index: int = 0
     view_change_replies: Map[str, ViewChangeReply] = Map()
-    chosen_log: tuple[Entry, ...] | None = None  # what this new primary has sent to itself
-    deferred: tuple[tuple[str, Message], ...] = ()  # what has to wait until this one is in sync
-    result: bytes = b""  # of the last entry
+    chosen_log: tuple[Entry, ...] | None = None  # what a new primary has sent to itself
+    deferred: tuple[tuple[str, Message], ...] = ()  # messages that wait for status IN_SYNC
+    result: bytes = b""  # result of the last entry executed
 
     @property
     def quorum(self) -> tuple[str, ...]:
@@ -173,7 +174,7 @@ class Replica(Node["JITPaxos2020"]):
             if entry.stamp > last:
                 self.log = self.log.append(entry)
                 self.execute_entry(entry)
-            self.reply(source, m.request, succeeded=entry.stamp >= last)  # J1: if it is the same
+            self.reply(source, m.request, succeeded=entry.stamp >= last)  # J1: ties succeed too
 
     def reply(self, client: str, request: int, *, succeeded: bool) -> None:
         log = self.log
@@ -184,7 +185,7 @@ class Replica(Node["JITPaxos2020"]):
         )
 
     def execute_entry(self, entry: Entry) -> None:
-        """Only the primary executes, what is in its log by then."""
+        """Execute `entry` if this replica is the primary, without waiting for a commit."""
         if self.quorum[0] == self.id:
             self.machine_state, self.result = self.machine.run(self.machine_state, entry.value)
 
@@ -240,7 +241,7 @@ class Replica(Node["JITPaxos2020"]):
 
     @on(Timer("view"))
     def on_view_change_timeout(self) -> None:
-        """Any replica may, at any time."""
+        """Request the next view, which any replica may do at any time."""
         self.broadcast(self.config.members, ViewChangeRequest(self.view + 1))
         self.reset_view_timer()
 
@@ -290,7 +291,7 @@ class Replica(Node["JITPaxos2020"]):
 
 
 class Pending(msgspec.Struct, frozen=True, array_like=True):
-    """An operation under way: with which request, in which view, and what came of it so far."""
+    """An operation in flight, with the view in which it was sent and the replies so far."""
 
     op: int
     value: bytes
@@ -307,7 +308,7 @@ class Client(Node["JITPaxos2020"]):
     def send_request(self, op: int, value: bytes) -> None:
         self.request += 1
         self.pending = self.pending.put(self.request, Pending(op, value, self.view))
-        # Time begins with 1, as in the specification: a log that is empty ends at 0.
+        # Timestamps start at 1, as in the specification, because an empty log ends at time 0.
         message = ClientRequest(self.view, self.request, value, self.now + 1)
         self.broadcast(quorum_of(self.view, self.config.members), message)
 
@@ -360,7 +361,16 @@ class Client(Node["JITPaxos2020"]):
 
 
 class JITPaxos2020(Protocol):
-    """Just-In-Time Paxos as published in 2020, with its faults."""
+    """Just-In-Time Paxos as published in 2020, including its defects. Do not deploy it.
+
+    Parameters
+    ----------
+    repaired : tuple of str, default ()
+        The defects to fix, from "J1", "J2", "J3", "J4", "J5" and "J8". `validate` raises BadInput
+        for any other name.
+    view_change_s : tuple of two floats, default (0.5, 5.0)
+        Range of the random interval, in seconds, at which each replica requests a view change.
+    """
 
     name = "jit-paxos-2020"
     summary = "Just-In-Time Paxos as it was specified, to show how it breaks."

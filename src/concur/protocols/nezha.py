@@ -1,48 +1,47 @@
-"""Nezha: clients' clocks order the commands, and replicas wait until they may believe them.
+"""Nezha: clients give commands deadlines, and replicas release them in deadline order.
 
-**Problem.** Just-In-Time Paxos (jit_paxos) lets clocks order commands, and a command that overtakes
-an older one spoils the guess of every replica where it does. The more commands there are within the
-time by which ways and clocks differ, the fewer guesses are right, until nearly none is.
+**Problem.** Just-In-Time Paxos (`concur.protocols.jit_paxos`) orders commands by timestamp.
+Wherever a command overtakes an older one, the replica's speculative order (its "guesses") is wrong.
+The more commands are sent within the clock skew and the network jitter, the fewer take the fast
+path, until almost none does.
 
-**Idea.** A message that comes too early can wait. So a client writes no time of sending on its
-command but a *deadline*, by which it ought to have reached all replicas: now, and as long as the
-way takes. A replica holds the command back until its clock has come to the deadline, and takes what
-it holds in the order of deadlines. What came in whatever order leaves in one. Only what arrives
-after its deadline is out of order, and how often that happens is a matter of how far ahead
-deadlines are: latency is traded for guesses that are right.
+**Idea.** A message that arrives early can wait. Instead of the send time, a client stamps its
+command with a *deadline* by which it should have reached all replicas: the current time plus the
+network delay. A replica holds the command until its clock reaches the deadline, and releases
+commands in deadline order, whatever their order of arrival. Only a command that misses its deadline
+is out of order. Later deadlines therefore trade latency for a higher share of fast commits.
 
-**And a quorum that is not named beforehand.** A command goes to all 2f + 1 replicas, and is
-committed when the leader and f + ceil(f/2) others say the same: any others, so one that is slow
-holds nobody up. For that a new leader has more to do. It hears f + 1 replicas, and cannot tell
-which have agreed; but 1 + ceil(f/2) of those it hears did, and no more than floor(f/2) did not
-(`agreed`).
+**The fast quorum is not fixed in advance.** A command goes to all 2f + 1 replicas, and is committed
+when the leader and any f + ceil(f/2) others agree, so a slow replica need not delay it. This makes
+view changes harder. A new leader has the votes of f + 1 replicas and cannot tell which of them
+agreed. But at least 1 + ceil(f/2) of them did, and at most floor(f/2) did not (`guesses_to_keep`).
 
-**When to use it.** Where Just-In-Time Paxos is too nervous: many clients, clocks or ways that
-differ by some microseconds, latency that may be a little higher. With three replicas all of them
-have to agree, with five four.
+**When to use it.** Where Just-In-Time Paxos leaves the fast path too often, with many clients or
+with some microseconds of skew or jitter, and slightly higher latency is acceptable. The fast path
+needs all of three replicas, or four of five.
 
-**What it costs.** As Just-In-Time Paxos, and the time that commands are held back, `hold_s`; and 2f
-more messages a command.
+**Cost.** That of Just-In-Time Paxos, plus the delay `hold_s` and 2f more messages per command.
 
-**What is whose.** The essay above is of Nezha; the log, the leader's order, repair, the commit
-point, views and recovery are those of Just-In-Time Paxos here, which has them from Viewstamped
-Replication, as Nezha has. So this file is the difference.
+**Implementation.** This module has only the differences from Just-In-Time Paxos. It inherits the
+log, the leader's order, repair, the commit point, views and recovery, which both protocols take
+from Viewstamped Replication.
 
 **Paper.** J. Geng, A. Sivaraman, B. Prabhakar, M. Rosenblum, "Nezha: Deployable and
 High-Performance Consensus Using Synchronized Clocks" (PVLDB 16(4), 2022).
 
-    paper                             here
+    paper                             code
     deadline                          time
     early-buffer                      held
-    late-buffer                       refused; at the leader, the queue of Viewstamped Replication
+    late-buffer                       rejected; at the leader, the command queue
     log-modification, sync-point      Sync, NewState; log
     fast-reply, slow-reply            ClientReply; Reply
     crash-vector                      born, reborn
 
-**Divergences.** There are no proxies: clients send and count by themselves. Deadlines are `hold_s`
-ahead, where the paper estimates the way's length all the time. A command that is late at the leader
-is ordered by it at once, as in the paper, but by Viewstamped Replication's Prepare, and its
-deadline stays. The order is total: commands that do not conflict may not swap.
+**Divergences.** There are no proxies: clients send commands and count replies themselves. Deadlines
+are a fixed `hold_s` ahead, whereas the paper estimates the network delay continuously. As in the
+paper, the leader orders a late command immediately, but it does so with Viewstamped Replication's
+Prepare and does not change the deadline. The order is total, so even commands that commute are not
+reordered.
 """
 
 from collections.abc import Iterable
@@ -64,12 +63,12 @@ _stamp = attrgetter("stamp")
 
 
 class NezhaReplica(Replica):
-    """A replica that waits."""
+    """A Just-In-Time Paxos replica that holds each command until its deadline."""
 
-    held: tuple[Guess, ...] = ()  # in the order of their deadlines
+    held: tuple[Guess, ...] = ()  # sorted by deadline
 
     def process_request(self, request: Guess) -> None:
-        """Hold it back until its deadline, unless that is behind what was taken already."""
+        """Hold a command until its deadline, unless a later one has already been released."""
         if not self.is_in_order(request.stamp):
             super().process_request(request)
         elif len(self.held) >= self.params.guesses_max:
@@ -80,7 +79,7 @@ class NezhaReplica(Replica):
 
     @on(Timer("release"))
     def release_due(self) -> None:
-        """Take what is due, and come back for the rest."""
+        """Process the commands whose deadline has passed, and set a timer for the next one."""
         now = self.now
         due = sum([request.time <= now for request in self.held])
         ready, self.held = self.held[:due], self.held[due:]
@@ -91,7 +90,7 @@ class NezhaReplica(Replica):
             self.set_timer("release", self.held[0].time - now)
 
     def on_late_request(self, request: Guess) -> None:
-        """The leader's order is the order: it takes what is late, as the last."""
+        """Queue a late command on the slow path, instead of rejecting it."""
         self.admit(request.client, Request(request.command, True))
 
     def reset_guesses(self) -> None:
@@ -99,10 +98,12 @@ class NezhaReplica(Replica):
         self.held = ()
 
     def guesses_to_keep(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
-        """Go on from the log with the command that enough replicas have next, as long as there is
-        one. Enough are as many as any majority must hold of those that agreed. All others together
-        are fewer, so no two commands can both be it; and who has had another command before does
-        not count any more."""
+        """Return the longest sequence with which `enough` of the voters' guesses begin.
+
+        `enough` is the smallest overlap of a fast quorum with a majority. The remaining voters are
+        fewer than that, so two commands cannot both qualify at one index. A voter that differs at
+        one index does not count at later ones.
+        """
         n = len(self.configuration.members)
         enough = quorum_size(n) + self.params.agreeing(n) - n
         found: tuple[Guess, ...] = ()
@@ -117,7 +118,7 @@ class NezhaReplica(Replica):
             found = (*found, guesses[0][at])
 
     def choose_quorum(self, others: tuple[str, ...]) -> None:
-        """Any that are enough will do, in every view."""
+        """Do nothing, because every view accepts any fast quorum."""
 
     @invariant
     def what_is_held_back_stays_under_its_limit(self) -> bool:
@@ -125,7 +126,7 @@ class NezhaReplica(Replica):
 
 
 class NezhaClient(JITClient):
-    """Writes deadlines on its commands."""
+    """A client that stamps commands with deadlines."""
 
     if TYPE_CHECKING:
         params: "Nezha"
@@ -134,8 +135,11 @@ class NezhaClient(JITClient):
         return seconds(self.params.hold_s)
 
     def retry(self, op: int) -> None:
-        """If nobody has spoken, all may still hold it back: what was learned of other clients'
-        clocks is not true any more, and no refusal will say so."""
+        """Fall back to the slow path, and drop a positive clock offset if no replica replied.
+
+        The replicas may all still be holding the command because the offset, learned from other
+        clients' timestamps, is out of date. No rejection would ever correct it.
+        """
         attempt = self.fast_attempts.get(op)
         if attempt is not None and not attempt.acks and not attempt.fell_back:
             self.clock_offset_ns = min(self.clock_offset_ns, 0)
@@ -143,7 +147,16 @@ class NezhaClient(JITClient):
 
 
 class Nezha(JITPaxos):
-    """Nezha: deadline-ordered multicast, and a fast quorum among all replicas."""
+    """Nezha: deadline-ordered multicast, with any large enough set of replicas as the fast quorum.
+
+    Parameters
+    ----------
+    hold_s : float, default 0.0002
+        Seconds from sending a command to its deadline. Set it slightly above the one-way delay from
+        client to replica. It must not exceed `ahead_s`.
+    **params
+        The parameters of `JITPaxos`.
+    """
 
     name = "nezha"
     summary = "Clocks order commands, and replicas hold them back until the order is attempt."
@@ -169,5 +182,7 @@ class Nezha(JITPaxos):
         return (*members[first:], *members[:first])
 
     def agreeing(self, members: int) -> int:
-        """1 + f + ceil(f/2) of 2f + 1: so many that, of any majority, most have agreed."""
+        """Return the fast quorum's size: 1 + f + ceil(f/2) if there are 2f + 1 `members`. Its
+        members then outnumber the others within any majority.
+        """
         return (2 * members - quorum_size(members)) // 2 + 1

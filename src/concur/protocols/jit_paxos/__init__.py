@@ -1,95 +1,98 @@
-"""Just-In-Time Paxos: clients' clocks order the commands, and nobody has to trust them.
+"""Just-In-Time Paxos: client timestamps order commands, which commit in one round trip.
 
-**Problem.** A leader that orders commands has to tell the others, and wait. That is a second round
-trip after the client's, and 2N messages for each batch, all at one replica. If all replicas got all
-commands in the same order by themselves, they would only have to notice that they did.
+**Problem.** A leader that orders commands must replicate its order and wait. That adds a second
+round trip to the client's, and 2N messages per batch, all at one replica. If all replicas received
+all commands in the same order, they would only need to detect that they had.
 
-**Idea.** In a data centre clocks agree to within microseconds. So each client writes the time on
-its command and sends it to all replicas of a quorum at once. A replica takes what comes in the
-order of the times, and tells the client the checksum of its log. If all of the quorum say the same,
-their logs are the same, the command is committed, and no replica has spoken to another: one round
-trip, and two messages for each member of the quorum. Networks that order messages (NOPaxos) have a
-switch do what clocks do here.
+**Idea.** In a data centre, clocks agree to within microseconds. Each client therefore timestamps
+its command and sends it to all replicas of a quorum at once. A replica accepts commands in
+timestamp order and replies with the checksum of its log. If the whole quorum reports the same
+checksum, their logs are equal and the command is committed without any message between replicas.
+This fast path takes one round trip and two messages per quorum member. NOPaxos uses a switch for
+what clocks do here.
 
-Clocks are wrong now and then, and messages overtake each other. Then a replica is sent a command
-that is older than its last one, and refuses it. So what a replica holds is **a guess** of what the
-others hold, and clocks only decide how often it is right. What is right whatever the clocks say:
+Clocks drift and messages are reordered, so a replica sometimes receives a command older than its
+last one, and rejects it. A backup's unconfirmed entries are therefore speculative; the code calls
+them **guesses**. Clocks affect only how often the guesses are right. Safety rests on three rules:
 
-* One replica, the primary of a view, cannot guess wrong. Its log is the order.
-* The quorum is named by the view, beforehand. So if a client has heard the same from all of it, any
-  single one of them can tell the next view what was committed. A majority that happened to agree
-  would not do: the next primary could not tell which majority that was.
-* When guesses fail, there is a protocol that needs none. Here it is Viewstamped Replication, whose
-  views, primary and recovery this one shares.
+* The primary of a view never guesses. Its log defines the order.
+* The view number determines the quorum in advance. If a client has matching replies from all of it,
+  any single member can tell the next view what was committed. An arbitrary majority would not
+  suffice, because the next primary could not tell which majority had agreed.
+* When guesses fail, the command takes a slow path that needs none. That path is Viewstamped
+  Replication, which also provides the views, the primary and recovery.
 
-**How a command goes.**
+**Message flow.**
 
     client    -> quorum   ClientRequest(view 0, time 17:03:21.000042, put x 1)
     primary   -> client   ClientReply(index 8, checksum 5f2e, result ok)
-    backup    -> client   ClientReply(index 8, checksum 5f2e)       the same: committed
+    backup    -> client   ClientReply(index 8, checksum 5f2e)       a match: committed
 
-and if the backup had already taken a command of :21.000043, which the primary gets later:
+If the backup had already accepted a command stamped :21.000043, which reaches the primary later:
 
-    backup    -> client   ClientReply(refused)
-    backup    -> primary  GetState                                  what is your log, then?
+    backup    -> client   ClientReply(rejected)
+    backup    -> primary  GetState                                  repair
     primary   -> backup   NewState(put x 1, ...)
     backup    -> client   ClientReply(index 8, checksum 5f2e)       after a second round trip
 
-**When to use it.** Within a data centre, with clocks that are kept by more than NTP over the
-internet, and not too many commands at once. What counts is how many commands are sent within the
-time by which clocks and ways differ: with a tenth of one it takes less than half of the
-time of Multi-Paxos, from about three on it takes more (docs/jit-paxos.md has the figure). Nezha
-holds commands back for a moment and so bears more. Across regions the ways differ by more than
-commands are apart; use Multi-Paxos.
+**When to use it.** Within a data centre, with better clock synchronisation than NTP over the
+internet, and at a moderate command rate. What matters is how many commands are sent within the
+clock skew and the network jitter. In simulation, latency is less than half that of Multi-Paxos with
+0.2 commands within the skew, and higher with three. Jitter hurts sooner (docs/jit-paxos.md). Nezha
+delays commands briefly and tolerates more of both. Across regions, network delays differ by more
+than the interval between commands, so use Multi-Paxos.
 
-**What it costs.** A command: one round trip to the farthest of f + 1 replicas, one sync on each, at
-the same time; 2 messages at each of them. For all commands of `sync_s` together: a Sync to each
-replica and its answer, and the commands to those outside the quorum. A guess that fails: one round
-trip more, or two. A read: a round of the primary, in which it also learns what is committed.
+**Cost.** A command takes one round trip to the farthest of f + 1 replicas, with two messages and
+one sync at each, in parallel. Once per `sync_s`, the primary sends a Sync to each replica and gets
+a reply, and replicas outside the quorum fetch the commands. A wrong guess adds one or two round
+trips. A read takes one heartbeat round, in which the primary also learns what is committed.
 
-**Files.** `backup.py`: guessing, and what becomes of guesses. `primary.py`: the order, and telling
-it. `replica.py`: the next view; why nothing that was committed is lost, nor forgotten. `views.py`:
-who must agree. `client.py`: seeing for oneself that a command is committed. `messages.py`: arrows.
+**Files.** `replica.py` has the replica and the safety arguments, and `client.py` the commit rule.
+`views.py` maps views to quorums, and `messages.py` defines the messages.
 
-**What there was.** In 2020 kuujo published the idea and a specification in TLA+; nobody is known to
-have built it. It runs here as it stands, as `jit-paxos-2020`, and breaks. What was wrong with it,
-by the numbers that the mutants of this protocol bear, and what is here instead:
+**The 2020 specification.** kuujo published the idea and a TLA+ specification in 2020, and no
+implementation is known. `jit-paxos-2020` runs it unchanged, and it is incorrect. Its defects
+follow, numbered as in the mutants, each with the fix used here:
 
-    J1  a command with the time of the last one was taken for its double, so that a write which was
-        lost was acknowledged: times are told apart by session and number
-    J2  a repair kept the old tail by its place, and commands were in a log, and executed, twice:
-        what the primary's log has, or is too new for, goes (`to_guess_anew`)
-    J3  what had not been compared counted as compared, and statements were wrong for ever:
-        `log` and `guesses` are two things
-    J4  a client never replaced a wrong statement by a right one: they do not age (client.py)
-    J5  a view began again with each vote that came late, with another log: one choice, for good
-    J6  only N quorums, of neighbours: with N = 5, half of the pairs that may crash are in the way
-        of all of them. Here any f + 1 replicas have their view (views.py)
-    J7  all of a quorum must answer, and nothing is sent twice, so that one slow replica stops
-        everything: on the other way a majority will do
-    J8  what a client asked for again was done again: sessions; what was executed ahead is undone
-    J9  replicas never learned what is committed, logs grew, nobody could read: `Sync`, snapshots
-    J10 a slow clock was always refused, and a fast one had all others refused: a refusal tells the
-        time, and `ahead_s` bounds how far a clock is believed
-    J11 a replica that forgets was not provided for: a disk, and for those that lose it replica.py
+    J1  A command with the previous command's timestamp counted as a duplicate, so a lost write
+        was acknowledged. Fix: session and sequence number break ties.
+    J2  A repair kept the old tail by position, so commands were logged and executed twice.
+        Fix: drop guesses that the primary has logged or passed (`guesses_to_retry`).
+    J3  Entries that had not been compared counted as confirmed, so replies stayed wrong forever.
+        Fix: `log` and `guesses` are separate.
+    J4  A client never replaced a wrong reply with a correct one. Fix: it keeps both.
+    J5  Each late vote restarted the view with another log. Fix: the first choice is final.
+    J6  There were only N quorums, of adjacent replicas. With N = 5, half of all pairs of crashes
+        block every one. Fix: every set of f + 1 replicas has a view (`views.py`).
+    J7  The whole quorum had to reply and nothing was retransmitted, so one slow replica blocked
+        all commands. Fix: the slow path needs only a majority.
+    J8  A retried command was executed again. Fix: sessions, and speculation is rolled back.
+    J9  Replicas never learned what was committed, so logs grew and reads were impossible.
+        Fix: `Sync` and snapshots.
+    J10 A client with a slow clock was always rejected, and a fast one got all others rejected.
+        Fix: a rejection reports the time, and `ahead_s` bounds timestamps.
+    J11 Loss of state was not handled. Fix: a disk, and recovery for replicas that lose it.
 
-    specification                     here
+The specification's names map to the code as follows:
+
+    specification                     code
     viewID; primary, quorum           view; quorum_of (views.py)
     log, up to syncIndex              log
-    log, from there on                guesses
-    ReconcileRequest, ReconcileReply  none: who was wrong corrects itself, by another ClientReply
+    log, after syncIndex              guesses
+    ReconcileRequest, ReconcileReply  none: a backup corrects itself with another ClientReply
     RepairRequest, RepairReply        GetState, NewState
     ViewChangeRequest                 StartViewChange
     ViewChangeReply, StartViewRequest ViewChangeReply, StartView
 
-**Divergences** beyond those: a client does not send a refused command with another time, but asks
-the primary, which orders it by itself. Commands are not batched by time; those that go to the
-primary are. A machine that cannot undo (an adapted object) has no guesses: all its commands take
-the other way, for the primary executes before it is sure.
+**Other divergences.** A client does not resend a rejected command with a new timestamp, but asks
+the primary to order it. Only commands on the slow path are batched. The primary executes
+speculatively, so with a state machine that cannot be rolled back (an adapted object), every command
+takes the slow path.
 
-**Limits.** `guesses_max` commands at a replica that are not confirmed; the primary then answers
-Overloaded, and the others keep silent. `ahead_s`: how far a clock may be ahead. At most
-`MEMBERS_MAX` replicas. Members do not change. The rest is as in Viewstamped Replication.
+**Limits.** A replica holds at most `guesses_max` unconfirmed commands; beyond that, the primary
+replies Overloaded and backups do not reply. A timestamp may be at most `ahead_s` ahead of a
+replica's clock. There are at most `MEMBERS_MAX` replicas, and membership is fixed. The other limits
+are those of Viewstamped Replication.
 """
 
 from collections.abc import Iterable, Mapping
@@ -104,7 +107,22 @@ from concur.protocols.viewstamped_replication import ViewstampedReplication
 
 
 class JITPaxos(ViewstampedReplication):
-    """Just-In-Time Paxos, with what the published specification lacks."""
+    """Just-In-Time Paxos, with the defects of the published specification fixed.
+
+    Parameters
+    ----------
+    sync_s : float, default 0.001
+        Seconds after a fast-path command until the primary announces the end of its log.
+    ahead_s : float, default 0.05
+        Maximum seconds by which a timestamp may be ahead of a replica's clock.
+    patience_s : float, default 0.05
+        Seconds that a client waits for the fast path before it has measured its latency. After
+        that, it waits four times the average.
+    guesses_max : int, default 4096
+        Maximum unconfirmed commands at a replica.
+    **params
+        The parameters of `ViewstampedReplication`.
+    """
 
     name = "jit-paxos"
     summary = "Clients' clocks order commands; if a quorum agrees, one round trip and no messages."
@@ -125,7 +143,7 @@ class JITPaxos(ViewstampedReplication):
     guesses_max: int = parameter(
         default=4096, at_least=1, doc="commands that a replica takes before they are confirmed"
     )
-    # Mutants replace the replica or the client, and nothing else.
+    # Mutants replace only these two classes.
     replica: ClassVar[type[Node[ViewstampedReplication]]] = Replica
     client: ClassVar[type[JITClient]] = JITClient
 
@@ -135,11 +153,11 @@ class JITPaxos(ViewstampedReplication):
         yield from super().problems(replicas)
 
     def quorum(self, view: int, members: tuple[str, ...]) -> tuple[str, ...]:
-        """To whom clients send commands in a view, the primary first."""
+        """Return the `members` to which clients send commands in `view`, the primary first."""
         return quorum_of(view, members)
 
     def agreeing(self, members: int) -> int:
-        """How many of them have to state the same, the primary among them."""
+        """Return the matching replies, the primary's included, needed with `members` replicas."""
         return quorum_size(members)
 
     def slow_paths(self, observed: Mapping[str, int], writes: int) -> dict[str, int]:
@@ -151,7 +169,7 @@ class JITPaxos(ViewstampedReplication):
         }
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Nobody: who sent a command at the same time as another goes by their sessions' names."""
+        """Return no groups. Session names break timestamp ties, so clients are not symmetric."""
         return ()
 
     def roles(self) -> tuple[Role, ...]:

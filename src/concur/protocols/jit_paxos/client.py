@@ -1,20 +1,21 @@
-"""Clients stamp commands with their clocks, and see for themselves when one is committed.
+"""The client of Just-In-Time Paxos, which timestamps commands and detects when they commit.
 
-A command goes to the whole quorum of the view at once. If all of them state the same index and
-checksum, it is committed, after one round trip in which no replica has spoken to another; the
-primary's ack has the result.
+The client sends a command to the whole quorum of its view. If all members acknowledge the same
+index and checksum, the command is committed, after one round trip and no message between replicas.
+The primary's acknowledgement carries the result.
 
-**Statements do not age.** A backup that corrects itself states another place (backup.py), and an
-older ack may arrive after a newer one. Both are kept: what counts is whether everybody has
-ever stated what the primary did. (The published client never replaces a first success, J4.)
+**Acknowledgements do not expire.** A backup that corrects a guess acknowledges another position,
+and the older message may arrive after the newer one. The client keeps both, and checks whether each
+member has ever matched the primary. The specification's client keeps only the first success (J4).
 
-**Each command has one time, and one try by it.** If the primary refuses it, or somebody stays
-silent, it is asked for in the way of Viewstamped Replication, of the primary alone, and whichever
-answer comes first counts. Were it sent with another time, two guesses would stand for one command,
-and a ack about the one could be taken for the other.
+**A command has one timestamp and one fast attempt.** If the primary rejects it or a member stays
+silent, the client sends it to the primary alone, as in Viewstamped Replication, and takes whichever
+result arrives first. With a second timestamp, two guesses would stand for one command, and an
+acknowledgement of one could be mistaken for the other.
 
-**A clock that is wrong** is noticed when commands come late by more than the way takes. The refusal
-says what the clock should have said, and the client adds the difference from then on (J10).
+**Clock correction.** A rejection reports the timestamp that the command should have had. If the
+command was late by more than the network delay, the client adds the difference to its later
+timestamps (J10).
 """
 
 from typing import TYPE_CHECKING
@@ -32,15 +33,15 @@ if TYPE_CHECKING:
     from concur.protocols.jit_paxos import JITPaxos  # noqa: F401
 
 TIMEOUT_FACTOR = 4
-"""How many times longer than timeout a client waits for a quorum to agree."""
+"""The fast path's timeout, as a multiple of its average latency."""
 SKIP_FAST_PATH = 16
-"""After a quorum that stayed silent, so many commands do without one."""
+"""Commands that go straight to the slow path after a quorum member failed to reply."""
 ACKS_MAX = 64
-"""Statements about one command that are kept; a quorum that needs more is no quicker way."""
+"""Maximum acknowledgements kept per command. With more, the fast path would be no faster."""
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A replica has the command there, and this checksum up to it, said its memory `born`."""
+    """Incarnation `born` of `replica` has the command at `index`, with `checksum` up to there."""
 
     replica: str
     index: int
@@ -50,8 +51,10 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class FastAttempt(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A command that was sent to the quorum of `view`, at `since` by uptime; its time was that of
-    the clock and `ahead` more."""
+    """A command sent to the quorum of `view` at uptime `since`, with the timestamp `time`.
+
+    `ahead` is the clock offset that the timestamp includes. All times are in nanoseconds.
+    """
 
     view: int
     time: int
@@ -64,21 +67,21 @@ class FastAttempt(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class JITClient(Client["JITPaxos"]):
-    """The shared client, with another way to have commands executed."""
+    """The shared client, extended with the fast path."""
 
     view: int = 0
     fast_attempts: Map[int, FastAttempt] = Map()  # by operation
-    clock_offset_ns: int = 0  # what refusals have taught: our clock is behind by this
-    latency_ns: int = 0  # what a command takes when all agree; 0 before any did
+    clock_offset_ns: int = 0  # added to timestamps; learned from rejections
+    latency_ns: int = 0  # moving average of the fast path; 0 before the first success
     skip_fast_path: int = 0
 
-    # --- asking ----------------------------------------------------------------------------------
+    # --- sending ----------------------------------------------------------------------------------
 
     def _send(self, operation: Operation, to: str = "", timeouts: int = 0, hops: int = 0) -> None:
         fast = operation.attempts == 0 and operation.op >= 0 and not operation.read
         if fast and self.skip_fast_path:
             self.skip_fast_path -= 1
-        elif fast and self.machine.pure:  # the primary executes before it is sure
+        elif fast and self.machine.pure:  # speculation needs a machine that can roll back
             self.send_fast(operation)
             return
         super()._send(operation, to, timeouts, hops)
@@ -98,11 +101,11 @@ class JITClient(Client["JITPaxos"]):
         self._wait(operation, min(timeout, seconds(self.params.retry_s)))
 
     def hold_ns(self) -> int:
-        """How far in the future the time of a command is to be."""
+        """Return how far in the future to set timestamps, in nanoseconds."""
         return 0
 
     def retry(self, op: int) -> None:
-        """No agreement in time: the primary knows what to do."""
+        """Fall back to the slow path if the quorum has not agreed in time."""
         attempt = self.fast_attempts.get(op)
         operation = next((o for o in self.operations if o.op == op), None)
         late = operation is None or self.uptime >= operation.until_ns
@@ -121,7 +124,7 @@ class JITClient(Client["JITPaxos"]):
         primary = self.params.quorum(self.view, self.config.members)[0]
         super()._send(operation, to=primary)
 
-    # --- answers ---------------------------------------------------------------------------------
+    # --- replies ----------------------------------------------------------------------------------
 
     @on(ClientReply)
     def handle_client_reply(self, source: str, m: ClientReply) -> None:
@@ -150,7 +153,7 @@ class JITClient(Client["JITPaxos"]):
         source: str,
         m: ClientReply,
     ) -> None:
-        """Commit if enough of the quorum have stated what its primary did."""
+        """Record an acknowledgement, and complete the command if enough match the primary's."""
         ack = Ack(source, m.index, m.checksum, m.born, m.corrected)
         acks = (*attempt.acks, ack)[-ACKS_MAX:]
         attempt = msgspec.structs.replace(attempt, acks=acks)
@@ -170,7 +173,7 @@ class JITClient(Client["JITPaxos"]):
         if len({s.replica for s in same}) >= enough:
             self.observe("agreed")
             if len({s.replica for s in same if not s.corrected}) < enough:
-                self.observe("agreed_after_repair")  # which elapsed more than one round trip
+                self.observe("agreed_after_repair")  # this took more than one round trip
             elapsed = self.uptime - attempt.since
             self.latency_ns = (
                 elapsed if not self.latency_ns else (7 * self.latency_ns + elapsed) // 8
@@ -180,8 +183,10 @@ class JITClient(Client["JITPaxos"]):
             self.leader = quorum[0]
 
     def adjust_clock(self, attempt: FastAttempt, clock: int) -> None:
-        """Late by less than the way takes says nothing: that may be the way. Nor does the time
-        for which this command was held up on it."""
+        """Update the clock offset from a rejection that reports `clock`.
+
+        Ignore lateness that the usual latency, or an extra delay of this command, can explain.
+        """
         behind = clock - attempt.time
         delay = max(self.uptime - attempt.since - self.latency_ns, 0)
         if behind < 0:

@@ -1,4 +1,4 @@
-"""The arrows of Just-In-Time Paxos that Viewstamped Replication does not have."""
+"""The messages that Just-In-Time Paxos adds to those of Viewstamped Replication."""
 
 from typing import Annotated
 
@@ -9,15 +9,15 @@ from concur.protocols.viewstamped_replication.messages import DoViewChange, Entr
 from concur.values import Map
 
 Time = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
-"""Wall time, ns. Who claims to live in another century is refused by the codec."""
+"""Wall-clock time in nanoseconds. The codec rejects values more than 146 years from zero."""
 Stamp = tuple[int, str, int]
-"""When its client sent a command, ns, and which it is: no two commands have the same (J1)."""
+"""A command's timestamp, session and sequence number. No two commands share a stamp (J1)."""
 
 
 class Guess(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A command that a backup has put behind its log, where it expects the primary to put it.
+    """A command that a backup has placed after its log, where it expects the primary to put it.
 
-    `checksum` is that of the log up to and with it; b"" if it is not known yet.
+    `checksum` covers the log up to and including this command, and is b"" while unknown.
     """
 
     time: Time
@@ -31,7 +31,7 @@ class Guess(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ClientRequest(Message, frozen=True):
-    """Client -> the quorum of `view`: put `command` where its time says."""
+    """Client -> the quorum of `view`: order `command` by the timestamp `time`."""
 
     view: Count
     time: Time
@@ -39,10 +39,14 @@ class ClientRequest(Message, frozen=True):
 
 
 class ClientReply(Message, frozen=True):
-    """The command is number `index` of a log with that `checksum`, in `view`, says memory `born` of
-    a replica; the primary adds the result, and which memories it knows to be lost (`reborn`). Or
-    the command is refused: `clock` is what the client's clock should have said, 0 if that was not
-    the reason. A backup that had to hear from the primary first says so (`corrected`)."""
+    """Replica -> client: the command is at `index` of a log with `checksum`, in `view`.
+
+    `born` is the sender's incarnation. The primary adds the `result` and its crash vector `reborn`.
+    A backup sets `corrected` if it needed a message from the primary first.
+
+    If `succeeded` is false, the command is rejected. `clock` is then the timestamp that it should
+    have had, or 0 if the timestamp was not the reason.
+    """
 
     session: str
     seq: int
@@ -58,8 +62,11 @@ class ClientReply(Message, frozen=True):
 
 
 class Sync(Message, frozen=True):
-    """Primary -> all: my log reaches to `op_number`, with that `checksum`; the highest stamp in it
-    is `stamp`, and I take no lower one. Operations up to `commit_number` are committed."""
+    """Primary -> backups: the log ends at `op_number` and has `checksum`.
+
+    `stamp` is the highest stamp accepted, and the primary accepts no lower one on the fast path.
+    Entries up to `commit_number` are committed.
+    """
 
     epoch: Count
     view: Count
@@ -70,7 +77,7 @@ class Sync(Message, frozen=True):
 
 
 class ViewChangeReply(Message, frozen=True):
-    """Replica -> primary of the next view: its log, and what it has guessed behind `after`."""
+    """Replica -> next primary: a DoViewChange, and the guesses that follow index `after`."""
 
     vote: DoViewChange
     after: int
@@ -78,5 +85,5 @@ class ViewChangeReply(Message, frozen=True):
 
 
 def link(checksum: bytes, entry: Entry) -> bytes:
-    """The checksum of a log with one more entry."""
+    """Return the checksum of a log that has `checksum`, after `entry` is appended."""
     return digest(checksum + encode(entry))

@@ -1,72 +1,12 @@
-"""Backups guess what the primary's log will be, and say so to the clients.
+"""The replica of Just-In-Time Paxos: Viewstamped Replication plus a fast path ordered by time.
 
-A backup of the view's quorum puts each command behind its log at once, if the time on it is higher
-than on the last one. Nobody has confirmed that; but if the primary did the same, both tell the
-client the same checksum, and that is all that it takes to commit.
+The primary appends each command that arrives in timestamp order, executes it speculatively, and
+replies with its position and result. Each backup in the view's quorum appends the command to its
+`guesses`, the speculative entries after its log, and replies with the position. Matching checksums
+tell the client that the command is committed. The replicas learn that later, through `Sync`.
 
-**What a backup has stated, it keeps, in its place.** A statement is (view, index, checksum): my log
-and guesses up to `index` have that checksum. It matters only if the primary states the same, and
-then the primary's log has these very commands in these places, for as long as the view lasts: it
-grows, and survives a restart. So there is one reason to drop a guess or to move it: the primary's
-log is seen to have something else where it stands, or where one before it stands. Nobody can have
-committed what rests on that (`left_of`). The same goes for what a later view has committed there:
-it began with votes of this quorum, and who gave one had not made the statement, nor will it ever.
-In particular, none of these is a reason:
-
-* *Its time.* A primary says in `Sync` which times it has passed. But that was before the Sync
-  travelled: since then the primary may have restarted, and begun with times anew, or have ordered
-  the command in the other way, which asks for no time. So times say what to guess, and never what
-  to forget.
-* *That the log has the command already.* A client that is not answered asks in the other way too,
-  and its command may be in the order twice (it is executed once). Who drops the second one moves
-  what stands behind it, in one replica and not in another.
-* *That the log cannot tell*, because it was cut. If the guess was wrong, those behind it are held
-  in vain, which harms nobody; but their checksums are wrong too, and are counted anew (`settle`).
-
-For the same reason a Sync that comes late does no harm, not even one from before the primary's
-restart, when checksums began elsewhere. What a backup states by it is true, and can only agree with
-what that earlier life of the primary has stated, and has on its disk; the next Sync corrects it.
-
-**Repair.** A backup that has to refuse a command, because it came late, knows that its guesses are
-wrong: the primary may have got it in time. It asks for the primary's log at once, and then tells
-everybody whose command has another place than it had said. Nobody needs to ask it to.
-
-The primary's order is the order: backups only guess it.
-
-The primary of a view appends what comes in time, executes it, and tells the client where it is and
-what came of it. Whether it is committed the primary does not know, and need not: the client does,
-when the backups of the quorum have stated the same. So what it has executed for clients is kept
-apart from what it knows to be committed (`foresee`); if another view begins, it is forgotten.
-
-Every `sync_s`, and at once when somebody waits, the primary says how far its log reaches (`Sync`).
-What a majority then has is committed for all, as in Viewstamped Replication: that is how replicas
-learn of the commit point, how logs can be cut, and how a command ends that the clocks have failed.
-
-Views: what guesses are worth when the primary is gone, and who must agree in the next one.
-
-**A command that a client has seen to be committed in view v is in every later view.** All of the
-quorum of v stated the same checksum for it, so each held it, with all that precedes it, when it
-left v (backup.py). The next view begins with the votes of a majority, and at least one of the f + 1
-members of the quorum of v is among them. Of the logs that were last valid in v the longest is
-chosen, as in Viewstamped Replication; it is the beginning of the primary's log. If the command is
-not in it, it is among the guesses of that member, behind what the log has of them. So these are put
-behind the log before the view begins (`go_beyond`). It does not matter whose, if several have
-voted: what was committed all of them have, in the same place. What else they guessed may come to be
-committed too, or not: who was not answered asks again, and sessions see to it that nothing is done
-twice (J8).
-
-**Who lost its memory has forgotten its guesses**, and recovers into the view that it was in, with
-the primary's log. But a client may hold an old statement about a command that the primary has yet
-to get. So a statement tells the number of the memory that made it, the primary's tells which
-memories are known to be lost, and a client does not count what these have said (client.py). That is
-enough: say the primary states command n, and an older memory of X is counted for it. Then the
-primary had not responsive that X lost it; when it hears, it has n, and with its answer X gets n back.
-Votes of lost memories for the next view are told apart as in Viewstamped Replication. A replica
-that restarts finds its guesses on its disk.
-
-**Which quorum?** Any f + 1 replicas have a view (views.py). While one of a quorum is silent,
-commands end on the other way, which takes any majority. A primary that sees it moves to a view
-whose quorum answers.
+The sections below begin with their safety arguments. J1 to J11 are the defects of the 2020
+specification, which the package docstring lists.
 """
 
 from collections.abc import Iterable
@@ -117,7 +57,12 @@ STAMP_MIN: Stamp = (0, "", 0)
 
 
 class Replica(BaseReplica):
-    """A replica of Just-In-Time Paxos."""
+    """A replica of Just-In-Time Paxos.
+
+    `log` holds the entries known to be in the primary's log, as in Viewstamped Replication.
+    `guesses` start after `guesses.base.index`, where the log ended when the two were last
+    reconciled.
+    """
 
     if TYPE_CHECKING:
         params: JITPaxos
@@ -131,31 +76,31 @@ class Replica(BaseReplica):
     born: int = durable(UNBORN)
     reborn: Map[str, int] = durable(Map())
 
-    rejected: tuple[Guess, ...] = ()  # commands that came late, and may be in the primary's log
-    stamp: Stamp = STAMP_MIN  # the highest that was taken
-    checksummed: tuple[int, bytes] = (
-        NO_CHECKSUM  # up to this index the primary's log has this checksum
-    )
-    pending_sync: Sync | None = None  # it came before the log that it speaks of
+    rejected: tuple[Guess, ...] = ()  # backup: late commands, which the primary may have accepted
+    stamp: Stamp = STAMP_MIN  # the highest stamp accepted
+    checksummed: tuple[int, bytes] = NO_CHECKSUM  # an index of the primary's log, and its checksum
+    pending_sync: Sync | None = None  # backup: a Sync that is ahead of the local log
 
-    placed: Map[tuple[str, int], int] = Map()  # where commands are that are not committed yet
-    speculated: int = 0  # up to here the log is executed in
+    # The primary.
+    placed: Map[tuple[str, int], int] = Map()  # index of each uncommitted fast-path command
+    speculated: int = 0  # the last index executed in the speculative state
     speculative_state: Any = None
     speculative_sessions: Sessions = Sessions()
-    synced: int = 0  # how far the others know that the log reaches
-    sync_due: bool = False  # whether somebody waits for them to know more
-    sync_timer: bool = False
+    synced: int = 0  # the last op-number announced to the backups
+    sync_due: bool = False  # whether to send a Sync at the end of this turn
+    sync_timer: bool = False  # whether the "sync" timer is set
 
+    # View change, at the new primary.
     replies: Map[str, ViewChangeReply] = Map()
-    voted_guesses: tuple[tuple[int, tuple[Guess, ...]], ...] = ()
+    voted_guesses: tuple[tuple[int, tuple[Guess, ...]], ...] = ()  # (after, guesses) of each vote
 
     @property
     def quorum(self) -> tuple[str, ...]:
-        """Who guesses in this view, the primary first."""
+        """The fast-path quorum of this view, the primary first."""
         return self.params.quorum(self.view, self.configuration.members)
 
     def checksum(self) -> bytes:
-        """Of the log; b"" if it is not known how the primary counts."""
+        """Return the checksum of the log, or b"" if the primary's checksum is not known here."""
         index, checksum = self.checksummed
         if not checksum or index < self.log.base.index or index > self.log.last_index:
             return b""
@@ -181,7 +126,7 @@ class Replica(BaseReplica):
         elif self.id in self.quorum:
             now = self.now
             if m.time > now + seconds(self.params.ahead_s):
-                # Taken, it would have everybody else refused until time has caught up (J10).
+                # Accepting it would get all other commands rejected until that time (J10).
                 self.reject_request(source, m.command, now)
             else:
                 self.process_request(Guess(m.time, source, m.command, b""))
@@ -193,21 +138,25 @@ class Replica(BaseReplica):
             self.add_guess(request)
 
     def is_in_order(self, stamp: Stamp) -> bool:
-        """Whether a command may follow the last one. Two that were sent at the same time are told
-        apart by who sent them (mutant J1)."""
+        """Return whether `stamp` may follow the last one. The command's id breaks ties (J1)."""
         return stamp > self.stamp
 
     def reject_request(self, client: str, command: Command, clock: int = 0) -> None:
         self.send(client, ClientReply(*command.id, self.view, False, clock=clock))
 
     # --- fast path: the primary -------------------------------------------------------------------
+    #
+    # The primary does not know when a fast-path command commits, and does not need to: the client
+    # does. It therefore keeps its speculative state apart from its committed state, and discards
+    # the former when it steps down.
 
     def order_request(self, request: Guess) -> None:
+        """Append a command that is in timestamp order, execute it speculatively, and reply."""
         source, command, stamp = request.client, request.command, request.stamp
         if command.id in self.placed:
-            return  # doubled, or its client has unplaced in the other way meanwhile
+            return  # a duplicate, or the client has since used the slow path
         if not self.is_in_order(stamp):
-            # Others may have got it in time. They guess wrong until they know better.
+            # Backups may have accepted it, and their guesses stay wrong until the next Sync.
             self.observe("came_late")
             self.sync_due = True
             self.on_late_request(request)
@@ -243,11 +192,14 @@ class Replica(BaseReplica):
                 self.set_timer("sync", seconds(self.params.sync_s))
 
     def on_late_request(self, request: Guess) -> None:
+        """Reject a command that reached the primary out of timestamp order."""
         self.reject_request(request.client, request.command, self.stamp[0])
 
     def execute_speculatively(self) -> bytes | None:
-        """Execute the log to its end, behind which nothing is known to be committed; the result of
-        the last command. What is committed is executed once more, in its time."""
+        """Execute the log to its end in the speculative state, and return the last result.
+
+        Each entry is executed again, in the real state, when it is committed.
+        """
         committed = self.machine_state, self.sessions, self.executed
         if self.speculated > self.committed:
             self.machine_state, self.sessions = self.speculative_state, self.speculative_sessions
@@ -267,8 +219,36 @@ class Replica(BaseReplica):
         self.speculative_state, self.speculative_sessions = None, Sessions()
 
     # --- fast path: backups -----------------------------------------------------------------------
+    #
+    # Safety: a backup keeps every command that it has acknowledged, at the same index. An
+    # acknowledgement (view, index, checksum) says that the log and guesses up to that index have
+    # that checksum. It matters only if the primary sends the same one. The primary's log then has
+    # the same commands at the same indexes for the rest of the view, because it only grows and it
+    # survives a restart.
+    #
+    # So there is only one reason to drop or move a guess: the primary's log is seen to differ at or
+    # before its index. No client can have committed a command that depends on such a guess
+    # (`remaining_guesses`). The same holds if a later view committed another entry there. That view
+    # started with a vote from this quorum, and the voter had not sent the acknowledgement and never
+    # will. In particular, none of the following is a reason:
+    #
+    # * The guess's timestamp. A Sync reports which timestamps the primary has passed. But since
+    #   sending it, the primary may have restarted and reset its stamp, or ordered the command on
+    #   the slow path, which ignores timestamps. Timestamps decide what to guess, never what to
+    #   drop.
+    # * The log already has the command. A client that gets no result also uses the slow path, so
+    #   its command may be ordered twice (it is executed once). Dropping the second copy would shift
+    #   the later guesses in some replicas and not in others.
+    # * The log was compacted, so the guess cannot be checked. If it was wrong, keeping the later
+    #   ones is harmless. Their checksums are wrong too, and `reconcile_guesses` recomputes them.
+    #
+    # For the same reason, a delayed Sync is harmless, even one from before the primary restarted
+    # and reseeded its checksums. An acknowledgement based on it is true, and can match only one
+    # that the primary sent before the restart, for entries on its disk. The next Sync corrects the
+    # backup.
 
     def add_guess(self, guess: Guess) -> None:
+        """Append a command that is in timestamp order. Reject a late one and request a repair."""
         self.reconcile_guesses()
         if len(self.guesses) + len(self.rejected) >= self.params.guesses_max:
             self.observe("guesses_full")
@@ -282,7 +262,7 @@ class Replica(BaseReplica):
             self.request_repair()
 
     def append_guesses(self, guesses: Iterable[Guess], *, corrected: bool) -> None:
-        """Guess that these follow, and tell the clients what has changed for them."""
+        """Append `guesses`, and acknowledge each one whose checksum is new or has changed."""
         index = self.guesses.last_index
         checksum = self.guesses[index].checksum if len(self.guesses) else self.checksum()
         placed = []
@@ -303,6 +283,11 @@ class Replica(BaseReplica):
         self.send(guess.client, reply)
 
     # --- Sync: the primary ------------------------------------------------------------------------
+    #
+    # The primary announces the end of its log within `sync_s`, or at once if a client is waiting.
+    # An entry that a majority then acknowledges is committed, as in Viewstamped Replication. This
+    # is how replicas learn the commit-number, how logs become compactable, and how a command
+    # completes after the fast path has failed.
 
     @on(Timer("sync"))
     def on_sync_timeout(self) -> None:
@@ -318,12 +303,12 @@ class Replica(BaseReplica):
         self.broadcast(self.others, message)
 
     def tick_heartbeat(self) -> None:
-        self.send_sync()  # also to those that have begun to guess since
+        self.send_sync()  # also reaches backups that became normal since the last Sync
         super().tick_heartbeat()
 
     def begin_round(self) -> None:
         if self.synced < self.op_number:
-            self.send_sync()  # reads wait until all that precedes them is committed
+            self.send_sync()  # a read waits until all earlier entries are committed
         super().begin_round()
 
     def turn_end_due(self) -> bool:
@@ -335,11 +320,17 @@ class Replica(BaseReplica):
         super().end_turn()
 
     # --- Sync and repair: backups -----------------------------------------------------------------
+    #
+    # A backup that rejects a late command must assume that its guesses are wrong, because the
+    # primary may have received the command in time. It fetches the primary's log at once, and sends
+    # a new acknowledgement for every command whose position has changed. Clients need not ask for
+    # that.
 
     @on(Sync)
     def handle_sync(self, source: str, m: Sync) -> None:
-        """The primary says where it is. If the guesses have the same checksum there, they are now
-        the log, without a word about what is in it."""
+        """Move the guesses into the log if their checksum matches the primary's, which needs no
+        transfer of entries. Otherwise request a repair.
+        """
         if not self.check_primary(source, m.epoch, m.view):
             return
         self.reconcile_guesses()
@@ -362,6 +353,7 @@ class Replica(BaseReplica):
             self.commit(m.commit_number)
 
     def confirm_guesses(self, count: int, checksum: bytes) -> None:
+        """Move the first `count` guesses into the log, whose checksum is then `checksum`."""
         right = [Entry((guess.command,)) for guess in self.guesses.since(self.op_number, count)]
         self.log = self.log.append(*right)
         self.checksummed = self.op_number, checksum
@@ -369,7 +361,7 @@ class Replica(BaseReplica):
         self.append_buffered()
 
     def request_repair(self) -> None:
-        """Ask for the rest of the primary's log, unless it has been unplaced for."""
+        """Request the rest of the primary's log, unless a request is already in flight."""
         if not self.fetching or self.fetch_timeouts < 0:
             self.send(self.primary, GetState(self.epoch, self.view, self.op_number))
             self.fetching, self.fetch_timeouts = True, 0
@@ -384,8 +376,11 @@ class Replica(BaseReplica):
             self.reconcile_guesses()
 
     def reconcile_guesses(self) -> None:
-        """The log has grown, by the primary's word, or reaches what the last Sync was about.
-        Correct what was said to clients, count as the primary does, and guess on behind the log."""
+        """Bring the guesses up to date after the log has grown or has reached the pending Sync.
+
+        Send corrections to clients, adopt the primary's checksum, and rebuild the guesses after the
+        log.
+        """
         after, last, sync = self.guesses.base.index, self.log.last_index, self.pending_sync
         if sync is not None and not self.log.base.index <= sync.op_number <= last:
             sync = None
@@ -411,9 +406,11 @@ class Replica(BaseReplica):
             self.stamp = max(sync.stamp, stamp)
 
     def remaining_guesses(self, after: int, guesses: tuple[Guess, ...]) -> tuple[Guess, ...] | None:
-        """What stands behind the log, of guesses that were made behind `after`; None if the log has
-        something else where some of them stand. It may lack entries at either end: what was cut off
-        is not held against them, and who has learned of a later view has a shorter one."""
+        """Return those of `guesses`, made after index `after`, that lie beyond the log.
+
+        Return None if the log contradicts any of them. Compacted entries contradict nothing. A log
+        that ends before `after` does, because only a later view can have shortened it.
+        """
         first, last = max(after, self.log.base.index), self.log.last_index
         entries = self.log.since(first)
         right = zip(entries, guesses[first - after :], strict=False)
@@ -424,14 +421,15 @@ class Replica(BaseReplica):
     def guesses_to_retry(
         self, after: int, guesses: tuple[Guess, ...], passed: Stamp
     ) -> tuple[Guess, ...]:
-        """Which of these, made behind `after` and wrong, may yet follow the log: not what has come
-        into it, and nothing so old that the primary has `passed` it (J2)."""
+        """Return the contradicted `guesses`, made after index `after`, that may still follow the
+        log: those that it does not contain and whose stamp is above `passed` (J2).
+        """
         entries = self.log.since(max(after, self.log.base.index))
         known = {command.id for entry in entries for command in entry.commands}
         return tuple([g for g in guesses if g.stamp > passed and g.command.id not in known])
 
     def send_corrections(self, guesses: tuple[Guess, ...]) -> None:
-        """Tell clients whose commands are now in the log elsewhere than guessed, or at all."""
+        """Acknowledge commands that entered the log at another position, or after a rejection."""
         index, checksum = self.checksummed
         if not checksum or index < self.log.base.index:
             return
@@ -447,15 +445,16 @@ class Replica(BaseReplica):
         self.rejected = tuple([g for g in self.rejected if g.command.id in unplaced])
 
     def reset_guesses(self) -> None:
-        """This replica is a backup of a view that has its log from the primary."""
+        """Clear the guesses and checksums, once this replica has the log of its view."""
         self.guesses, self.rejected = Log((), Base(self.log.last_index)), ()
         self.checksummed, self.stamp, self.pending_sync = NO_CHECKSUM, STAMP_MIN, None
 
     # --- slow path, reads and execution -----------------------------------------------------------
 
     def admit(self, source: str, m: Request) -> None:
-        """The way of Viewstamped Replication. Who asks again may be waiting for a quorum that does
-        not agree: the command is in the log, and its client is told when it is committed."""
+        """Accept a slow-path request. If the fast path has already put the command into the log, do
+        not append it again, but reply when it is committed.
+        """
         index = self.placed.get(m.command.id) if self.leads() else None
         if index is None:
             super().admit(source, m)
@@ -467,13 +466,14 @@ class Replica(BaseReplica):
 
     def prepare(self, entry: Entry) -> None:
         if self.synced < self.op_number:
-            self.send_sync()  # what precedes it, or nobody can take it
+            self.send_sync()  # backups need the earlier entries before they can append this one
         super().prepare(entry)
         self.synced = self.op_number
 
     def read_index(self) -> int:
-        """Everything in the log: what clients have seen to be committed is there, but which of it
-        that is, nobody has told. The rest of the argument is that of Viewstamped Replication."""
+        """Return the end of the log. It has every command that a client has seen commit, but the
+        primary does not know which those are. Otherwise `BaseReplica.read_index` applies.
+        """
         return self.op_number
 
     def execute_next(self) -> int:
@@ -484,10 +484,22 @@ class Replica(BaseReplica):
         return size
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        self.checksum()  # while the entries that it needs are here
+        self.checksum()  # advance it before the entries are dropped
         super().cut_log(snapshot)
 
     # --- view change ------------------------------------------------------------------------------
+    #
+    # Safety: a command that a client saw commit in view v is in every later view. Every member of
+    # v's quorum acknowledged the same checksum for it, so each held the command and its
+    # predecessors on leaving v. The next view starts with the votes of a majority, which includes
+    # at least one of those f + 1 members. As in Viewstamped Replication, the longest log of v is
+    # chosen, and it is a prefix of the primary's log. If it lacks the command, that member's
+    # remaining guesses have it, so the new primary appends them before starting the view
+    # (`extend_chosen_log`).
+    #
+    # If several members voted, the guesses of any one will do, because all have the committed
+    # commands at the same indexes. Its other guesses may be committed too. That is harmless:
+    # clients without a result retry, and sessions prevent a second execution (J8).
 
     def step_down(self) -> None:
         super().step_down()
@@ -504,11 +516,12 @@ class Replica(BaseReplica):
         if source not in self.config.members:
             return
         known = self.replies.get(source)
-        if known is None or m.vote.view >= known.vote.view:  # not one that is late
+        if known is None or m.vote.view >= known.vote.view:  # ignore a delayed older vote
             self.replies = self.replies.put(source, m)
         self.handle_do_view_change(source, m.vote)
 
     def on_log_chosen(self, chosen: DoViewChange, counted: dict[str, DoViewChange]) -> None:
+        """Collect the guesses of the voters that were in the quorum of the chosen log's view."""
         view = chosen.last_normal_view
         quorum = self.params.quorum(view, self.configuration.members)
         replies = [self.replies[member] for member in quorum if member in counted]
@@ -524,12 +537,13 @@ class Replica(BaseReplica):
             self.log = self.log.append(*[Entry((guess.command,)) for guess in left])
 
     def guesses_to_keep(self, guesses: tuple[tuple[Guess, ...], ...]) -> tuple[Guess, ...]:
-        """What may be committed of that which members of the quorum have behind the log."""
+        """Return the guesses that may have been committed, given each voter's remaining ones."""
         return guesses[0] if guesses else ()
 
     def become_primary(self) -> None:
-        """Checksums begin anew, each time otherwise: what was stated to clients under an earlier
-        primary, or before this one was down, must not fit what is stated now."""
+        """Start leading with a fresh checksum seed, so that new acknowledgements cannot match those
+        sent under an earlier primary or before a restart.
+        """
         self.replies, self.voted_guesses = Map(), ()
         self.reset_guesses()
         self.discard_speculation()
@@ -539,12 +553,15 @@ class Replica(BaseReplica):
         super().become_primary()
 
     def on_became_backup(self) -> None:
-        """This replica has the log of its view, so the guesses of an earlier one have done their
-        duty."""
+        """Drop the guesses of the earlier view, because the new log has all that were committed."""
         self.replies, self.voted_guesses = Map(), ()
         self.reset_guesses()
 
     # --- choosing a quorum ------------------------------------------------------------------------
+    #
+    # While a quorum member is silent, commands complete on the slow path, which needs any majority.
+    # Every set of f + 1 replicas has a view (`views.py`), so the primary moves to one whose quorum
+    # responds.
 
     def check_quorum(self) -> None:
         responsive = self.responsive_peers()
@@ -553,7 +570,7 @@ class Replica(BaseReplica):
             self.choose_quorum(responsive)
 
     def choose_quorum(self, others: tuple[str, ...]) -> None:
-        """Go on as the primary of a view in which some of `others` have to agree."""
+        """Change to a view that this replica leads and whose quorum is among `others`."""
         members = self.configuration.members
         needed = quorum_size(len(members)) - 1
         if len(others) >= needed:
@@ -562,6 +579,17 @@ class Replica(BaseReplica):
             self.start_view_change(next_view(self.view, quorum, members))
 
     # --- recovery ---------------------------------------------------------------------------------
+    #
+    # A restarted replica reads its guesses from its disk. One that lost its disk has forgotten
+    # them, and recovers into the same view with the primary's log. A client may still hold its old
+    # acknowledgement of a command that has not yet reached the primary. Each acknowledgement
+    # therefore carries the sender's incarnation, the primary's also carries its crash vector, and
+    # the client ignores lost incarnations.
+    #
+    # Safety: suppose that the primary acknowledges command n, and the client counts a lost
+    # incarnation of X. Then the primary did not yet know of the loss. By the time it does, it has
+    # n, so X gets n back with the primary's log. View changes exclude the votes of lost
+    # incarnations as in Viewstamped Replication.
 
     def end_recovery(self) -> None:
         super().end_recovery()
@@ -575,7 +603,7 @@ class Replica(BaseReplica):
 
     @invariant
     def logs_stay_under_their_limit(self) -> bool:
-        """What was guessed may all come to be in the log at once."""
+        """Allow for all guesses entering the log at once."""
         most = self.params.log_entries_max + self.params.guesses_max + self.params.pipeline_max
         return len(self.log) <= most + MESSAGE_COMMANDS_MAX
 

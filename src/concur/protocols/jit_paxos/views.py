@@ -1,14 +1,14 @@
-"""Which replicas must agree in which view: a view names its primary and its quorum.
+"""Map each view number to a primary and a fast-path quorum.
 
-The published protocol lets view v have the primary v mod N and the replicas that follow it. Of
-those N windows a crash of f replicas can hit every one: with N = 5, five of the ten pairs do (J6).
-Here all sets of f others have their turn, so some view has a quorum that lives, whoever crashes.
+In the specification, the quorum of view v is the primary v mod N and the replicas that follow it. A
+crash of f replicas can hit all N of these quorums: with N = 5, five of the ten pairs do (J6). Here
+the views cycle through every set of f backups, so any f crashes leave some view with a live quorum.
 """
 
 from functools import lru_cache
 
 MEMBERS_MAX = 21
-"""With more members a few years of view changes could come to COUNT_MAX."""
+"""With more members, a few years of view changes could take the view number to COUNT_MAX."""
 
 
 def quorum_size(members: int) -> int:
@@ -17,14 +17,14 @@ def quorum_size(members: int) -> int:
 
 @lru_cache(maxsize=4096)
 def quorum_of(view: int, members: tuple[str, ...]) -> tuple[str, ...]:
-    """The replicas that all have to agree on a command in `view`, the primary first."""
+    """Return the replicas that must all agree on a command in `view`, the primary first."""
     n = len(members)
     first = view % n
     others = (*members[first + 1 :], *members[:first])
     needed = quorum_size(n) - 1
     chosen, number = [], view // n % choices(n - 1, needed)
     for at, other in enumerate(others):
-        # So many of the sets that are left begin with this one.
+        # `with_it` counts the remaining sets that begin with `other`.
         if needed == 0:
             break
         with_it = choices(n - 2 - at, needed - 1)
@@ -37,7 +37,7 @@ def quorum_of(view: int, members: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def next_view(after: int, quorum: tuple[str, ...], members: tuple[str, ...]) -> int:
-    """The first view above `after` that has this quorum, and its first member as primary."""
+    """Return the first view above `after` that has `quorum`, with `quorum[0]` as its primary."""
     n = len(members)
     first = members.index(quorum[0])
     others = (*members[first + 1 :], *members[:first])

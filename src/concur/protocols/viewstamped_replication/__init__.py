@@ -1,119 +1,126 @@
-"""Viewstamped Replication: a primary orders, a quorum holds, and nobody needs a disk.
+"""Viewstamped Replication: primary-backup state machine replication that needs no disk.
 
-**Problem.** Replicas of a state machine must execute the same operations in the same order,
-although messages are lost, doubled and reordered, and replicas crash. Viewstamped Replication
-(1988) solved it before Paxos was published; the "Revisited" version of 2012, VRR, is what is built
-here.
+**Problem.** The replicas of a state machine must execute the same operations in the same order,
+although messages are lost, duplicated and reordered, and replicas crash. Viewstamped Replication
+(1988) solved this before Paxos was published. This package implements the "Revisited" version of
+2012 (VRR).
 
-**Idea.** Time is divided into views, numbered; view v has one primary, which is known beforehand:
-member v modulo N. The primary gives each operation the next op-number and sends it to the backups;
-it is committed when a quorum has it. If the primary is not heard, the replicas move on to the next
-view: each sends its log to the next primary, and the log of a quorum that is the newest, by the
-view in which it was last valid and then by its length, becomes the log of the new view. What makes
-it different from Multi-Paxos and Raft is where it puts its trust: in replicas, not in disks. A
-replica that lost its memory asks the others for it. Votes are therefore cast for views, whose
-primary follows from their number, and there is nothing like Raft's vote for a candidate to be
-forgotten; but a replica can forget that it left a view, and that is the hard part (recovery.py).
+**Idea.** Time is divided into numbered views. The primary of view v is known in advance: it is
+member v modulo N. The primary gives each operation the next op-number and sends it to the backups,
+and the operation is committed when a quorum has it. If the primary falls silent, the replicas move
+to the next view and send their logs to its primary. From the logs of a quorum, it takes the one
+with the highest last normal view, and among those the longest.
 
-**When to use it.** As Multi-Paxos: in one region or a few, a quorum nearby. Without a disk where
-replicas fail independently, each with its own power, and a sync costs more than a round trip; with
-a disk (`ViewstampedReplicationOnDisk`) everywhere else. The primary does 2N messages for each
-batch, so it saturates first. Whose turn it is to be primary is not a matter of who is best placed:
-a view change may go through replicas that are down, at one timeout each.
+Unlike Multi-Paxos and Raft, the protocol relies on other replicas instead of disks: a replica that
+lost its state recovers it from its peers. Because the view number determines the primary, there is
+no vote for a candidate that a replica could forget. A replica can still forget that it left a view,
+which is what makes recovery difficult.
 
-**What it costs.** A write: one round trip from the primary to a quorum, 2(N-1) messages for a
-batch, no sync, or one on each replica. A read (`reads="quorum"`): the same round trip, shared by
-all that came meanwhile; with `reads="log"` what a write costs. A view change: N(N-1) small messages
-to leave, N-1 with logs to the new primary, N-1 from it; it takes commands after one round trip, and
-one more if the log that it needs is not in a message. A recovery: a round trip to all, and the
-transfer of the state. A change of members: one operation, and what newcomers lack, before it.
+**When to use it.** Like Multi-Paxos, in one region or a few, with a quorum nearby. Run it without a
+disk if replicas fail independently, each with its own power supply, and a sync costs more than a
+round trip. Otherwise use `ViewstampedReplicationOnDisk`. The primary handles 2N messages per batch,
+so it saturates first. Primaries rotate in a fixed order, regardless of placement, so a view change
+may pass through crashed replicas at a cost of one timeout each.
 
-**Three protocols and a fourth**, as the paper has them:
+**Cost.**
 
-| protocol | paper | file |
+* Write: one round trip from the primary to a quorum and 2(N-1) messages per batch, with no sync, or
+  one per replica on disk.
+* Read: with `reads="quorum"`, the same round trip, shared by all waiting reads. With `reads="log"`,
+  the cost of a write.
+* View change: N(N-1) small messages to leave the view, N-1 with logs to the new primary, and N-1
+  from it. The new primary accepts commands after one round trip, or after two if the chosen log
+  does not fit into a message.
+* Recovery: a round trip to all replicas, and a state transfer.
+* Reconfiguration: one operation, preceded by a state transfer to the new members.
+
+**Files.** `replica.py` has the four subprotocols, each with its safety argument: normal operation
+(section 4.1), view change (4.2, 5.3), recovery (4.3) and reconfiguration (7). It also has snapshots
+(5.1) and state transfer (5.2). `messages.py` has the messages, and `state.py` the other values.
+
+**What each mechanism prevents.** V1 to V3 name the mutants that omit the mechanism.
+
+| mechanism | without it | section |
 | --- | --- | --- |
-| normal operation | 4.1 | normal.py |
-| view change | 4.2, 5.3 | view_change.py |
-| recovery | 4.3 | recovery.py |
-| reconfiguration | 7 | reconfiguration.py |
+| append in order, without gaps | an ack says nothing about earlier entries | normal operation |
+| the primary checks its quorum | an isolated primary's clients wait forever | normal operation |
+| rounds of Commit | a deposed primary serves stale reads | reads |
+| last normal view before length | a long stale log beats a committed one (V3) | view change |
+| never return to a view | the old view commits after the view change | view change |
+| advance only if a quorum left | an isolated replica inflates the view number | view change |
+| keep the log until it is replaced | acknowledged entries are lost (V1) | state transfer |
+| normal only with the whole log | a log without committed entries is chosen | state transfer |
+| crash vectors | forgotten votes are counted (V2) | recovery |
+| wait for a quorum and its primary | a replica recovers stale state | recovery |
+| wait while an epoch is ending | a replica recovers into a past epoch | recovery |
+| a change names incarnations | a wiped replica re-enters an epoch | reconfiguration |
+| no entry follows a change | the old and the new group both commit | reconfiguration |
+| replaced replicas stay | the new group has no source for the state | reconfiguration |
+| warm up new members | the new group waits for absent members | reconfiguration |
 
-with state transfer (5.2) in state_transfer.py, the state, the log and checkpoints (5.1) in
-state.py, the arrows in messages.py.
+**Known weaknesses** of the published protocol, and how this implementation treats them:
 
-**What each mechanism guards against.**
+* *State transfer truncates the log* (V1, found by J. Vanlightly with a TLA+ model). Here the log
+  stays until its replacement is complete.
+* *Recovery forgets that a view was left* (V2; DISC17). Crash vectors prevent this.
+* *A commit-number is trusted without the log that it refers to.* Through state transfer, a replica
+  can learn in one view what a later view committed. If it reports that in a DoViewChange (4.2 step
+  3), a superseded primary executes the wrong log. Here only the primary of a view announces what is
+  committed in its log, and a new primary starts from its own commit-number.
+* *A returning replica deposes the primary.* A backup that was partitioned away comes back asking
+  for the next view, and the others follow it, once. Neither the paper nor this package has a
+  pre-vote.
+* *Recovery during a view change.* Only replicas with normal status respond, so a recovery waits for
+  the view to start, and the view change must proceed without the recovering replica. With three
+  replicas, both others are needed, if only briefly.
+* *A primary without a disk.* After it crashes, there is no primary until the backups time out. It
+  cannot recover into its own view, because it would need its own response.
+* *Recovery during a reconfiguration.* In the paper, a recovering replica trusts what old members
+  say about the epoch. Here it waits while the log ends with a membership change, and a change names
+  the incarnations that may enter the epoch.
+* *Simultaneous failures.* If more replicas lose their state than the group tolerates, committed
+  operations are lost permanently. Without disks, a power failure does that, and no protocol can
+  help. The group stops responding, but never responds incorrectly.
 
-| mechanism | without it | file |
-| --- | --- | --- |
-| operations in order, no gaps | an acknowledgement says nothing about what precedes | normal |
-| last normal view before length | a long log that lost beats a committed one (V3) | view_change |
-| leaving a view is for good | operations are committed behind a view change | view_change |
-| the log stays until another is here | what was acknowledged is cut away (V1) | state_transfer |
-| normal only with the whole log | a log without committed operations is chosen | state_transfer |
-| next view only if a quorum left | a replica that was cut off counts views up | view_change |
-| crash vectors | what was forgotten is counted (V2) | recovery |
-| answer of the primary, of a quorum | the past is recovered | recovery |
-| waiting at the end of an epoch | the past epoch is recovered | recovery |
-| memories named in a change | an epoch is entered twice, without a memory | reconfiguration |
-| nothing behind a change | the old group commits beside the new one | reconfiguration |
-| replaced replicas stay | the new group has nobody to learn from | reconfiguration |
-| newcomers are warmed up | the new group waits for who is not there | reconfiguration |
-| rounds of Commit | a deposed primary answers from the past | state |
-| a primary checks its quorum | clients of a primary that is cut off wait for ever | normal |
+**Papers.** B. Liskov, J. Cowling, "Viewstamped Replication Revisited" (MIT-CSAIL-TR-2012-021);
+section numbers refer to it. B. Oki, B. Liskov, "Viewstamped Replication: A New Primary Copy Method
+to Support Highly-Available Distributed Systems" (PODC 1988), for viewstamps and the use of a disk.
+E. Michael, D. Ports, N. Sharma, A. Szekeres, "Recovering Shared Objects Without Stable Storage"
+(DISC 2017), cited as DISC17, for crash vectors. D. Ongaro's dissertation (2014), section 6.4, for
+reads confirmed by heartbeats.
 
-**Known holes** of the protocol as published, and what is here instead:
-
-* *State transfer cuts the log* (V1; J. Vanlightly, with a model in TLA+): state_transfer.py.
-* *Recovery forgets that a view was left* (V2; DISC17): recovery.py.
-* *A commit-number is believed without the log that it is about.* With state transfer, a replica
-  may learn in one view what was committed in a later one. Told in a DoViewChange (4.2 step 3), it
-  would have the wrong log executed, by a primary that was overtaken. Here, only the primary of a
-  view says what is committed in its log, and a new one begins with what it knows itself.
-* *Whoever returns deposes the primary.* A backup that was cut off comes back asking for the next
-  view, and the others follow it there, once. There is no pre-vote in the paper, nor here.
-* *Recovery during a view change.* Only replicas in a normal status answer, so a recovery waits
-  until the view has begun, and the view change must do without the one that recovers. With three
-  replicas both others are needed, if only for a moment.
-* *The primary, without a disk.* When it crashes, nobody is primary until the others time out: it
-  cannot recover into its own view, as it would have to answer itself.
-* *Recovery during a reconfiguration.* The paper has a recovering replica believe what old members
-  say of the epoch. Here it waits while a log ends with a change; and a change names memories.
-* *All at once.* If more replicas than a group can spare lose their memory, what was committed is
-  lost for ever. Without a disk, a power failure does that. Nothing in a protocol helps; nobody
-  answers wrongly, because nobody answers any more.
-
-**Papers.** B. Liskov, J. Cowling, "Viewstamped Replication Revisited" (MIT-CSAIL-TR-2012-021),
-cited by its sections. B. Oki, B. Liskov, "Viewstamped Replication: A New Primary Copy Method to
-Support Highly-Available Distributed Systems" (PODC 1988): viewstamps, and a disk. E. Michael,
-D. Ports, N. Sharma, A. Szekeres, "Recovering Shared Objects Without Stable Storage" (DISC 2017),
-DISC17: crash vectors. D. Ongaro's dissertation (2014), 6.4: reads by rounds.
-
-    paper                             here
-    replica number i                  the replica's id, by its place in Configuration.members
+    paper                             code
+    replica number i                  the replica's position in Configuration.members
     configuration, epoch-number       configuration (epoch, start, members, born)
     view-number, last normal view     view, last_normal_view
     op-number, log                    the last index of log; an entry is a batch
-    commit-number                     committed (what is committed is executed at once)
+    commit-number                     committed (counts only executed entries)
     client-table                      sessions (concur.sessions)
-    nonce x                           born: the incarnation in which a memory began
+    nonce x                           born: the incarnation in which the state was created
     Reconfiguration                   ChangeMembers (concur.parts.membership)
     NewEpoch, to clients              NotLeader (concur.parts.client)
-    view of the primary that answers  RecoveryResponse.primary; its log comes by GetState
+    the primary's RecoveryResponse    RecoveryResponse.primary; the log is fetched with GetState
 
-**Divergences.** Commit is answered (CommitOk): for reads, for lost acknowledgements, and so that a
-primary knows whether anybody listens. Backups ask for what they lack, so Prepare is not repeated.
-DoViewChange and StartView carry what is not known to be committed, as far as it fits in a message,
-and RecoveryResponse carries no log; the rest is asked for (5.3, 5.2). A new primary does not take
-over the commit-numbers of others. StartView is ignored where its view has begun already. Without a
-disk, checkpoints are kept in memory. A primary without a quorum leaves its view. A change of
-members is warmed up by the primary, not by the operator. Replaced replicas do not shut down: they
-are spares, and may come back.
-Witnesses (6.1) and batching at clients are not built; leases (6.3) neither.
+**Divergences.**
 
-**Limits.** `queue_max` commands and as many reads wait at a primary, then Overloaded;
-`pipeline_max` operations that are not committed, then the queue grows; `log_entries_max` entries in
-a log, then no more are taken until a snapshot has let it forget some. Clients get an indefinite
-answer at their deadline. A backup keeps `EARLY_MAX` operations, and `EARLY_BYTES_MAX` bytes, that
-came before what precedes them. There are no learners: orders that name some are refused.
+* Backups acknowledge Commit with CommitOk. That confirms reads, makes up for lost acknowledgements,
+  and tells the primary whether it still has a quorum. A primary without one leaves its view.
+* Backups request missing entries, so the primary does not retransmit Prepare.
+* DoViewChange and StartView carry only entries not known to be committed, and only as many as fit
+  into a message. RecoveryResponse carries none. The receiver fetches the rest (5.3, 5.2).
+* A new primary does not adopt the commit-numbers of other replicas.
+* A replica takes no log from a StartView for a view in which it is already normal.
+* Without a disk, checkpoints are kept in memory.
+* The primary warms up new members, not the operator. Replaced replicas do not shut down: they
+  become spares and may rejoin.
+* Witnesses (6.1), leases (6.3) and batching at clients are not implemented.
+
+**Limits.** A primary queues `queue_max` commands and as many reads, then replies Overloaded. With
+`pipeline_max` uncommitted operations, further commands wait in the queue. A log with
+`log_entries_max` entries accepts no more until a snapshot lets it be compacted. Clients get an
+indefinite result at their deadline. A backup buffers at most `REORDER_ENTRIES_MAX` out-of-order
+operations, of `REORDER_BYTES_MAX` in total. Learners are not supported, and admin commands that
+name any are rejected.
 """
 
 from typing import ClassVar
@@ -127,14 +134,32 @@ from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnD
 
 
 class ViewstampedClient(Client["ViewstampedReplication"]):
-    """The shared client; reads go to the primary directly unless they are to use the log."""
+    """The shared client, whose reads bypass the log unless `reads` is "log"."""
 
     def reads_bypass_log(self) -> bool:
         return self.params.reads == "quorum"
 
 
 class ViewstampedReplication(shared.HeartbeatProtocol):
-    """Viewstamped Replication, which keeps nothing on disk: replicas recover from each other."""
+    """Viewstamped Replication without a disk: a restarted replica recovers from its peers.
+
+    Parameters
+    ----------
+    reads : {"quorum", "log"}, default "quorum"
+        How reads are made linearizable: by a round of Commit messages, or by an entry in the log.
+    **params
+        The shared parameters for timeouts, batching and snapshots, which `concur list
+        viewstamped-replication` describes.
+
+    Examples
+    --------
+    >>> from concur import Simulation, ViewstampedReplication
+    >>> from concur.machines.kv import Get, Put
+    >>> simulation = Simulation(ViewstampedReplication(), replicas=3)
+    >>> _ = simulation.propose(Put("x", 1))
+    >>> simulation.propose(Get("x"))
+    1
+    """
 
     name = "viewstamped-replication"
     summary = "A primary orders, a quorum holds; views replace it; no disk, so recovery by peers."
@@ -152,12 +177,13 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     lag_max: int = shared.LAG_MAX
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
-    # Mutants replace the replica and nothing else.
+    # Mutants replace only this class.
     replica: ClassVar[type[Node["ViewstampedReplication"]]] = Replica
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Clients only: which replica is the primary goes by the number of the view, in order of
-        ids (section 4)."""
+        """Return only the clients. Replicas are not symmetric, because the order of their ids
+        determines the primary of each view (section 4).
+        """
         return (world.config.role("client"),)
 
     def roles(self) -> tuple[Role, ...]:
@@ -169,7 +195,10 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
 
 
 class ViewstampedReplicationOnDisk(ViewstampedReplication):
-    """The same with stable storage: a restarted replica goes on where it was."""
+    """Viewstamped Replication with stable storage: a restarted replica resumes without recovery.
+
+    The parameters are those of `ViewstampedReplication`.
+    """
 
     name = "viewstamped-replication-on-disk"
     summary = "Viewstamped Replication with its state on disk: a restart needs no recovery."

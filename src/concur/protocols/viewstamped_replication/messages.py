@@ -1,4 +1,4 @@
-"""The arrows of Viewstamped Replication, and what they carry."""
+"""The messages of Viewstamped Replication, and the log entries and configurations they carry."""
 
 from functools import lru_cache
 
@@ -9,14 +9,14 @@ from concur.quorums import QuorumSystem, majority
 from concur.values import Map
 
 NO_VIEW = -1
-"""In GetState: I take part in no view of yours; tell me what is committed."""
+"""In GetState and NewState: only committed entries, instead of the log of a particular view."""
 
 
 class Configuration(msgspec.Struct, frozen=True, array_like=True):
-    """The replicas of an epoch (7), which follows op-number `start`.
+    """The members of an epoch (section 7), which begins after op-number `start`.
 
-    `members[v % N]` is the primary of view v. `born` says, for each member, which of its memories
-    takes part from the beginning (recovery.py).
+    `members[v % N]` is the primary of view v. `born` names, for each member, the incarnation that
+    may enter the epoch without recovery.
     """
 
     epoch: Count
@@ -36,14 +36,14 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An operation of the log: a batch of commands, or the change of members that ends an epoch."""
+    """An operation in the log: a batch of commands, or the membership change that ends an epoch."""
 
     commands: tuple[Command, ...]
     change: Configuration | None = None
 
 
 def weight(entry: Entry) -> int:
-    """About how many bytes the commands of an entry take."""
+    """Return the approximate size of an entry's commands, in bytes."""
     return sum([command.weight for command in entry.commands])
 
 
@@ -51,7 +51,7 @@ def weight(entry: Entry) -> int:
 
 
 class Prepare(Message, frozen=True):
-    """The primary assigns `op_number`; operations up to `commit_number` are committed."""
+    """Primary -> backups: `entry` has `op_number`; all up to `commit_number` is committed."""
 
     epoch: Count
     view: Count
@@ -61,7 +61,7 @@ class Prepare(Message, frozen=True):
 
 
 class PrepareOk(Message, frozen=True):
-    """The sender's log of this view reaches to `op_number`, without a gap."""
+    """Backup -> primary: the sender has this view's log up to `op_number`, without gaps."""
 
     epoch: Count
     view: Count
@@ -69,7 +69,7 @@ class PrepareOk(Message, frozen=True):
 
 
 class Commit(Message, frozen=True):
-    """The primary is there, with nothing new to say; its log reaches to `op_number`."""
+    """Primary -> backups: heartbeat number `round`. The primary's log ends at `op_number`."""
 
     epoch: Count
     view: Count
@@ -79,7 +79,9 @@ class Commit(Message, frozen=True):
 
 
 class CommitOk(Message, frozen=True):
-    """When Commit `round` came, the sender had not left this view; its log reaches `op_number`."""
+    """Backup -> primary: the sender was still in this view when it received Commit `round`, and its
+    log ends at `op_number`.
+    """
 
     epoch: Count
     view: Count
@@ -91,17 +93,17 @@ class CommitOk(Message, frozen=True):
 
 
 class StartViewChange(Message, frozen=True):
-    """The sender has left all views below `view`."""
+    """Replica -> all: the sender has left all views below `view`."""
 
     epoch: Count
     view: Count
 
 
 class DoViewChange(Message, frozen=True):
-    """What the sender knows, for the primary of `view`: a log, and in which view it was last valid.
+    """Replica -> primary of `view`: the sender's log, and the last view in which it was normal.
 
-    `entries` are those after `commit_number`, maybe not all up to `op_number` (5.3). `born`,
-    `reborn`: recovery.py.
+    `entries` follow `commit_number`, and may stop short of `op_number` (5.3). `born` is the
+    sender's incarnation and `reborn` its crash vector.
     """
 
     epoch: Count
@@ -115,7 +117,9 @@ class DoViewChange(Message, frozen=True):
 
 
 class StartView(Message, frozen=True):
-    """`view` begins with a log that ends with `op_number`; `entries` are those after `after`."""
+    """Primary -> backups: `view` starts with a log that ends at `op_number`. `entries` are the part
+    of it that follows op-number `after`, as far as it fits.
+    """
 
     epoch: Count
     view: Count
@@ -129,15 +133,16 @@ class StartView(Message, frozen=True):
 
 
 class Recovery(Message, frozen=True):
-    """The sender has lost its memory; the new one is number `born`, which serves as the nonce."""
+    """Recovering replica -> all: the sender lost its state. Its incarnation `born` is the nonce."""
 
     born: int
 
 
 class RecoveryResponse(Message, frozen=True):
-    """In a normal status, to memory `nonce`. `primary` says that the sender leads `view`.
+    """Normal replica -> recovering incarnation `nonce`: the sender's view and configuration.
 
-    Its log reaches to `op_number`, and ends with a change of members if `ending`.
+    `primary` is true if the sender leads `view`. Its log ends at `op_number`, and `ending` is true
+    if the last entry is a membership change.
     """
 
     nonce: int
@@ -155,7 +160,9 @@ class RecoveryResponse(Message, frozen=True):
 
 
 class GetState(Message, frozen=True):
-    """What follows op-number `after`? Of the log of `view`, or of what is committed."""
+    """Request the entries after op-number `after`: from the log of `view`, or only committed ones
+    if `view` is NO_VIEW.
+    """
 
     epoch: Count
     view: int
@@ -163,11 +170,11 @@ class GetState(Message, frozen=True):
 
 
 class NewState(Message, frozen=True):
-    """Entries after `after`, committed up to `commit_number`.
+    """Reply to GetState: the entries after `after`, which are committed up to `commit_number`.
 
-    With a `view` other than NO_VIEW, those that follow are from the sender's log, which reaches to
-    `op_number` and was last valid in `last_normal_view`; the log with which `view` began ended with
-    `start`.
+    Unless `view` is NO_VIEW, later entries come from the sender's log, which ends at `op_number`
+    and belongs to `last_normal_view`. `start` is the last op-number of the log with which `view`
+    started.
     """
 
     epoch: Count
@@ -184,14 +191,14 @@ class NewState(Message, frozen=True):
 
 
 class WarmUp(Message, frozen=True):
-    """You may become a member: fetch what is committed, up to `op_number`."""
+    """Primary -> prospective member: fetch the committed entries up to `op_number`."""
 
     number: int
     op_number: int
 
 
 class Warm(Message, frozen=True):
-    """The sender has executed up to `op_number`. Answers the WarmUp of that `number`."""
+    """Reply to WarmUp `number`: incarnation `born` of the sender has executed up to `op_number`."""
 
     number: int
     op_number: int
@@ -199,13 +206,13 @@ class Warm(Message, frozen=True):
 
 
 class StartEpoch(Message, frozen=True):
-    """The epoch of `configuration` has begun: what precedes it is committed."""
+    """The epoch of `configuration` has started, so all entries before it are committed."""
 
     configuration: Configuration
 
 
 class EpochStarted(Message, frozen=True):
-    """The sender takes part in `epoch`, and has all that precedes it."""
+    """The sender is active in `epoch`, and has all entries that precede it."""
 
     epoch: Count
 

@@ -1,147 +1,11 @@
-"""Normal operation: one primary orders operations, a quorum holds them (4.1).
+"""The replica of Viewstamped Replication.
 
-View changes: the log of a quorum becomes the log of the next view (4.2).
+`BaseReplica` implements the protocol for a fixed group: normal operation, reads, view change, state
+transfer, snapshots and recovery. `Replica` adds reconfiguration and leadership transfer, and
+`ReplicaOnDisk` makes the state durable. Just-In-Time Paxos extends `BaseReplica`.
 
-Replicas that do not hear the primary leave its view for the next one, and say so. When a quorum has
-left, each sends what it knows to the primary of the new view. From a quorum of these, the new
-primary takes **the log of the highest `last_normal_view`; among those, the longest** (mutant V3).
-
-**Why that log has every committed operation.** Say an operation n was committed in view v: a quorum
-W had it in their logs of v. By induction on views above v: a view u > v begins with a quorum D that
-left v, each member before it sent its DoViewChange for u. D shares a member y with W. y
-acknowledged n before it left v, so the last view in which y was normal, l, is v or a later one,
-below u; and so is that of the log which was chosen, l' >= l. If l' > v, then the view l' began with
-a log that has n, by induction, and whoever was normal in it got that log, whole. If l' = v, the log
-that was chosen is one of view v, as y's is, and at least as long; all logs of a view are beginnings
-of its primary's log, which has n. (With members that lost their memory: recovery.py.)
-
-Two things of this are easily broken. A replica must not be normal in a view before it has that
-view's log, whole; and it must not cut its log while it waits for one (both: state_transfer.py).
-
-**How it ends.** A replica goes from a view that has not begun to the next one only if it knows that
-a quorum has left for it, or that it began. So a replica that nobody hears does not count views up
-while it is cut off, and duels end: everybody moves to the highest view that was heard of, and stays
-until there has been time for it to begin, longer each time that it did not.
-
-State transfer: how a replica gets what it lacks (5.2), and what it must not forget meanwhile.
-
-Two things can be asked for. **What is committed** is true whoever tells it, in any view and epoch,
-and is executed by whoever hears it. **The log of a view** is what a replica of that view holds.
-
-**What is never done: cutting the log because a higher view exists.** The paper has a replica that
-hears of a higher view "set its op-number to its commit-number and remove all entries after this
-from its log", ask for state, and go on in that view. But what it cuts away it has acknowledged, and
-others may rely on it: if the primary of the higher view crashes before the answer comes, the next
-view change counts this replica, whose log may be the only one left with a committed operation.
-(J. Vanlightly found it with a model of VRR: bug V1.) So:
-
-* The log stays as it is, and with it `last_normal_view`, until the *whole* log with which the view
-  began is here. It is gathered aside, in `arriving`, and then both change in one step.
-* An entry of the log gives way only to one that is known to be committed in its place. Then the
-  entry, and what follows it, was never committed, and never will be: if a later view committed
-  another entry there, its log did not have this one, so no quorum had acknowledged it before.
-
-Recovery without a disk (4.3), and starting.
-
-A replica that lost its memory has forgotten what it acknowledged, and which views it has left. It
-takes no part in anything until it has been told by those who know: it sends Recovery to all, waits
-for answers from a quorum of an epoch's members, the primary of the highest view among them, and for
-that primary's log. Then it is a backup of that view.
-
-**The hole in the published protocol** (V2; Michael, Ports, Sharma, Szekeres, DISC17). Replica A
-leaves view 0, says so in a DoViewChange for view 1, and loses its memory while that is on its way.
-The others are still in view 0; A recovers into view 0, and helps to commit an operation there. Now
-its old DoViewChange arrives, is counted with that of another replica which does not have the
-operation either, and view 1 begins without it.
-
-**What closes it: crash vectors.** A memory is numbered: `born` is the incarnation in which it
-began, and is never used again. `reborn` is what a replica has heard of others' newest numbers.
-Recovery carries `born`; RecoveryResponse and DoViewChange carry both. Whoever collects answers from
-a quorum takes over all that they know of rebirths, and counts nothing that was found by a memory
-known to be lost. Such a quorum is *crash-consistent*: no member of it knows that what another one
-found was forgotten.
-
-**Why that is enough.** All replicas below are members of one epoch, quorums are majorities; R(x) is
-the quorum that a memory x recovered by, D(v) that which view v began with. Neither R(x) nor an
-intersection of it with another R contains the replica of x, which does not answer itself.
-
-*Lemma 1, rebirths are not forgotten:* if x recovered, counting an answer of memory a of replica z,
-then every later memory b of z that recovers knows of x. Suppose not, for some pairs (x, b). Of
-these take those whose x was born last, and of them the one whose b recovered first. R(x) and R(b)
-share a replica w. (i) The same memory of w answered both. If x first, then b was told of x. If b
-first, then w told x of b, and x did not count a. (ii) A later memory of w answered b. It recovered
-before b did and by the choice of b it knows of x, and says so. (iii) A later memory w' of w
-answered x; an earlier one had answered b. If w' knows of b, it told x, which then did not count a.
-If not, (b, w') is another such pair, and b was born after x, which contradicts the choice of x.
-
-*Lemma 2, views are not forgotten:* if D(v) counts a DoViewChange of a memory of replica X that was
-lost, then a memory x of X recovers into v or a later view. By induction, in the order in which
-memories recover. D(v) and R(x) share a replica y, not X. (i) One memory of y did both. If it left
-for v first, it answered x when it was normal again, in v or later. If it answered x first, its
-DoViewChange told of x, and X's old one was not counted. (ii) A later memory of y answered x: it
-recovered into v or later, by induction. (iii) An earlier one did: then the later one knew of x, by
-lemma 1, and again X's old DoViewChange was not counted.
-
-*Lemma 3, operations are not forgotten:* say X acknowledged n in view v, and a quorum did. A later
-memory x of X recovers into a view u >= v: D(v) was complete before X acknowledged, so all members
-of it that answered x had left for v, or have recovered since (lemma 2). If u = v, x got the log
-from the primary, after X was lost, so that log had n; and no primary comes back to its own view by
-recovery, as it would have to answer itself. If u > v, view u began with n (view_change.py, by
-induction).
-
-So in view_change.py, where W and D(u) share a replica, it does not matter whether it is the same
-memory of it that acknowledged and that left. PrepareOk and CommitOk carry no numbers: an operation
-of view v that its primary counts is in its log, which is what lemma 3 needs, and whoever recovers
-does not come back to a view below one that has begun, which is what reads need.
-
-**Which epoch?** The answers tell the configuration. A recovering replica goes by the highest epoch
-that it hears of, and needs a quorum of that epoch's members. If x took part in a later epoch
-before, then the change of members that ends this one was committed before x was lost, and by lemma
-3 it is in the primary's log; so x waits while the log ends with a change of members (`ending`): the
-epoch goes on without the change, or it ends. A replica that is no member of the epoch has nothing
-to recover; it waits for the same answers, and is a spare. What keeps a replica that was wiped from
-entering an epoch as if for the first time, reconfiguration.py says.
-
-**When it works.** As long as a quorum of members does not need to recover. If more lose their
-memory, what was committed is lost for ever: nobody answers any more, but nobody answers wrongly.
-For a group without disks that includes a power failure. With one or two members nobody can be
-spared.
-
-Reconfiguration: other members, by epochs (7); and another primary, as an operator orders.
-
-A change of members is an operation of the log, the last of its epoch: nothing is proposed behind it
-(7.1). When it is committed by the old members, the new epoch follows: its members begin in view 0,
-each once it has executed all that precedes. Old members that are replaced stay, in status
-transitioning, and hand over what they have until a quorum of the new ones says that it has begun
-(EpochStarted); from then on they are spares, which tell clients where to go. Messages of an earlier
-epoch are answered with StartEpoch and otherwise ignored.
-
-**Why that is safe.** In an epoch, views and quorums are those of its members, and everything in
-view_change.py and recovery.py is about one epoch. All members begin with the same log, up to the
-change, which is committed; nothing of the old epoch can be committed behind it. Nobody else needs
-to agree that the old epoch is over: those who do not know it yet may change views there, but every
-log that such a view begins with ends with the change.
-
-**Memories.** A replica enters an epoch as if for the first time, and it must be the first time: had
-it been there before it lost its memory, what it acknowledged there would be forgotten. So a change
-names, for each member, the memory that is to begin (`Configuration.born`), as the primary knows it
-when it proposes the change. At that time the epoch does not exist, and no memory has been in it.
-The memory that is named may enter; a later one must recover into the epoch (recovery.py), by a
-quorum of those that did enter.
-
-*Will there be such a quorum?* A replica that recovered before the change was proposed is named with
-its new memory: the primary of the view answered it, or the primary of a later view heard of it (the
-quorum that it recovered by shares a member with the one that began that view, as in lemma 2 there).
-One that recovers after the change was proposed sees it at the end of the primary's log and waits.
-So nobody has to recover a second time on account of a change, and as many members may be without
-their memory at a time as the smaller of the two groups can spare.
-
-**Newcomers** are warmed up before the change is proposed (7.5): they fetch what is committed, and
-tell the number of their memory. One that does not answer for a while stops the change: the operator
-is told. Without that, a group could wait for members that are not there.
-
-**The order of members** decides who is the primary of view 0: the one that proposed the change, if
-it stays, so that with most changes the same replica goes on.
+Each section begins with its safety argument. Section numbers refer to "Viewstamped Replication
+Revisited". The package docstring has an overview and maps the paper's names to the code.
 """
 
 from typing import TYPE_CHECKING
@@ -208,16 +72,16 @@ if TYPE_CHECKING:
     from concur.protocols.viewstamped_replication import ViewstampedReplication  # noqa: F401
 
 REORDER_ENTRIES_MAX = 1024
-"""Operations that a backup keeps although some before them are missing."""
+"""Maximum out-of-order entries that a backup buffers."""
 
 REORDER_BYTES_MAX = 1 << 24
-"""Bytes of them together: what has no room comes again."""
+"""Maximum total size of those entries. An entry that does not fit is fetched again later."""
 
 BACK_OFF_MAX = 4
-"""How many times longer than usual a replica waits after view changes that came to nothing."""
+"""Maximum factor by which failed view changes lengthen the view change timeout."""
 
 TIMEOUTS_MAX = 4
-"""Times that a member may leave a WarmUp unanswered before the change is given up."""
+"""Unanswered WarmUp messages to one new member after which the change is aborted."""
 
 UNKNOWN = -1
 
@@ -229,42 +93,47 @@ class BaseReplica(
     LeaderLiveness["ViewstampedReplication"],
     Incarnations["ViewstampedReplication"],
 ):
-    """A replica of a group whose members do not change."""
+    """A replica of a group with fixed membership."""
 
-    born: int = UNBORN
-    reborn: Map[str, int] = Map()
+    # The state that other replicas rely on (figure 2). `ReplicaOnDisk` makes this group durable.
+    born: int = UNBORN  # the incarnation in which this state was created
+    reborn: Map[str, int] = Map()  # crash vector: the highest known `born` of each replica
     configuration: Configuration = NO_CONFIGURATION
     status: str = PASSIVE
     view: int = 0
     last_normal_view: int = 0
     log: Log[Entry] = Log()
 
-    start: int = 0  # where the log ended with which this view began
-    installed: int = 0  # entries up to it may be stale: a snapshot took their place
-    waiting: Map[int, tuple[str, ...]] = Map()  # clients of a primary, by op-number
+    # The commit-number is `committed`, from `concur.parts.execution`.
+    start: int = 0  # last op-number of the log with which this view started
+    installed: int = 0  # a fetched snapshot reaches this op-number; entries up to it may be stale
+    waiting: Map[int, tuple[str, ...]] = Map()  # primary: clients to reply to, by op-number
 
-    known_commit: int = 0  # operations up to it are committed, somebody found,
-    commit_source: str = ""  # namely this one
-    primary_end: int = 0  # the primary's log reaches to it
-    fetching: bool = False
-    fetch_timeouts: int = 0  # how often without an answer
+    # State transfer.
+    known_commit: int = 0  # the highest commit-number that another replica has reported
+    commit_source: str = ""  # the replica that reported it
+    primary_end: int = 0  # the highest op-number known to be in the primary's log
+    fetching: bool = False  # whether the "catch-up" timer is set
+    fetch_timeouts: int = 0  # unanswered GetState requests, or NOT_SENT
 
-    view_started: bool = False  # in a view change: the view has begun, and its log is needed
-    log_source: str = ""  # in a view change: whose log this new primary needs
-    goal: int = UNKNOWN  # in either case: up to where
-    staged: tuple[Entry, ...] = ()  # the log of a view from behind what is executed,
-    staged_after: int = 0  # that is, from behind this
+    # Fetching the log of a view, during a view change or a recovery.
+    view_started: bool = False  # backup: the view has started, and its log is needed
+    log_source: str = ""  # new primary: the replica whose log was chosen
+    goal: int = UNKNOWN  # in both cases: the last op-number of that log
+    staged: tuple[Entry, ...] = ()  # the entries of that log received so far
+    staged_after: int = 0  # the op-number that precedes `staged`
 
-    acks: Map[str, int] = Map()  # up to where the logs of the backups reach, as the primary knows
-    buffered: ReorderBuffer[int, Entry] = (
-        ReorderBuffer()
-    )  # what a backup got before what precedes it
-    failures: int = 0  # view changes since a primary was last heard
+    # Normal operation.
+    acks: Map[str, int] = Map()  # primary: the highest op-number that each backup acknowledged
+    buffered: ReorderBuffer[int, Entry] = ReorderBuffer()  # backup: out-of-order entries
+    failures: int = 0  # view changes since the last contact with a primary
 
-    joined: Set[str] = Set()  # who has left the views below this one
-    votes: Map[str, DoViewChange] = Map()
-    common_commit: int = 0  # what all of them have executed
+    # View change.
+    joined: Set[str] = Set()  # replicas known to have left all views below `view`
+    votes: Map[str, DoViewChange] = Map()  # new primary: votes received, by sender
+    common_commit: int = 0  # new primary: the lowest commit-number among the counted votes
 
+    # Recovery.
     responses: Map[str, RecoveryResponse] = Map()
     target: Target | None = None
 
@@ -286,14 +155,19 @@ class BaseReplica(
 
     @property
     def awaits_disk(self) -> bool:
-        """Whether a fetched snapshot runs here that is not durable yet. What the log has at its
-        place may be wrong, however long it is, and a crash would bring that back: until then
-        nothing is acknowledged and no view entered that rests on it."""
+        """Whether a fetched snapshot is installed but not yet durable.
+
+        The log entries that it covers may be wrong, however long the log is, and a crash would
+        bring them back. Until it is durable, the replica acknowledges no entry and enters no view
+        that depends on it.
+        """
         return self.installed > (0 if self.saved is None else self.saved.mark[0])
 
     @property
     def ending(self) -> bool:
-        """Whether the log ends with a change of members: nothing may follow it in this epoch."""
+        """Whether the log ends with a membership change, which no entry may follow in this
+        epoch.
+        """
         last = self.log.last_index
         return last > self.configuration.start and len(self.log) > 0 and (
             self.log[last].change is not None
@@ -310,14 +184,14 @@ class BaseReplica(
         return Leadership(ballot, self.log, self.committed) if self.leads() else None
 
     def is_active(self) -> bool:
-        """Whether it has a say in the views of its epoch."""
+        """Return whether this replica takes part in the views of its epoch."""
         return self.status == NORMAL or self.status == VIEW_CHANGE
 
     def is_quorum(self, replicas: tuple[str, ...]) -> bool:
         return self.configuration.quorums.is_phase1(replicas)
 
     def entries_after(self, after: int, last: int) -> tuple[Entry, ...]:
-        """As many entries as fit into a message, of those after `after` and up to `last`."""
+        """Return the entries after `after` and up to `last`, or as many as fit into a message."""
         return entries_for_message(self.log, after, last)
 
     # --- startup ----------------------------------------------------------------------------------
@@ -338,15 +212,15 @@ class BaseReplica(
             self.installed = self.committed
             self.rebase_log(event.snapshot)
         while self.committed < min(self.configuration.start, self.op_number):
-            self.execute_next()  # what an epoch began with is committed
+            self.execute_next()  # entries before the epoch are committed
         if event.kind != "new":
-            # A primary goes on in its view. What was acknowledged to it before is about rounds of
-            # its earlier life, which these must not be mistaken for.
+            # A restarted primary continues in its view. Use fresh round numbers, so that
+            # acknowledgements of rounds from before the restart confirm nothing.
             self.round = self.confirmed = event.incarnation << 32
         self.resume()
 
     def resume(self) -> None:
-        """Go on in the status that was found on the disk, or chosen."""
+        """Set the timers and send the messages that the status at startup requires."""
         self.primary_end = self.op_number
         if self.status == RECOVERING:
             self.observe("recovering", self.born)
@@ -383,11 +257,12 @@ class BaseReplica(
         self.prepare(Entry(batch))
 
     def prepare(self, entry: Entry) -> None:
-        """4.1 step 3. The primary's own log counts among those that hold the operation.
+        """Append `entry` and send it to the backups (4.1 step 3).
 
-        With a disk, its record comes first (no `release`, as Raft and Multi-Paxos have it): a
-        primary that restarts goes on in its view, and would give an op-number that it forgot, and
-        the backups know, to another operation.
+        The primary's own log counts toward the quorum. With a disk, the entry must be durable
+        before it is sent, so there is no `release` as in Raft and Multi-Paxos. A restarted primary
+        continues in its view, and would otherwise reassign an op-number that the backups already
+        hold.
         """
         self.log = self.log.append(entry)
         configuration = self.configuration
@@ -406,11 +281,11 @@ class BaseReplica(
             self.record_ack(source, m.op_number)
 
     def record_ack(self, source: str, op_number: int) -> None:
-        """An operation is committed when a quorum holds it.
+        """Record that the log of `source` reaches `op_number`, and commit what a quorum holds.
 
-        Acknowledgements of a memory that was lost since are counted too, and do no harm: this
-        primary's log has the operation, and whoever recovers into this view gets that log from it;
-        one that recovers into a later view is covered by the argument in recovery.py.
+        It is safe to count an acknowledgement from an incarnation that has since been lost. The
+        operation is in this primary's log, which a replica gets when it recovers into this view.
+        Lemma 3 of recovery covers later views.
         """
         if op_number > self.acks.get(source, 0) and source in self.configuration.members:
             self.acks = self.acks.put(source, op_number)
@@ -418,6 +293,7 @@ class BaseReplica(
                 self.advance_commit()
 
     def advance_commit(self) -> None:
+        """Commit the entries that a quorum holds, and serve the reads that waited for them."""
         own = self.op_number
         others = [min(op, own) for op in self.acks.values()]
         held = sorted([own, *others], reverse=True)
@@ -428,7 +304,7 @@ class BaseReplica(
                 self.serve_reads()
 
     def send_round(self) -> None:
-        """4.1 step 6."""
+        """Send Commit to the backups (4.1 step 6)."""
         self.broadcast(self.others, self.heartbeat())
 
     def heartbeat(self) -> Commit:
@@ -440,14 +316,14 @@ class BaseReplica(
             self.on_view_mismatch(source, m.epoch, m.view)
         elif source in self.configuration.members:
             self.record_ack(source, m.op_number)  # a PrepareOk may have been lost
-            if self.leads() and m.epoch == self.epoch:  # not if that ended the epoch
+            if self.leads() and m.epoch == self.epoch:  # the commit may have ended the epoch
                 self.record_round_ack(source, m.round)
 
     # --- normal operation: backups (4.1) ----------------------------------------------------------
 
     @on(Prepare, paper="4.1 step 4")
     def handle_prepare(self, source: str, m: Prepare) -> None:
-        """Operations enter the log in order only, so that an acknowledgement says: all up to it."""
+        """Append entries in order only, so that an acknowledgement covers all earlier ones."""
         if not self.check_primary(source, m.epoch, m.view):
             return
         op_number, last = m.op_number, self.log.last_index
@@ -476,6 +352,7 @@ class BaseReplica(
         self.buffered = ReorderBuffer()
 
     def append_buffered(self) -> None:
+        """Move the buffered entries that now follow the log into it."""
         buffered = self.buffered
         if not buffered.held or self.awaits_disk:
             return
@@ -497,19 +374,23 @@ class BaseReplica(
             self.commit(m.commit_number)
 
     def check_primary(self, source: str, epoch: int, view: int) -> bool:
-        """Whether the primary of this backup's view is speaking. If a later view has begun, or a
-        later epoch, see to getting there; if the sender is behind, tell it."""
+        """Return whether this is a normal backup in `epoch` and `view`, and `source` its primary.
+
+        If the epoch, view or status differs, call `on_view_mismatch` and return False.
+        """
         if view == self.view and epoch == self.epoch and self.status == NORMAL:
             return source == self.primary and source != self.id
         self.on_view_mismatch(source, epoch, view)
         return False
 
     def on_view_mismatch(self, source: str, epoch: int, view: int) -> None:
-        """Somebody is, or was, in another view or epoch."""
+        """React to a message from another view or epoch: catch up if the sender is ahead, and
+        notify the sender if it is behind.
+        """
         if source not in self.config.universe:
             return
         if epoch > self.epoch:
-            # Between the two stands a change of members that was committed and executed there.
+            # The sender has executed a membership change that this replica has not.
             if self.leads():
                 self.start_view_change(self.view + 1)
             self.catch_up(source, self.committed + 1)
@@ -523,18 +404,18 @@ class BaseReplica(
                 view > self.view or self.status != NORMAL
             ):
                 self.await_view_log(view)
-                self.reset_view_timer()  # it lives: whoever is still fetching its log is patient
+                self.reset_view_timer()  # the primary is alive, so keep waiting for its log
                 if not self.fetching:
                     self.request_state()
 
     # --- execution --------------------------------------------------------------------------------
 
     def commit(self, upto: int) -> None:
-        """Execute entries of this replica's log, which are known to be committed up to `upto`."""
+        """Execute the local log up to `upto`, which must be known to be committed."""
         self.execute_to(min(upto, self.log.last_index))
 
     def execute_next(self) -> int:
-        """Execute the entry that follows; answer its clients if this replica proposed it."""
+        """Execute the next entry, and reply to its clients if this replica proposed it."""
         index = self.committed + 1
         entry = self.log[index]
         clients = self.waiting.get(index, ())
@@ -552,26 +433,30 @@ class BaseReplica(
             self.serve_reads()
 
     def begin_epoch(self, change: Configuration) -> None:
-        """Members do not change."""
+        """Apply the configuration of an entry or snapshot. A fixed group stays in epoch 0."""
         assert change.epoch == 0
 
     # --- reads (concur.parts.reads) ---------------------------------------------------------------
 
     def read_index(self) -> int:
-        """What must be executed for a read that comes at time t.
+        """Return the op-number that must be executed before serving a read that arrives at time t.
 
-        A primary's own log is not enough: another view may have begun without it. Let w be a
-        command that completed before t, in view u; this replica is the primary of view v, of the
-        same epoch. If u < v, w is in the log with which v began (view_change.py), which ends with
-        `start`. If u = v, this replica counted and executed it. If u > v, the quorum that began u
-        had left v before t. But a quorum acknowledges a Commit sent after t, each member while it
-        was in view v. The two share a member, and nobody comes back to a view that it has left, not
-        even one that lost its memory (recovery.py).
+        The primary's own log is not enough, because a later view may have started without it. Let
+        this replica be the primary of view v, and let command w have completed before t in view u
+        of the same epoch.
 
-        What an earlier epoch completed precedes this one. A later epoch can complete something only
-        after the change that ends this epoch was committed, in view u, before t. By the same cases,
-        u is not above v; if u = v, this replica has executed the change and is in the later epoch;
-        if u < v, the change is in the log up to `start`, and the read waits until it is executed.
+        * If u < v, then w is in the log with which v started (see view change), which ends at
+          `start`.
+        * If u = v, this replica committed and executed w.
+        * If u > v, the quorum that started u left v before t. But the read waits until a quorum
+          acknowledges, in view v, a Commit sent after t. The quorums intersect, and no replica
+          returns to a view that it left, even after losing its state (see recovery). So the read is
+          never served.
+
+        Commands of earlier epochs precede this epoch. A later epoch can complete a command only if
+        the change that ends this epoch was committed before t, in some view u. As above, u > v is
+        impossible. If u = v, this replica has executed the change and is in the later epoch. If u <
+        v, the change is in the log up to `start`, and the read waits for its execution.
         """
         return max(self.start, self.committed)
 
@@ -582,16 +467,40 @@ class BaseReplica(
         return self.is_quorum(replicas)
 
     # --- view change (4.2) ------------------------------------------------------------------------
+    #
+    # Replicas that lose contact with the primary leave its view and announce it. Once a quorum has
+    # left, each sends its log to the next primary. From a quorum of these votes, that primary takes
+    # the log with the highest `last_normal_view`, and among those the longest (mutant V3).
+    #
+    # Safety: the chosen log has every committed operation. Suppose that n was committed in view v,
+    # so that a quorum W had it in their logs of v. Use induction on the views above v. A view u > v
+    # starts with a quorum D, each member of which left v before sending its DoViewChange for u. D
+    # and W share a member y, which acknowledged n before it left v. So y's last normal view l
+    # satisfies v <= l < u, and the chosen log has a last normal view l' >= l.
+    #
+    # * If l' > v, then l' started with a log that has n, by induction, and every replica that was
+    #   normal in l' received that whole log.
+    # * If l' = v, the chosen log and y's log both belong to v, and the chosen one is at least as
+    #   long. All logs of a view are prefixes of its primary's log, so it has n.
+    #
+    # The argument needs two rules that are easy to break, both enforced in state transfer: a
+    # replica is normal in a view only once it has that view's whole log, and it does not truncate
+    # its log while it waits. The recovery section covers members that lost their state.
+    #
+    # Liveness: a replica moves on from view v only if it knows that v has started or that a quorum
+    # has joined the change to v. An isolated replica therefore does not inflate the view number.
+    # Competing view changes converge, because every replica moves to the highest view that it has
+    # seen and waits there, longer after each failure.
 
     def reset_view_timer(self) -> None:
-        """(Re)start the timer of a backup; longer after failures, so that slow views get done."""
+        """Restart the view change timeout. Back off after failures, so that slow views finish."""
         low_s, high_s = self.params.election_timeout_s
         factor = min(1 + self.failures, BACK_OFF_MAX)
         self.set_timer("view", self.jitter(low_s * factor, high_s * factor))
 
     @on(Timer("view"), paper="4.2 step 1")
     def on_view_change_timeout(self) -> None:
-        """Nothing was heard of the primary, or the view change came to nothing."""
+        """Move to the next view if the primary is silent or the view change has failed."""
         if self.status == NORMAL and not self.leads():
             self.start_view_change(self.view + 1)
         elif self.status == VIEW_CHANGE:
@@ -604,6 +513,7 @@ class BaseReplica(
         self.start_view_change(self.view + 1)
 
     def start_view_change(self, view: int) -> None:
+        """Leave the current view for `view`, and ask the other replicas to do the same."""
         if self.leads():
             self.step_down()
         self.failures += 1
@@ -614,7 +524,7 @@ class BaseReplica(
         self.send_start_view_change()
 
     def step_down(self) -> None:
-        """What was under way may or may not be committed: clients ask again, elsewhere."""
+        """Reply `NotLeader` to all pending clients. Their commands may still commit."""
         self.observe("stepped_down", (self.epoch, self.view))
         self.stop_heartbeats()
         self.leader = ""
@@ -629,20 +539,22 @@ class BaseReplica(
         self.reject_reads()
 
     def enter_view_change(self, view: int) -> None:
-        """From here on this replica says nothing more in lower views."""
+        """Move to `view`. From now on, this replica sends nothing in lower views."""
         self.status, self.view, self.leader = VIEW_CHANGE, view, ""
         self.reset_view_change()
         self.staged = ()
         self.clear_buffered()
 
     def reset_view_change(self) -> None:
-        """It is over. Nothing is left of how it went: equal situations are equal states."""
+        """Clear all view change state, so that the model checker sees equivalent states as
+        equal.
+        """
         self.joined, self.votes, self.common_commit = Set(), Map(), 0
         self.view_started, self.log_source, self.goal = False, "", UNKNOWN
 
     @on(Timer("repeat"))
     def send_start_view_change(self) -> None:
-        """Messages get lost: say it again until the view begins."""
+        """Send this replica's view change messages, and repeat them until the view starts."""
         if self.status != VIEW_CHANGE or self.view_started:
             return
         self.broadcast(self.others, StartViewChange(self.epoch, self.view))
@@ -656,7 +568,7 @@ class BaseReplica(
             self.record_joined(source)
 
     def join_view_change(self, source: str, epoch: int, view: int) -> bool:
-        """Whether this replica is changing to `view` too, now that it has heard of it."""
+        """Join the change to `view` if that is higher. Return whether this replica is in it."""
         if epoch != self.epoch:
             self.on_view_mismatch(source, epoch, view)
         if epoch != self.epoch or not self.is_active():
@@ -667,11 +579,12 @@ class BaseReplica(
             self.start_view_change(view)
         elif view < self.view or self.status == NORMAL:
             if self.leads():
-                self.send(source, self.heartbeat())  # the view has begun: it will ask for the log
+                self.send(source, self.heartbeat())  # the sender will then fetch the view's log
             return False
         return True
 
     def record_joined(self, source: str) -> None:
+        """Count `source` as having left the lower views, and vote once a quorum has."""
         if source not in self.joined:
             before = self.is_quorum(tuple(self.joined))
             self.joined = self.joined.add(source)
@@ -682,7 +595,9 @@ class BaseReplica(
         self.send(self.primary, self.vote())
 
     def vote(self) -> DoViewChange:
-        """4.2 step 2, and 5.3: of the log, what is not known to be committed."""
+        """Return this replica's DoViewChange, with only its uncommitted entries (4.2 step 2,
+        5.3).
+        """
         committed = min(self.committed, self.op_number)
         return DoViewChange(
             self.epoch,
@@ -710,7 +625,7 @@ class BaseReplica(
             return
         self.record_joined(source)
         if self.log_source:
-            return  # chosen once, for good
+            return  # the choice is final
         self.votes = self.votes.put(source, m)
         counted = self.without_lost(self.votes)
         if self.id in counted and self.is_quorum(tuple(counted)):
@@ -726,15 +641,15 @@ class BaseReplica(
                 self.request_state()
 
     def rank(self, m: DoViewChange) -> tuple[int, int]:
-        """Which log is chosen: the viewstamp of its end (V3)."""
+        """Return the key by which logs are compared: the viewstamp of their end (mutant V3)."""
         return m.last_normal_view, m.op_number
 
     def try_start_view(self) -> None:
-        """Begin the view, once the log that was chosen is here.
+        """Start the view as its primary, if the chosen log is complete here.
 
-        What others know to be committed, this primary does not execute on their word, as the paper
-        has it: they may have it from a view above this one, which has another log. It will be
-        acknowledged here, or else this view has nothing to say.
+        Unlike in the paper, the primary does not adopt the voters' commit-numbers. They may come
+        from a higher view, which has a different log. Entries are committed by acknowledgements in
+        this view, which a superseded primary does not get from a quorum.
         """
         if self.status != VIEW_CHANGE or not self.log_source or self.awaits_disk:
             return
@@ -754,13 +669,13 @@ class BaseReplica(
         self.become_primary()
 
     def on_log_chosen(self, chosen: DoViewChange, counted: dict[str, DoViewChange]) -> None:
-        """The log to begin with has been `chosen` among those `counted`."""
+        """Hook for Just-In-Time Paxos: `chosen` is the best of the `counted` votes."""
 
     def extend_chosen_log(self) -> None:
-        """That log is here, and the view about to begin with it."""
+        """Hook for Just-In-Time Paxos: the chosen log is installed and the view about to start."""
 
     def become_primary(self) -> None:
-        """This replica is the primary of a view that begins now, or of its view before a crash."""
+        """Start leading, in a new view or in the view that this replica led before a restart."""
         self.leader = self.id
         self.start = self.primary_end = self.op_number
         self.acks, self.waiting = Map(), Map()
@@ -779,7 +694,7 @@ class BaseReplica(
 
     @on(StartView, paper="4.2 step 5")
     def handle_start_view(self, source: str, m: StartView) -> None:
-        """Only in a view change: in a view that has begun here, newer entries would be lost."""
+        """Take the view's log, unless already normal in it: that would discard newer entries."""
         here = m.epoch == self.epoch and self.is_active()
         if not here or m.view < self.view or source != self.configuration.primary(m.view):
             self.on_view_mismatch(source, m.epoch, m.view)
@@ -792,10 +707,10 @@ class BaseReplica(
             self.try_become_backup()
             self.commit_if_from_primary(source, m.commit_number)
             if self.status != NORMAL:
-                self.request_state()  # it began behind what is executed here
+                self.request_state()  # the message did not carry all missing entries
 
     def await_view_log(self, view: int) -> None:
-        """`view` has begun, and this replica lacks its log: ask for it, and change nothing yet."""
+        """Note that `view` has started, and wait for its log without changing the local one."""
         if view != self.view or self.status != VIEW_CHANGE:
             if self.leads():
                 self.step_down()
@@ -809,10 +724,10 @@ class BaseReplica(
             self.reset_view_timer()
 
     def on_view_started(self) -> None:
-        """A later view has begun elsewhere. The log stays as it is (V1, state_transfer.py)."""
+        """Keep the log on learning that a later view has started. Mutant V1 truncates it here."""
 
     def try_become_backup(self) -> None:
-        """Be a backup of the view, once all of the log that it began with is here."""
+        """Become a normal backup, if the whole log with which the view started is here."""
         waits = self.status == VIEW_CHANGE and self.view_started and self.goal != UNKNOWN
         if not waits or self.staged_end() < self.goal or self.awaits_disk:
             return
@@ -825,26 +740,44 @@ class BaseReplica(
         self.on_became_backup()
 
     def on_became_backup(self) -> None:
-        """A view has begun here, with another primary."""
+        """Hook for subclasses: this replica has finished a view change as a backup."""
 
     # --- state transfer (5.2) ---------------------------------------------------------------------
+    #
+    # A replica can request two things. Committed entries are valid from any sender, in any view and
+    # epoch, and are executed on receipt. The log of a view comes from a replica in that view.
+    #
+    # Safety: a replica never truncates its log merely because a higher view exists. In the paper, a
+    # replica that learns of a higher view will "set its op-number to its commit-number and remove
+    # all entries after this from its log", request state, and continue in that view. But it has
+    # acknowledged those entries. If the higher view's primary crashes before replying, the next
+    # view change counts this replica, which may have been the only voter with a committed
+    # operation. J. Vanlightly found this with a model of the protocol (mutant V1). Therefore:
+    #
+    # * The log and `last_normal_view` stay unchanged until the whole log with which the view
+    #   started has arrived. It is collected in `staged`, and then both change in one step.
+    # * Otherwise an entry is replaced only by one that is known to be committed at its op-number.
+    #   The replaced entry and its successors were never committed and never will be: the later view
+    #   that committed the other entry lacked this one, so no quorum had acknowledged it.
 
     def notice_gap(self, op_number: int) -> None:
-        """The primary has more. Perhaps it is only late, on a network that reorders: wait a bit."""
+        """Note that the primary's log reaches `op_number`. Wait briefly before requesting missing
+        entries, because the network may only have reordered them.
+        """
         self.primary_end = max(self.primary_end, op_number)
         if not self.fetching and self.op_number < self.primary_end:
             self.fetching, self.fetch_timeouts = True, NOT_SENT
             self.set_timer("catch-up", seconds(self.params.heartbeat_s))
 
     def catch_up(self, source: str, known: int) -> None:
-        """`source` says that operations up to `known` are committed."""
+        """Fetch the entries up to `known`, which `source` reports as committed."""
         if known > self.known_commit:
             self.known_commit, self.commit_source, self.fetch_timeouts = known, source, 0
             if not self.fetching:
                 self.request_state()
 
     def next_get_state(self) -> tuple[str, Message] | None:
-        """Whom to ask for what, if anything is missing."""
+        """Return the replica to ask and the request to send, or None if nothing is missing."""
         if self.committed < self.known_commit:
             return self.commit_source, GetState(self.epoch, NO_VIEW, self.committed)
         if self.status == NORMAL:
@@ -860,13 +793,13 @@ class BaseReplica(
         return None
 
     def request_state(self) -> None:
-        """Ask at once, and again while no answer comes."""
+        """Request the missing entries now, and again after each timeout."""
         missing = self.next_get_state()
         if missing is None:
             return
         to, message = missing
         if self.fetch_timeouts > 0 and not (self.status == VIEW_CHANGE and self.log_source):
-            # Whoever was asked keeps timeouts, or does not have it. Others may.
+            # The last replica asked is silent or lacks the entries, so try the others in turn.
             sources = self.snapshot_sources()
             to = sources[self.fetch_timeouts % len(sources)]
         self.send(to, message)
@@ -881,7 +814,7 @@ class BaseReplica(
 
     @on(GetState, paper="5.2")
     def handle_get_state(self, source: str, m: GetState) -> None:
-        """Of a view's log, if this replica is in that view; else of what it knows is committed."""
+        """Reply with the log of the requested view if in that view, or with committed entries."""
         same = self.is_active() and (m.epoch, m.view) == (self.epoch, self.view)
         last = self.op_number if same else min(self.committed, self.op_number)
         if m.after < max(self.log.base.index, self.installed):
@@ -906,7 +839,7 @@ class BaseReplica(
     @on(NewState, paper="5.2")
     def handle_new_state(self, source: str, m: NewState) -> None:
         if source not in self.config.universe or self.leads():
-            return  # a primary's log is what its view is about: nobody tells it
+            return  # the primary's log defines its view
         before = self.committed, self.staged_end(), self.op_number
         self.apply_committed(source, m)
         if m.epoch == self.epoch and m.view != NO_VIEW:
@@ -915,7 +848,7 @@ class BaseReplica(
             self.make_progress()
 
     def apply_committed(self, source: str, m: NewState) -> None:
-        """Execute what is committed; see above for what becomes of the log."""
+        """Execute the committed entries in `m`, replacing local entries that conflict with them."""
         learned = 0
         for index, entry in enumerate(m.entries, m.after + 1):
             if index != self.committed + 1 or index > m.commit_number:
@@ -943,7 +876,7 @@ class BaseReplica(
             self.known_commit, self.commit_source = m.commit_number, source
 
     def receive_view_log(self, source: str, m: NewState) -> None:
-        """A part of the log of the view that this replica is in, or needs the log of."""
+        """Process a part of the log of the view that this replica is in or is joining."""
         normal = m.last_normal_view == m.view
         if self.status == NORMAL and m.view == self.view and normal:
             skip = self.op_number - m.after
@@ -968,16 +901,20 @@ class BaseReplica(
             self.receive_recovery_log(m)
 
     def commit_if_from_primary(self, source: str, commit_number: int) -> None:
-        """What the primary of a view says of its own log is true of all logs of that view. Another
-        replica may have learned more, from a later view, and corrected its log."""
+        """Commit up to `commit_number` only if `source` is the primary.
+
+        The primary's commit-number holds for every log of its view. Another replica may have
+        learned a higher one from a later view, and corrected its own log to match.
+        """
         if self.status == NORMAL and source == self.primary:
             self.commit(commit_number)
 
     def staged_end(self) -> int:
-        """Up to where the log of the view is here: executed, or in `arriving`."""
+        """Return the op-number up to which the view's log is here, executed or staged."""
         return max(self.committed, self.staged_after + len(self.staged))
 
     def stage(self, after: int, entries: tuple[Entry, ...]) -> None:
+        """Add `entries`, which follow op-number `after`, to `staged` if they leave no gap."""
         done = self.committed - self.staged_after
         self.staged, self.staged_after = self.staged[done:], self.committed
         skip = self.staged_end() - after
@@ -985,7 +922,7 @@ class BaseReplica(
             self.staged += entries[skip:]
 
     def install_staged(self) -> None:
-        """What was gathered takes the place of all that is not committed."""
+        """Replace the uncommitted part of the log with the staged entries."""
         self.stage(self.committed, ())
         last = self.log.last_index
         if last > self.committed and self.ending and self.log[last] not in self.staged:
@@ -996,7 +933,7 @@ class BaseReplica(
         self.staged, self.staged_after = (), 0
 
     def make_progress(self) -> None:
-        """Something has come that others waited for: go on with whatever that was."""
+        """After state arrives, finish any waiting view change or recovery, or request more."""
         self.try_become_backup()
         self.try_start_view()
         self.try_finish_recovery()
@@ -1021,7 +958,7 @@ class BaseReplica(
             raise BadInput(f"snapshot at {snapshot.mark}: {found} cannot be")
 
     def executed_mark(self) -> Mark | None:
-        # Not while `configuration` is another than that of the epoch in which this was executed.
+        # A snapshot must record the configuration of the epoch in which its state was executed.
         behind = self.awaits_disk or self.committed < self.configuration.start
         return None if behind else (self.committed, "")
 
@@ -1032,18 +969,20 @@ class BaseReplica(
         return mark[0] > self.committed and not self.leads()
 
     def take_over(self, snapshot: Snapshot) -> None:
-        """A fetched snapshot runs here. The log goes on from it once it is durable."""
+        """Adopt an installed snapshot. The log is rebased on it only once it is durable."""
         self.committed = self.installed = snapshot.mark[0]
         if self.saved is snapshot:
             self.rebase_log(snapshot)
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        """`snapshot` is durable: keep some of what it covers, for those that lag a little."""
+        """Compact the log up to a durable snapshot, but keep a tail for slightly lagging
+        backups.
+        """
         index = snapshot.mark[0]
         if index == self.installed:
             self.rebase_log(snapshot)
         if index <= self.installed:
-            return  # an older one: the one that was fetched since follows, and the log is to wait
+            return  # a newer snapshot was fetched since, and the log waits for that one
         last = min(index, self.committed)
         covered = (self.log[at].commands for at in range(last, self.log.base.index, -1))
         upto = last - self.entries_to_keep(self.params.lag_max, covered)
@@ -1052,10 +991,13 @@ class BaseReplica(
             self.observe("log_cut", upto)
 
     def rebase_log(self, snapshot: Snapshot) -> None:
-        """Entries that a fetched snapshot covers were perhaps never committed as they stand here;
-        they go whole. Those behind it stay: what this replica acknowledged it must not forget. But
-        not in another epoch. They are of one that is over, which committed nothing behind its last
-        change; and in the new one a log that goes further than others counts (view_change.py)."""
+        """Make the log continue from a fetched snapshot.
+
+        Drop all entries that it covers, which may differ from the committed ones. Keep later
+        entries, because this replica has acknowledged them, unless the snapshot is from a later
+        epoch. The old epoch committed nothing after its last change, and its leftover entries could
+        win a view change in the new one by their length.
+        """
         index, log = snapshot.mark[0], self.log
         if index > log.last_index or configuration_in(snapshot).epoch > self.epoch:
             self.log = Log((), Base(index, snapshot.mark))
@@ -1066,9 +1008,81 @@ class BaseReplica(
         self.make_progress()
 
     # --- recovery (4.3) ---------------------------------------------------------------------------
+    #
+    # A replica that lost its state has forgotten what it acknowledged and which views it left, so
+    # it takes part in nothing until it has recovered. It sends Recovery to all replicas, and waits
+    # for responses from a quorum of an epoch's members, including the primary of the highest view
+    # among them. It fetches that primary's log and becomes a backup of that view.
+    #
+    # The published protocol has a bug (mutant V2; Michael, Ports, Sharma and Szekeres, DISC 2017).
+    # Replica A leaves view 0, sends a DoViewChange for view 1, and loses its state while the
+    # message is in flight. The others are still in view 0, so A recovers into it and helps to
+    # commit an operation there. Then the old DoViewChange arrives and forms a quorum with that of
+    # another replica which also lacks the operation, and view 1 starts without it.
+    #
+    # Crash vectors fix this. Below, an "incarnation" is the lifetime of a replica's state. `born`
+    # numbers it and is never reused, and `reborn` holds the highest number known for each peer.
+    # Recovery carries `born`; RecoveryResponse and DoViewChange carry both. A replica that collects
+    # a quorum merges the senders' crash vectors, and counts no message from an incarnation known to
+    # be lost. Such a quorum is crash-consistent: none of its members knows that another one has
+    # forgotten its message.
+    #
+    # Safety. All replicas below are members of one epoch, and quorums are majorities. R(x) is the
+    # quorum through which incarnation x recovered, and D(v) the quorum that started view v. R(x)
+    # never contains the replica of x, which does not respond to itself.
+    #
+    # Lemma 1: incarnations are not forgotten. If x recovered by counting a response from
+    # incarnation a of replica z, then every later incarnation b of z that recovers knows of x.
+    # Suppose that this fails for some pairs (x, b). Take those whose x was created last, and of
+    # these the one whose b recovered first. R(x) and R(b) share a replica w.
+    #
+    # * The same incarnation of w responded to both. If it responded to x first, it told b of x. If
+    #   to b first, it told x of b, and x did not count a.
+    # * A later incarnation of w responded to b. It recovered before b did, so by the choice of b it
+    #   knew of x, and told b.
+    # * A later incarnation w' responded to x, and an earlier one to b. If w' knew of b, it told x,
+    #   which then did not count a. Otherwise (b, w') is another such pair, and b was created after
+    #   x, which contradicts the choice of x.
+    #
+    # Lemma 2: views are not forgotten. If D(v) counts a DoViewChange from a lost incarnation of
+    # replica X, then a later incarnation x of X recovers into v or a later view. Use induction on
+    # the order of recoveries. D(v) and R(x) share a replica y other than X.
+    #
+    # * One incarnation of y did both. If it left for v first, it responded to x only when it was
+    #   normal again, in v or later. If it responded first, its DoViewChange reported x, and X's old
+    #   vote was not counted.
+    # * A later incarnation of y responded to x. By induction, it had recovered into v or later.
+    # * An earlier incarnation responded to x. Then the later one knew of x by lemma 1, and again
+    #   X's old vote was not counted.
+    #
+    # Lemma 3: operations are not forgotten. Suppose that a quorum including X acknowledged n in
+    # view v. A later incarnation x of X recovers into a view u >= v, because D(v) was complete
+    # before X acknowledged: its members that responded to x had left for v or had recovered since
+    # (lemma 2). If u = v, then x fetched the primary's log after X was lost, so that log had n; a
+    # primary cannot recover into its own view, because it would need its own response. If u > v,
+    # then u started with n, by induction and the view change argument.
+    #
+    # So where W and D(u) share a replica in the view change argument, it does not matter whether
+    # the same incarnation acknowledged and voted. PrepareOk and CommitOk need no incarnation
+    # numbers. An operation that the primary of v counts is in its log, which is all that lemma 3
+    # needs. A replica never recovers into a view below one that has started, which is all that
+    # reads need.
+    #
+    # Epochs. The responses carry the configuration. A recovering replica uses the highest epoch
+    # reported, and needs a quorum of its members. If the replica had been active in a later epoch,
+    # the change that ends this one was committed before its state was lost, and by lemma 3 is in
+    # the primary's log. It therefore waits while that log ends with a change (`ending`), until the
+    # change is either discarded or executed. A non-member has nothing to recover: it waits for the
+    # same responses and becomes a spare. The reconfiguration section explains why a wiped replica
+    # cannot enter an epoch a second time.
+    #
+    # Liveness. Recovery succeeds as long as a quorum of members does not need it. If more lose
+    # their state, as diskless replicas do in a power failure, committed operations are lost
+    # permanently. The group then stops responding, but never responds incorrectly. A group of one
+    # or two members tolerates no loss.
 
     def mark_state_lost(self, incarnation: int) -> None:
-        """From here on this is another memory, which vouches for nothing yet."""
+        """Begin a new incarnation, which takes part in nothing until it has recovered."""
         self.born, self.status = incarnation, RECOVERING
 
     @on(Timer("recovery"), paper="4.3 step 1")
@@ -1079,7 +1093,9 @@ class BaseReplica(
 
     @on(Recovery, paper="4.3 step 2")
     def handle_recovery(self, source: str, m: Recovery) -> None:
-        """Only in a normal status: in a view change nobody knows yet what will be."""
+        """Respond only with normal status, because the outcome of a view change is not yet
+        known.
+        """
         if source not in self.config.universe:
             return
         self.note_incarnation(source, m.born)
@@ -1101,6 +1117,7 @@ class BaseReplica(
 
     @on(RecoveryResponse, paper="4.3 step 3")
     def handle_recovery_response(self, source: str, m: RecoveryResponse) -> None:
+        """Choose the view to recover into, once a quorum and its primary have responded."""
         if self.status != RECOVERING or m.nonce != self.born:
             return
         if source not in self.config.universe:
@@ -1143,7 +1160,7 @@ class BaseReplica(
             self.try_finish_recovery()
 
     def try_finish_recovery(self) -> None:
-        """4.3 step 3: normal again, with the log of that view."""
+        """Become a normal backup of the target view, if its log is complete here (4.3 step 3)."""
         target = self.target
         if (
             self.status != RECOVERING
@@ -1200,15 +1217,15 @@ class BaseReplica(
 
 
 class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
-    """All that a replica of Viewstamped Replication is; it keeps nothing on disk."""
+    """A diskless replica that also supports reconfiguration and leadership transfer."""
 
-    change: Change | None = None
-    changes: int = 0  # orders taken, so that an answer to an earlier one is told apart
-    transfer: Transfer | None = None
-    started: Set[str] = Set()  # members of the epoch that follows this replica's last one
+    change: Change | None = None  # the membership change in progress
+    changes: int = 0  # changes accepted so far; identifies replies to an earlier WarmUp
+    transfer: Transfer | None = None  # the leadership transfer in progress
+    started: Set[str] = Set()  # replaced replica: members that have started the new epoch
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
-        """Memory is all there is, so a snapshot is as safe at once as it will ever be."""
+        """Treat the snapshot as saved immediately, because there is no disk to wait for."""
         self.snapshot_is_durable(snapshot.index)
 
     def resume(self) -> None:
@@ -1222,6 +1239,32 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         self.abort_change("it does not lead any more")
 
     # --- reconfiguration (7) ----------------------------------------------------------------------
+    #
+    # A membership change is an operation in the log, and the last one of its epoch (7.1). Once the
+    # old members have committed it, the next epoch follows. Each of its members starts in view 0
+    # after executing all earlier entries. Replaced members stay, with status TRANSITIONING, and
+    # serve their state until a quorum of the new members has sent EpochStarted. They then become
+    # spares, which redirect clients. A message from an earlier epoch is answered with StartEpoch
+    # and otherwise ignored.
+    #
+    # Safety. Views and quorums belong to one epoch, and so do the arguments for view change and
+    # recovery. All members of an epoch start with the same committed log, which ends with the
+    # change, and the old epoch can commit nothing after it. No further agreement that the old epoch
+    # has ended is needed. Replicas that do not know it yet may change views there, but every such
+    # view starts with a log that ends with the change.
+    #
+    # Incarnations. A replica may enter an epoch without recovery only the first time. Had it been
+    # there before losing its state, it would have forgotten its acknowledgements. A change
+    # therefore names each member's incarnation (`Configuration.born`), as the primary knows it when
+    # proposing, at which time no incarnation can have been in the epoch. The named incarnation may
+    # enter. A later one must recover into the epoch, through a quorum of those that entered.
+    #
+    # Liveness: such a quorum exists. A replica that recovered before the change was proposed is
+    # named with its new incarnation, because the primary either responded to it or learned of it in
+    # a view change (the recovery quorum intersects the quorum that started the view, as in lemma
+    # 2). A replica that recovers after the proposal sees the change at the end of the primary's log
+    # and waits. So a change never forces a second recovery, and as many members may be without
+    # state at once as the smaller of the two groups tolerates.
 
     @on(ChangeMembers, paper="7.1 step 1")
     @from_operators
@@ -1261,10 +1304,14 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
             self.observe("change_given_up", why)
 
     # --- warming up new members (7.5) -------------------------------------------------------------
+    #
+    # Before the change is proposed, new members fetch the committed entries and report their
+    # incarnation. If one stays silent, the primary aborts the change and notifies the operator.
+    # Otherwise the new group could wait forever for absent members.
 
     @property
     def change_number(self) -> int:
-        """Of the order that is being prepared; never used again, not even by a later memory."""
+        """The number of the change in progress. It is never reused, even after a restart."""
         return (self.incarnation << 32) + self.changes
 
     def new_members(self) -> tuple[str, ...]:
@@ -1273,7 +1320,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
 
     @on(Timer("warm-up"), paper="7.5")
     def warm_up(self) -> None:
-        """Ask those that are not warm, again and again; give up on who does not answer."""
+        """Send WarmUp to new members that are not ready, and abort if one stays silent too long."""
         change = self.change
         if change is None or not self.leads() or self.ending:
             return
@@ -1311,7 +1358,11 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         self.propose_change()
 
     def propose_change(self) -> None:
-        """Append the change, once all newcomers are warm."""
+        """Append the membership change, if all new members are ready.
+
+        If this replica remains a member, it is listed first, so that it leads view 0 of the new
+        epoch and most changes keep their primary.
+        """
         change = self.change
         if change is None or self.ending:
             return
@@ -1322,7 +1373,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         if self.op_number - self.committed >= self.params.pipeline_max or (
             len(self.log) >= self.params.log_entries_max
         ):
-            return  # the timer comes back to it
+            return  # the "warm-up" timer tries again
         first = (self.id,) if self.id in change.members else ()
         members = (*first, *(m for m in change.members if m != self.id))
         index = self.op_number + 1
@@ -1335,12 +1386,14 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
     # --- starting the next epoch (7.1) ------------------------------------------------------------
 
     def begin_epoch(self, change: Configuration) -> None:
-        """7.1 step 3: a change of members is executed."""
+        """Switch to the epoch of `change`, which was executed or came in a snapshot (7.1 step
+        3).
+        """
         before = self.configuration
         if change.epoch <= before.epoch:
             return
         led, was_active = self.leads(), self.is_active()
-        if led:  # the others of the old group learn that it is committed
+        if led:  # tell the old group that the change is committed
             last = Commit(before.epoch, self.view, self.op_number, self.committed, self.round)
             self.broadcast(self.others, last)
             self.stop_heartbeats()
@@ -1371,7 +1424,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         self.resolve_change()
 
     def enter_epoch(self, change: Configuration) -> None:
-        """7.1.1: a member of the new epoch, with all that precedes it executed."""
+        """Join the new epoch as a member, with all earlier entries executed (7.1.1)."""
         if not self.may_enter(change):
             if self.status != RECOVERING:
                 self.status = RECOVERING
@@ -1387,13 +1440,14 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
             self.reset_view_timer()
 
     def may_enter(self, change: Configuration) -> bool:
-        """Whether this is the first time that this replica enters the epoch: see above. One that
-        lost its memory meanwhile may have been there."""
+        """Return whether the change names this incarnation. If not, an earlier incarnation may
+        already have been active in the epoch.
+        """
         return change.born_of(self.id) == self.born
 
     @on(Timer("epoch"), paper="7.1.2")
     def send_start_epoch(self) -> None:
-        """Replaced, but not yet superfluous: see to it that the new members begin."""
+        """As a replaced replica, repeat StartEpoch to the new members that have not started."""
         if self.status == TRANSITIONING:
             for member in self.configuration.members:
                 if member not in self.started and member != self.id:
@@ -1412,14 +1466,14 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
                 self.send(source, EpochStarted(epoch))
         else:
             if self.leads():
-                self.start_view_change(self.view + 1)  # nobody needs this one any more
+                self.start_view_change(self.view + 1)  # this epoch has ended, so stop leading
             if self.status == PASSIVE and self.id in m.configuration.members:
                 self.status = TRANSITIONING
             self.catch_up(source, m.configuration.start)
 
     @on(EpochStarted, paper="7.1.2")
     def handle_epoch_started(self, source: str, m: EpochStarted) -> None:
-        """When f' + 1 new members have begun, they need the old ones no more."""
+        """Become a spare once a quorum (f' + 1) of the new members has started the epoch."""
         if self.status != TRANSITIONING or m.epoch != self.epoch:
             return
         if source in self.configuration.members:
@@ -1434,8 +1488,11 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
                 self.send(change.operator, Done(change.number))
 
     def resolve_change(self) -> None:
-        """An epoch has begun: the order that was for it is fulfilled when a quorum takes part. The
-        next round of this primary tells, or EpochStarted if it is none any more."""
+        """Reply to the pending change, now that an epoch has begun.
+
+        The change is done when a quorum is active in the epoch. A primary learns that from its next
+        heartbeat round, and a replaced replica from EpochStarted.
+        """
         change = self.change
         if change is None or self.status == TRANSITIONING:
             return
@@ -1450,7 +1507,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
     @on(TransferLeadership)
     @from_operators
     def handle_transfer_leadership(self, source: str, m: TransferLeadership) -> None:
-        """A view change to a view of which `to` is the primary: any higher view will do (4.2)."""
+        """Change to the next view whose primary is `m.to`. Any higher view is allowed (4.2)."""
         members = self.configuration.members
         if not self.leads():
             self.reject_order(source, m.number, "it does not lead")
@@ -1468,7 +1525,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
             self.transfer = Transfer(source, m.number, self.view)
 
     def on_became_backup(self) -> None:
-        """A view has begun here, with another primary."""
+        """Tell the operator whether a pending transfer has reached the intended view."""
         transfer = self.transfer
         if transfer is not None:
             self.transfer = None
@@ -1479,7 +1536,7 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
 
 
 class ReplicaOnDisk(Replica):
-    """The same, with what others rely on kept on disk: a restart needs no recovery."""
+    """A replica that keeps its state on disk, so that a restart needs no recovery."""
 
     configuration: Configuration = durable(NO_CONFIGURATION)
     status: str = durable(PASSIVE)

@@ -1,4 +1,8 @@
-"""Values and pure functions."""
+"""Statuses, message size limits and immutable values that a replica's state is made of.
+
+A member is NORMAL, in a VIEW_CHANGE, or RECOVERING after it lost its state. A replica is
+TRANSITIONING while it enters an epoch or hands over to its successors, and PASSIVE as a spare.
+"""
 
 import msgspec
 
@@ -11,16 +15,16 @@ NORMAL, VIEW_CHANGE, RECOVERING = "normal", "view-change", "recovering"
 TRANSITIONING, PASSIVE = "transitioning", "passive"
 
 MESSAGE_COMMANDS_MAX = 1024
-"""Commands (and entries) in one message; the rest is asked for."""
+"""Maximum commands plus entries in one message. The receiver requests the rest."""
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""Bytes of commands in one message, if it is more than one entry."""
+"""Maximum bytes of commands in a message with more than one entry."""
 
 NO_CONFIGURATION = Configuration(0, 0, (), ())
 
 
 class Target(msgspec.Struct, frozen=True, array_like=True):
-    """Where a recovering replica goes: this view, with the log of `primary` up to `op_number`."""
+    """The view that a replica recovers into, for which it needs `primary`'s log to `op_number`."""
 
     epoch: int
     view: int
@@ -29,8 +33,11 @@ class Target(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
-    """What an operator asked for. Newcomers are to have executed up to `goal` when it is proposed;
-    `warm` are those that have, with the numbers of their memories."""
+    """A membership change that `operator` requested in its admin command `number`.
+
+    New members must execute up to `goal` before it is proposed. `warm` has the incarnation of each
+    one that has done so, and `timeouts` counts the unanswered WarmUp messages of the others.
+    """
 
     members: tuple[str, ...]
     operator: str
@@ -41,7 +48,7 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True):
-    """An operator wants the primary of `view` to lead, and waits."""
+    """A leadership transfer to the primary of `view`, for which `operator` awaits a reply."""
 
     operator: str
     number: int
@@ -49,7 +56,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True):
 
 
 def entries_for_message(log: Log[Entry], after: int, last: int) -> tuple[Entry, ...]:
-    """As many entries as fit into a message, of those after `after` and up to `last`."""
+    """Return the entries after `after` and up to `last`, or as many as fit into one message."""
     found = log.since(after, min(last - after, MESSAGE_COMMANDS_MAX))
     size = commands = 0
     for at, entry in enumerate(found):
@@ -61,7 +68,7 @@ def entries_for_message(log: Log[Entry], after: int, last: int) -> tuple[Entry, 
 
 
 def configuration_in(snapshot: Snapshot) -> Configuration:
-    """What `State.membership` has put into it."""
+    """Return the configuration that `BaseReplica.membership` recorded in `snapshot`."""
     epoch, start, *names = snapshot.members
     pairs = [name.rpartition("#") for name in names]
     members = tuple(member for member, _, _ in pairs)
