@@ -1,8 +1,8 @@
-"""The model checker: every order of messages, timeouts, crashes and choices, up to a bound.
+"""A bounded model checker that explores every order of messages, timeouts, crashes and choices.
 
-`verify` explores the protocols of the house, and yours: the very code that runs. `explore` goes
-through all states of any `Model`; a `System` is the model of places that run a `Behaviour` each and
-exchange messages.
+`verify` checks a built-in or user-defined protocol by running its real node code. `explore` visits
+all states of any `Model`. A `System` is a model of actors, each defined by a `Behaviour`, that
+exchange messages. See docs/verify.md.
 """
 
 from concur.verify.budget import Budget, Progress

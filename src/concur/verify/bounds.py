@@ -1,4 +1,6 @@
-"""Bounds as people write them ("crash=1", "election=2,retry@r1=1"), made into numbers."""
+"""Parse the fault and timeout bounds of a scenario, such as "crash=1" or
+"election=2,retry@r1=1".
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -8,9 +10,9 @@ from concur.verify.engine.packing import UNBOUNDED
 
 TIMEOUT, TICK = "timeout", "tick"
 BOUND_MAX = 1000
-"""Of any bound: more than can be explored."""
+"""The largest accepted bound, far more than can be explored."""
 BETWEEN_SERVERS = -2
-"""As a bound of doubled messages: as often as one likes, but no client's."""
+"""The `duplicate` bound that allows any number of duplicates, but only between servers."""
 AT_WILL = {
     "any": UNBOUNDED,
     UNBOUNDED: UNBOUNDED,
@@ -22,9 +24,10 @@ AT_WILL = {
 def bounds_of(
     name: str, given: "str | Mapping[str, int]", known: tuple[str, ...]
 ) -> dict[str, int]:
-    """ "crash=1,wipe=0" as numbers; what is not named is 0. `known` are the names, () is any.
+    """Parse bounds such as "crash=1,wipe=0". Raises BadInput, which cites the parameter `name`.
 
-    "duplicate=any" is UNBOUNDED, "duplicate=servers" is BETWEEN_SERVERS.
+    `known` lists the valid kinds, which default to 0; if it is empty, any kind is valid.
+    "duplicate=any" gives UNBOUNDED, and "duplicate=servers" gives BETWEEN_SERVERS.
     """
     found = dict.fromkeys(known, 0)
     pairs: Sequence[tuple[str, Any]]
@@ -48,8 +51,7 @@ def bounds_of(
 def timers_of(
     given: "int | str | Mapping[str, int]", nodes: tuple[str, ...]
 ) -> tuple[dict[tuple[str, str], str], str, dict[str, int]]:
-    """Which bound each timer of each node costs, what others cost ("": they never ring), and the
-    bounds. A timer is (name, node); node "" is any."""
+    """Return `Rules.timers`, `Rules.other_timers` and the size of each bound that they name."""
     if isinstance(given, str) and given.isdecimal():
         given = int(given)
     if isinstance(given, int):

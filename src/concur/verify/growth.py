@@ -26,9 +26,9 @@ from concur.verify.scenario import Scenario
 from concur.verify.verify import WALKS, Attack, Verification, verify_scenario
 
 FIRST_PASS_SHARE = 1 / 40
-"""Of the time budget, for each search of the first phase."""
+"""The share of the time budget for each search of the first phase."""
 WALKS_SHARE = 1 / 10
-"""Of the time budget, for each step of `SAMPLED`."""
+"""The share of the time budget for each step of `SAMPLED`."""
 
 ELECTION = "election"
 ELECTED = (f"r1 timer {ELECTION}", "quiet")

@@ -1,10 +1,4 @@
-"""What the model checker is to explore: a protocol, its commands, and how much may go wrong.
-
-from concur.verify import Scenario
-
-scenario = Scenario(protocol=Paxos(), clients=2, commands=2, faults="crash=1", timeouts_max=2)
-scenario.system(), scenario.bounds()
-"""
+"""Define what the model checker explores (a protocol, commands and bounds), and build the model."""
 
 from collections import Counter as Tally
 from collections.abc import Mapping, Sequence
@@ -36,41 +30,68 @@ from concur.verify.nodes.true_time import TrueTime
 FAULTS = ("crash", "wipe", "loss", "duplicate", "jump", "partition")
 
 BESIDE = ("one_sided_memory", "sequencer", "programmable_switch")
-"""What a protocol may need that is always there: memories and switches are nodes beside others."""
+"""The `Tags.needs` that are always met, because memories and switches are ordinary nodes."""
 
 DOUBLED = {UNBOUNDED: "any", BETWEEN_SERVERS: "any between servers"}
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True):
-    """Which runs of a protocol there are to explore.
+    """A protocol, and the bounds on the runs to explore.
 
-    * `commands`: those of each client, in order; or how many in all (puts and gets of one key,
-      dealt out in turn); None is one put and one get for each client.
-    * `faults`: how often a replica crashes ("crash=1"), or crashes and loses its disk ("wipe=1");
-      how many messages are doubled ("duplicate=1") or lost ("loss=1"); how often a wall clock is
-      set back ("jump=1"). With "duplicate=any" the network keeps all that is sent, and may deliver
-      it again at any time; with "duplicate=servers" what servers send each other, which often makes
-      far fewer states and leaves the messages of clients as they are. Of partitions ("partition")
-      there are any, whether named or not: nothing ever has to arrive, so all that a partition holds
-      back may be late for as long as it lasts.
-    * `timeouts_max`: how many timers ring; or, by the names of timers ("election=2,retry=1"), how
-      many of each, and none of the others; or of one node ("election@r1=1"). What rings without an
-      effect is not counted.
-    * `ticks_max`: how often time passes at a host with nobody's timer ringing.
-    * `turns`: whether the end of a turn is an event of its own, so that batches form.
-    * `late_is_lost`: any number of messages may be late for ever, which nobody can tell from loss,
-      so "loss" need not be an event. Without it, `loss` messages are taken away.
-    * `copies_max`: how many copies of one message from one node to another are on their way at a
-      time, rounded up to one less than a power of two; more are lost.
-    * `spares`: replicas that are no members at first, but may become members.
-    * `orders`: what an operator asks for, in this order, each at any time ("members=r1,r2,r4",
-      "leader=r2", or as `concur.parts.membership.Order`).
-    * `prologue`: what has happened before, which costs nothing (`concur.verify.nodes.prefix`).
-    * `clock_max`: up to which tick (of a second) wall clocks are explored, if the protocol reads
-      any; 0: it must not. `skew_max`: by how many ticks they may be wrong at the most, None: they
-      know nothing of each other (`concur.verify.nodes.clocks`).
+    The bounds are validated by `system`, which raises BadInput.
 
-    Everything is looked at when the system is made; bad input raises BadInput then.
+    Parameters
+    ----------
+    protocol : Protocol, type or str
+        The protocol: an instance with its parameters, a class or a name.
+    replicas, clients : int
+        The number of replicas and of clients.
+    commands : int, sequence of sequences, or None
+        The commands of each client, in order; or a total number of puts and gets on one key,
+        assigned round-robin. None means one put and one get for each client.
+    machine : Machine or str
+        The replicated state machine. It must be pure.
+    faults : str or mapping of str to int
+        How often each fault may occur in a run, as in "crash=1,duplicate=1". "crash" stops a
+        server, "wipe" also erases its disk, "duplicate" and "loss" affect one message, and "jump"
+        sets a wall clock back. With "duplicate=any", every message may be delivered again at any
+        time. "duplicate=servers" does this only between servers, which often gives far fewer
+        states. "partition" is accepted but always in effect, because any message may be delayed
+        indefinitely.
+    timeouts_max : int, str or mapping of str to int
+        How many timers may fire in a run. Limits by name ("election=2,retry=1") or by name and node
+        ("election@r1=1") disable all other timers. A timer without effect is not counted.
+    ticks_max : int
+        How often time may pass at a host without a timer firing.
+    turns : bool
+        Whether the end of a turn is a separate event, so that batches form.
+    late_is_lost : bool
+        If True, loss is modelled as indefinite delay and is not an event. If False, up to "loss"
+        messages are removed by explicit events.
+    properties : tuple of Property
+        The global properties to check. The default stands for those that the protocol declares.
+    copies_max : int
+        How many copies of a message may be in flight between two nodes, rounded up to one less than
+        a power of two. Further copies are dropped.
+    spares : int
+        The number of replicas that are not members at first, but may be added.
+    orders : sequence of Order or str
+        Admin commands that an operator issues in this order, each at any time, such as
+        "members=r1,r2,r4" or "leader=r2".
+    prologue : sequence of str
+        Events that precede the search and do not count against the bounds
+        (`concur.verify.nodes.prefix`).
+    clock_max : int
+        The largest wall-clock reading, in ticks of one second. With 0, nodes must not read wall
+        clocks (`concur.verify.nodes.clocks`).
+    skew_max : int or None
+        The largest error of a wall clock, in ticks. None makes the clocks independent.
+
+    Examples
+    --------
+    >>> scenario = Scenario(protocol="paxos", commands=2, faults="crash=1", timeouts_max=0)
+    >>> scenario.bounds()["crash"]
+    1
     """
 
     protocol: Protocol
@@ -98,20 +119,20 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def replicated(self) -> Machine[Any, Any]:
-        """The machine that is replicated."""
+        """The replicated state machine."""
         return machine_named(self.machine) if isinstance(self.machine, str) else self.machine
 
     def asked(self) -> tuple[tuple[Any, ...], ...]:
-        """The commands of each client."""
+        """Return the commands of each client."""
         whole("clients", self.clients, 0, BOUND_MAX)
         return scripts(self.replicated, self.clients, self.commands)
 
     def allowed(self) -> dict[str, int]:
-        """How often each fault may happen."""
+        """Return how often each fault may occur."""
         return bounds_of("faults", self.faults, FAULTS)
 
     def system(self) -> NodeSystem:
-        """The model of the protocol within these bounds."""
+        """Build the model of the protocol within these bounds. Raises BadInput."""
         protocol = self.protocol.validate(self.replicas)
         _refuse_what_needs_more(protocol, self.replicated, NEEDS if self.clock_max else ())
         whole("ticks_max", self.ticks_max, 0, BOUND_MAX)
@@ -197,7 +218,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         return {"clock": self.clock_max, "skew": skew, "jump": allowed["jump"]}
 
     def bounds(self) -> dict[str, Any]:
-        """The same for people and for JSON, with the parameters that are not the defaults."""
+        """Return the bounds as JSON-compatible values, with the non-default parameters."""
         allowed, protocol, timeouts = self.allowed(), self.protocol, self.timeouts_max
         orders = [order if isinstance(order, str) else words_of(order) for order in self.orders]
         return {
@@ -225,7 +246,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _hosts(config: Config, roles: tuple[Role, ...]) -> list[tuple[tuple[str, Role], ...]]:
-    """The nodes of each host, servers first."""
+    """Return the id and role of the nodes on each host, servers first."""
     found: dict[str, list[tuple[str, Role]]] = {}
     for id, role, host in placement(config, sorted(roles, key=lambda role: role.place == "client")):
         found.setdefault(host, []).append((id, role))

@@ -1,11 +1,7 @@
-"""`verify`: the model checker on a protocol of the house, or on yours.
+"""The entry points for model checking a protocol: `verify` and `verify_scenario`.
 
-    from concur.verify import verify
-
-    answer = verify("paxos", replicas=3, clients=2, commands=2, faults="crash=1", timeouts_max=2)
-    answer.verdict, answer.bounds, answer.unique_states
-
-The answer "holds" is about the bounds that it names, and about nothing beyond.
+They combine a short initial search, random walks, saturation and an exhaustive search under one
+budget. A verdict of "holds" applies only within the bounds that the result reports.
 """
 
 import gc
@@ -45,31 +41,63 @@ from concur.verify.walks.priorities import DEPTH, walk_by_priorities
 from concur.verify.walks.walk import walk
 
 WALKS_SHARE = 0.1
-"""Of the time, for random walks before the search that may prove something."""
+"""The share of the time spent on random walks before the exhaustive search."""
 WALKS = 60_000
-"""So many, where there is no limit of time."""
+"""The number of walks if there is no time limit."""
 GLANCE_STATES = 5_000
-"""A space that is not larger needs no walks, and no saturation."""
+"""The limit of the initial search. Smaller state spaces need neither walks nor saturation."""
 SATURATION_SHARE = 1 / 3
-"""Of the time that is left, for a proof by saturation before the search that finds traces, too."""
+"""The share of the remaining time for saturation, which can prove but gives no traces."""
 SATURATION_SHARE_KEPT = 0.9
-"""The same where the network keeps messages: what saturation cannot finish there, nothing can."""
+"""The share if the network keeps messages, where no other search gets as far as saturation."""
 SATURATION_MEMORY = 0.75
-"""Of the memory that is left: not all that it took is given back to the system."""
+"""The share of the remaining memory for saturation, not all of which is freed afterwards."""
 SETS_MAX = 20_000
-"""So many sets may it make, where there is no limit of time."""
+"""The number of sets that saturation may create if there is no time limit."""
 
 Attack = Literal["walks first", "walks", "priorities", "breadth-first", "depth-first", "deepening"]
 
 
 class Verification(msgspec.Struct, frozen=True, kw_only=True):
-    """What `verify` found out, and within which bounds.
+    """The result of `verify`, with the bounds to which it applies.
 
-    `verdict` is "holds" only if all is exhausted. `trace` tells, step by step, how `property`
-    breaks; `moments` are its states, for `system`. `local_states` counts what each host can be in,
-    `histories` what clients and observers can have seen: that tells what makes a space large. A
-    `caveat` says why "holds" or "unknown" is less reassuring than it sounds. `answered` is whether
-    every command succeeded in at least one explored run.
+    Attributes
+    ----------
+    protocol : str
+        The label of the protocol.
+    verdict : {"holds", "violated", "unknown"}
+        "holds" requires an exhaustive search.
+    exhausted : bool
+        Whether every state within the bounds was covered.
+    unique_states, transitions, depth : int
+        The counts of the last search phase, as in `Exploration`.
+    seconds : float
+        The wall time of all phases.
+    bounds : dict
+        `Scenario.bounds()`.
+    covered : str
+        One sentence that states exactly what was searched.
+    strategy : str
+        The strategy of the last phase.
+    reductions : tuple of str
+        The reductions that were applied.
+    property, reason : str
+        The name of the violated property, and an explanation.
+    trace : tuple of str
+        The labels of the events that lead to the violation. See also `Counterexample.of`.
+    stopped_by : str
+        The limit or event that ended the search early, or "".
+    local_states : dict of str to int
+        The number of distinct local states of each host. With `histories`, this shows what makes a
+        state space large.
+    histories : int
+        The number of distinct observer states.
+    caveat : str
+        A reason why "holds" or "unknown" is weaker than it seems, or "".
+    moments : tuple of Moment
+        The trace with its packed states.
+    answered : bool
+        Whether every command succeeded in at least one explored run.
     """
 
     protocol: str
@@ -129,18 +157,40 @@ def verify(
 ) -> Verification:
     """Explore every order of messages, timeouts and faults of a protocol, within bounds.
 
-    `protocol` is an instance with its parameters, a class, or a name; most others, from `replicas`
-    on, say which runs there are to explore (`Scenario`). The budget is in seconds, in different
-    states, and in bytes of the whole process; None is no limit. `seed` is that of the first walk.
+    Every state is checked against the consistency model and the properties that the protocol
+    declares, and against the generic properties in `concur.verify.nodes.histories`.
 
-    "walks first" glances at the first states, in case these are all, takes random walks for a
-    tenth of the time, and then searches breadth-first. `reductions` leave out what cannot matter
-    to any property (`concur.verify.reductions`), in breadth-first searches of one process that keep
-    whole states; one of them, "saturation", is a search of its own and comes before that one.
-    `processes` is how many search, -1 one for each core; with `fingerprints` a search that has used
-    up its memory goes on with 16 bytes for each state.
+    Parameters
+    ----------
+    protocol : Protocol, type or str
+        An instance with its parameters, a class or a name.
+    replicas, clients, spares, commands, machine, orders, prologue, properties
+        The system to check. See `Scenario`.
+    faults, timeouts_max, ticks_max, turns, late_is_lost, copies_max, clock_max, skew_max
+        The bounds on its runs. See `Scenario`.
+    strategy, seed, reductions, processes, fingerprints, progress
+        How to search. See `verify_scenario`.
+    budget_s : float or None
+        The time limit in seconds, or None for no limit.
+    states_max : int or None
+        The limit on distinct states.
+    bytes_max : int or None
+        The limit on the memory of the whole process.
 
-    Raises BadInput for what cannot be checked: wall clocks without bounds, leases.
+    Returns
+    -------
+    Verification
+        The verdict. It is "unknown" if a limit or Ctrl-C ended the search.
+
+    Raises
+    ------
+    BadInput
+        If an argument is invalid, or the protocol uses leases, or wall clocks without `clock_max`.
+
+    Examples
+    --------
+    >>> verify("paxos", clients=1, commands=1, faults="crash=1", timeouts_max=0).verdict
+    'holds'
     """
     scenario = Scenario(
         protocol=as_protocol(protocol),
@@ -186,13 +236,45 @@ def verify_scenario(
     bug_depth: int = DEPTH,
     progress: Callable[[Progress], None] | None = None,
 ) -> Verification:
-    """`verify` for bounds that have a name already.
+    """Model-check a `Scenario`, as `verify` does.
 
-    `bug_depth` is how many events must come in the right order, in a bug that walks by priorities
-    are to find (`concur.verify.walks.priorities`).
+    If symmetry cannot rename some state, such as one with a compacted log, the search restarts
+    without symmetry in the remaining time, and `Verification.covered` reports this.
 
-    If a state turns up that symmetry cannot rename, such as a compacted log, the search starts
-    again without symmetry in the remaining time, and `covered` says so.
+    Parameters
+    ----------
+    scenario : Scenario
+        The protocol and the bounds.
+    strategy : str
+        "walks first" searches the first 5,000 states, takes random walks for a tenth of the time if
+        there are more, and then searches breadth-first. The others are "walks", "priorities",
+        "breadth-first", "depth-first" and "deepening".
+    budget : Budget
+        The limits on time, states and memory.
+    seed : int
+        The seed of the first random walk.
+    reductions : "all", "none" or collection of str
+        The reductions to apply (`concur.verify.reductions`). They need a breadth-first search in
+        one process without fingerprints. "saturation" is a separate search that runs before it.
+    processes : int
+        The number of search processes, or -1 for one per core.
+    fingerprints : bool
+        Whether to continue with 16 bytes for each state when the memory limit is reached.
+    bug_depth : int
+        For "priorities": how many events must be in the right order to trigger the bug
+        (`concur.verify.walks.priorities`).
+    progress : callable, optional
+        Called periodically with a `Progress`.
+
+    Returns
+    -------
+    Verification
+        The verdict and what was covered.
+
+    Raises
+    ------
+    BadInput
+        If the scenario is invalid or the options conflict.
     """
     chosen = _reductions(reductions, strategy, processes != 1 or fingerprints)
     if processes != 1 and strategy in ("depth-first", "deepening", "priorities"):
@@ -259,12 +341,12 @@ def _search(
         return msgspec.structs.replace(budget, seconds=seconds, states=states_max)
 
     def prove_or_search() -> tuple[Exploration, NodeSystem]:
-        """Saturation, if it is to be used; and the search, if that has proved nothing."""
+        """Try saturation if it is enabled, and fall back to the explicit search."""
         nonlocal caveat
         remark = ""
-        gc.collect()  # what came before is not young any more
+        gc.collect()  # the objects of earlier phases have left the young generation
         if SATURATION in chosen:
-            apart = scenario.system()  # what is only met here, the search need not know
+            apart = scenario.system()  # a separate model keeps its local states out of the search
             if saturable(apart):
                 within = left(SATURATION_SHARE_KEPT if apart.answers.stays else SATURATION_SHARE)
                 if within.seconds is None:
@@ -313,7 +395,7 @@ def _search(
             found = walks(left(WALKS_SHARE), None if budget.seconds is not None else WALKS)
             if found.verdict != "violated" and found.stopped_by != "interrupted":
                 walked = f"; before that {found.covered.partition(': ')[2]}"
-                # Afresh: what walks have met would only have to be asked what is dead there.
+                # Start afresh, or dead-message analysis would cover all that the walks found.
                 system, symmetry = modelled(scenario, chosen)
                 found, system = prove_or_search()
     elif strategy == "breadth-first" and SATURATION in chosen:
@@ -355,7 +437,7 @@ def _search(
 def modelled(
     scenario: Scenario, reductions: Collection[Reduction]
 ) -> tuple[NodeSystem, Symmetry | None]:
-    """The model of a scenario, and what is interchangeable there, if that is to be used."""
+    """Return the model of a scenario, and its symmetry if that reduction is enabled."""
     system = scenario.system()
     symmetry = symmetry_of(scenario, system) if "symmetry" in reductions else None
     if symmetry is not None:
@@ -366,7 +448,7 @@ def modelled(
 def _reductions(
     asked: "Collection[Reduction] | Literal['all', 'none']", strategy: Attack, plain: bool
 ) -> Collection[Reduction]:
-    """The reductions to use. `plain` says that what else was asked for goes without."""
+    """Return the reductions to use. `unreduced` is set if other options rule them out."""
     if asked == "all":
         return () if plain or strategy in ("walks", "priorities") else REDUCTIONS
     chosen: Collection[Reduction] = () if asked == "none" else asked

@@ -1,4 +1,4 @@
-"""`concur verify`: the model checker, on the very code that runs."""
+"""`concur verify`: model-check a protocol from the command line."""
 
 import shlex
 import sys
@@ -44,7 +44,7 @@ BOUNDS = (
     "replicas", "clients", "commands", "machine", "spares", "order", "prologue", "faults",
     "timeouts", "ticks", "clock", "skew", "turns", "copies",
 )  # fmt: skip
-"""Options that say which runs to explore."""
+"""Options that define the runs to explore."""
 SINGLE_SEARCH = ("liveness", "strategy", "reductions", "processes", "fingerprints")
 """Options that configure one search, and so exclude growing bounds."""
 
@@ -398,7 +398,7 @@ def _was_typed(context: typer.Context, option: str) -> bool:
 def _targets(
     diagram: Path | None, save: Path | None, regression_test: Path | None
 ) -> dict[str, Path]:
-    """Files to write, by what they are; refused before anything runs if they cannot be."""
+    """Return the output files by kind, checking before the search that they can be written."""
     from concur._internal.output import check_target
 
     named = {"diagram": diagram, "counter-example": save, "regression test": regression_test}
@@ -413,8 +413,11 @@ def _targets(
 
 
 def _check_liveness(attack: str, wanted: list[str]) -> None:
-    """Its trace goes on where faults have stopped, which no counter-example does; and every state
-    is a beginning, so none may be left out. Raises BadInput."""
+    """Reject options that conflict with --liveness.
+
+    Every state is a starting point, so none may be skipped. A liveness trace continues after faults
+    stop, which a `Counterexample` cannot represent.
+    """
     if attack not in EXHAUSTIVE:
         raise BadInput(
             f"--strategy {attack}: leaves states out, expected {', '.join(EXHAUSTIVE)} with "
@@ -424,11 +427,11 @@ def _check_liveness(attack: str, wanted: list[str]) -> None:
         raise BadInput(f"{wanted[0]}: expected none with --liveness")
 
 
-# --- counter-examples -----------------------------------------------------------------------------
+# --- counterexamples ------------------------------------------------------------------------------
 
 
 def _explain(answer: Answer, *, minimise: bool, transcript: bool) -> None:
-    """The counter-example, as short as it can be made; the whole trace after Ctrl-C."""
+    """Add the counterexample to `report`. Ctrl-C leaves the unminimised trace."""
     from concur.cli.terminal import ticking
     from concur.verify.counterexamples.counterexample import Counterexample
 
@@ -465,14 +468,14 @@ def _write(answer: Answer, files: dict[str, Path]) -> None:
                 again = f": {_replay(example, path)}"
             else:
                 write_whole(what, path, example.regression_test())
-        except BadInput as error:  # which takes nothing back of what was found
+        except BadInput as error:  # the verdict still stands
             print(f"concur: {error}; {path} is not written", file=sys.stderr)
         else:
             err().print(f"wrote {path}{again}", soft_wrap=True)
 
 
 def _replay(example: "Counterexample", path: Path) -> str:
-    """What to type to see it again."""
+    """Return the command that replays a saved counterexample."""
     from concur.simulate.trace import address
 
     protocol = address(example.scenario.protocol)

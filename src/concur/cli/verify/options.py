@@ -1,4 +1,4 @@
-"""What `concur verify` is to explore, out of what was typed."""
+"""Parse the options of `concur verify` into a scenario, a budget and a search strategy."""
 
 import os
 import re
@@ -16,7 +16,7 @@ BUDGET_S_MAX = 1e6
 STATES_MAX = 10**12
 COPIES_MAX = 1000
 MEMORY_SHARE = 0.75
-"""Of the memory of this machine, unless the user says otherwise: what is left keeps it alive."""
+"""The default memory limit, as a share of the machine's. The rest keeps the machine responsive."""
 
 UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 SIZE = re.compile(r"(\d{1,15}(?:\.\d{1,6})?)\s*([kmgt]?)(i?)b", re.ASCII | re.IGNORECASE)
@@ -33,7 +33,7 @@ def scenario_of(
     timeouts: str,
     **bounds: Any,
 ) -> "Scenario":
-    """The scenario that options describe; `bounds` are fields of `Scenario` as they are."""
+    """Return the scenario that the options describe. `bounds` go to `Scenario` unchanged."""
     from concur.machines import machine as machine_named
     from concur.verify import Scenario
 
@@ -68,7 +68,7 @@ def scenario_of(
 def budget_of(
     budget_s: float, states_max: int | None, memory: str | None, processes: int = 1
 ) -> "Budget":
-    """Seconds, states, and bytes in each process, that a search may take."""
+    """Return the budget of a search, with the memory divided among its processes."""
     from concur.verify import Budget
     from concur.verify.large.parallel import PROCESSES_MAX
 
@@ -83,7 +83,7 @@ def budget_of(
 
 
 def strategy_of(text: str) -> Any:
-    """One of the library's, whose words may be typed with a hyphen between them."""
+    """Return the strategy named by `text`, in which hyphens may replace spaces."""
     from typing import get_args
 
     from concur.verify.verify import Attack
@@ -99,7 +99,7 @@ def _is_number(text: str) -> bool:
 
 
 def reductions_of(text: str | None) -> Any:
-    """all, none, or some of the library's, whose words may be typed with a hyphen between them."""
+    """Parse "all", "none" or a list of reductions, in which hyphens may replace spaces."""
     from concur.verify.reductions.reduced import REDUCTIONS
 
     if text in (None, "all", "none"):
@@ -118,7 +118,7 @@ def reductions_of(text: str | None) -> Any:
 
 
 def _commands(text: str, machine: "Machine[Any, Any]") -> int | tuple[tuple[Any, ...], ...]:
-    """How many, or those of each client: `put x a, get x; get x` are of two."""
+    """Parse a number of commands, or one script for each client: `put x a, get x; get x`."""
     if _is_number(text):
         return int(text)
     return tuple(tuple(_script(words, machine)) for words in _split(text, ";"))
@@ -143,7 +143,7 @@ def _script(words: list[str], machine: "Machine[Any, Any]") -> Iterator[Any]:
 
 
 def _split(text: str, mark: str) -> list[list[str]]:
-    """Words between marks; a quoted one is a single word, with its quotes."""
+    """Split `text` at each `mark` into lists of words. A quoted string is one word."""
     if text.count('"') % 2:
         raise BadInput(f"--commands {text!r}: a quotation mark is open, expected it closed")
     parts: list[list[str]] = [[]]
@@ -156,7 +156,7 @@ def _split(text: str, mark: str) -> list[list[str]]:
 
 
 def _known(machine: "Machine[Any, Any]") -> str:
-    """The commands of a machine, as one would type them."""
+    """Return the syntax of a machine's commands, for error messages."""
     shown = [
         " ".join((str(kind.__struct_config__.tag), *map(str.upper, kind.__struct_fields__)))
         for kind in machine.commands
@@ -168,7 +168,7 @@ def _known(machine: "Machine[Any, Any]") -> str:
 
 
 def _faults(text: str) -> tuple[str, bool]:
-    """Faults that are counted, and whether any number of messages may be late for ever."""
+    """Return the counted faults, and the value of `Scenario.late_is_lost`."""
     counted: dict[str, str] = {}
     late_is_lost = True
     for part in (part.strip() for part in text.split(",")):
@@ -191,7 +191,7 @@ def _faults(text: str) -> tuple[str, bool]:
 
 
 def _check_timeouts(text: str, protocol: "Protocol") -> None:
-    """A timer whose name is mistyped would never ring, and much would seem to hold."""
+    """Reject unknown timer names: such a timer would never fire, and "holds" would mislead."""
     if _is_number(text):
         return
     known = tuple(dict.fromkeys(n for role in protocol.roles() for n in role.node._timers))
@@ -220,7 +220,7 @@ def _bytes(text: str) -> int:
 
 
 def _here() -> int | None:
-    """A share of what this machine, or the container that this runs in, has."""
+    """Return `MEMORY_SHARE` of the memory of this machine or container, if known."""
     try:
         total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     except (OSError, ValueError):

@@ -1,4 +1,4 @@
-"""The search behind `concur verify`: how far it has come, and an honest answer however it ends."""
+"""Run the searches of `concur verify` with a progress line, and a partial result if they stop."""
 
 import re
 from collections.abc import Callable, Collection
@@ -22,7 +22,7 @@ TYPED = {
     "orders": "--order",
     "prologue": "--prologue",
 }
-"""Options whose fields of `Scenario` have other names."""
+"""The option for each `Scenario` field whose name it replaces in error messages."""
 FIELD = re.compile(rf"^({'|'.join(TYPED)})(?=[:,])")
 
 
@@ -45,7 +45,7 @@ def search_growing(
 
 
 class Search:
-    """One search, which remembers how far it has come in case it is stopped between two phases."""
+    """One search. It keeps its latest progress, in case it is stopped between two phases."""
 
     def __init__(self, scenario: "Scenario") -> None:
         self.scenario = scenario
@@ -55,7 +55,7 @@ class Search:
         self.response: Response | None = None
 
     def run(self, ask: "Callable[[Callable[[Progress], None]], Verification]") -> "Verification":
-        """What `ask` answers, which is called with a function that takes its progress."""
+        """Run `check` with a progress line. `check` is called with a progress callback."""
         from concur.cli.terminal import ticking
 
         with ticking("verifying") as tell:
@@ -66,7 +66,7 @@ class Search:
         ask: "Callable[[Callable[[Progress], None]], Verification]",
         tell: Callable[[str], None],
     ) -> "Verification":
-        """Run `ask` with progress lines going to `tell`; a limit or Ctrl-C gives "unknown"."""
+        """Run `check`, passing progress lines to `show`. A limit or Ctrl-C gives "unknown"."""
         from concur.verify.engine.answers import Impure
         from concur.verify.engine.interning import TooMany
         from concur.verify.reductions.permuted import Asymmetric
@@ -89,7 +89,7 @@ class Search:
             return self.unfinished("interrupted")
 
     def holds(self, progress: "Callable[[Progress], None]", **how: Any) -> "Verification":
-        """What `verify_scenario` answers, which `how` goes to."""
+        """Call `verify_scenario` with the options in `how`."""
         from concur.verify import verify_scenario
 
         return verify_scenario(self.scenario, progress=progress, **how)
@@ -129,7 +129,7 @@ class Search:
         )
 
     def unfinished(self, stopped_by: Any, reason: str = "") -> "Verification":
-        """What is known if the search itself could not answer any more."""
+        """Return an "unknown" result from the latest progress, if the search returned none."""
         from concur.verify import Verification
 
         met = counted(self.states, "state")

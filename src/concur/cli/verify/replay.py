@@ -1,4 +1,4 @@
-"""`concur replay` of a counter-example that `concur verify --save` wrote."""
+"""`concur replay` for a counterexample that `concur verify --save` wrote."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -21,8 +21,10 @@ def replay_story(
     diagram: Path | None,
     json: bool,
 ) -> int:
-    """Take real nodes through its events, compare their states with those of the model checker,
-    and tell what happens. Exit status 1 if it does not happen as it is told."""
+    """Replay the events on real nodes, compare them with the model checker, and print each step.
+
+    Return exit status 1 if the counterexample no longer replays, and 0 otherwise.
+    """
     from concur.cli.terminal import err, print_json
     from concur.verify.counterexamples.counterexample import Counterexample, NotSo
     from concur.verify.counterexamples.transcript import told
@@ -57,7 +59,7 @@ def replay_story(
 
 
 def _state(cluster: "Stepped", name: str) -> dict[str, Any] | None:
-    """The fields of a node; None while it is down."""
+    """Return the fields of a node, or None while it is down."""
     if name not in cluster.slots:
         known = ", ".join(cluster.slots)
         raise BadInput(f"--show {name}: no such node, expected one of {known}")

@@ -1,4 +1,4 @@
-"""What `concur verify` prints: the verdict, what was covered, and how it breaks if it does."""
+"""Print the result of `concur verify`: the verdict, what was covered, and any counterexample."""
 
 import sys
 from collections.abc import Iterator
@@ -23,14 +23,14 @@ USED_UP = {
 
 EXHAUSTED = "exhausted: "
 SHOWN_MAX = 40
-"""Events after faults have stopped that are shown to people."""
+"""The most events to print of a liveness trace after faults stop."""
 
 
 class Answer:
-    """What a search found, and what was made of it. `interrupted` is by Ctrl-C, at any time.
+    """The result of a search, with its counterexample if there is one.
 
-    `response` is there if the question was whether all commands are answered. With `growth`,
-    `found` is the one of its searches that decides the verdict.
+    `response` is set for a liveness check. With `growth`, `found` is the search that decides the
+    verdict. `interrupted` means that Ctrl-C was pressed at any stage.
     """
 
     def __init__(
@@ -44,12 +44,12 @@ class Answer:
         self.example: Counterexample | None = None
         self.minimised = False
         self.transcript = ""
-        self.told: tuple[str, ...] = ()  # the trace in words
+        self.told: tuple[str, ...] = ()  # the trace, with messages rendered as in transcripts
         self.interrupted = found.stopped_by == "interrupted" or bool(growth and growth.interrupted)
 
     @property
     def broken(self) -> str:
-        """The property that does not hold; "" if there is none."""
+        """The violated property, or ""."""
         return self.found.property if self.example is None else self.example.property
 
     @property
@@ -62,7 +62,7 @@ class Answer:
 
     @property
     def covered(self) -> str:
-        """One sentence that claims no more than was done."""
+        """One sentence that states what was searched."""
         found = self.found
         if not found.exhausted or self.response is not None:
             return found.covered
@@ -70,14 +70,14 @@ class Answer:
 
     @property
     def more(self) -> str:
-        """What `covered` leaves open: within which bounds, or how many states that was."""
+        """The details that `covered` omits: the bounds, or the number of states."""
         if self.found.exhausted and self.response is None:
             return self.found.covered.removeprefix(EXHAUSTED)
         return f"bounds: {in_words(self.found.protocol, self.found.bounds)}"
 
 
 def print_answer(answer: Answer, *, json: bool) -> None:
-    """For people, or one JSON object. What Ctrl-C has cut short is said on stderr, too."""
+    """Print the report as text or as one JSON object. Note an interruption on stderr too."""
     if json:
         from concur.cli.terminal import print_json
 
@@ -130,7 +130,7 @@ def _search(attempt: "Attempt") -> dict[str, Any]:
 
 
 def _told_of(response: "Response | None") -> dict[str, Any]:
-    """What JSON has besides if the question was whether all commands are answered."""
+    """Return the additional JSON keys of a liveness check."""
     if response is None:
         return {}
     return {
@@ -215,7 +215,7 @@ def _searches(growth: "Growth") -> Iterator[str]:
 
 
 def readable(example: "Counterexample") -> tuple[str, ...]:
-    """Its events, with messages and commands in the words of transcripts."""
+    """Return the event labels, with messages and commands rendered as in transcripts."""
     from concur.manual.render import Renderer
     from concur.verify.nodes.step import Packet
 
@@ -231,7 +231,7 @@ def readable(example: "Counterexample") -> tuple[str, ...]:
 
 
 def _story(answer: Answer) -> Iterator[str]:
-    """Numbered events; and where they are of fewer bounds than were explored, which."""
+    """Yield the numbered events, and their bounds if those are lower than the search's."""
     events = answer.told or answer.trace
     width = len(str(len(events)))
     for number, event in enumerate(events, 1):
@@ -274,7 +274,7 @@ COUNTED = {
     "loss": "loss",
     "copies": "copy of a message",
 }
-"""Bounds that are numbers, as one of them is called."""
+"""The singular noun for each numeric bound."""
 PLURALS = {"crash": "crashes", "loss": "losses", "copy of a message": "copies of a message"}
 WORDS: dict[tuple[str, Any], str] = {
     ("turns", "one event each"): "no batches",
@@ -285,7 +285,7 @@ WORDS: dict[tuple[str, Any], str] = {
 
 
 def in_words(protocol: str, bounds: dict[str, Any]) -> str:
-    """Bounds as a list: `raft, 3 replicas, 2 clients, 2 commands, 1 crash, any loss, no wipe`."""
+    """Describe bounds, as in `raft, 3 replicas, 2 clients, 1 crash, any loss, no wipes`."""
     some, none = [protocol], []
     for bound, value in bounds.items():
         if bound == "parameters":
@@ -317,7 +317,7 @@ def _listed(value: Any) -> str:
 
 
 def script(scenario: "Scenario") -> str:
-    """The commands of each client, as `--commands` takes them."""
+    """Return the commands of each client in the syntax of `--commands`."""
     return "; ".join(
         ", ".join(_typed(command) for command in commands) for commands in scenario.asked()
     )

@@ -1,1 +1,1 @@
-"""Counter-examples that people read: shortened, told, drawn, kept, replayed."""
+"""Minimise, print, draw, save and replay the counterexamples that the model checker finds."""

@@ -1,10 +1,8 @@
-"""A story as a regression test: a pytest file of its own, that fails if, and only if, it happens
-again.
+"""Generate a pytest file that fails as long as a counterexample can be reproduced.
 
-The file names the protocol and the commands as Python does, so whatever it takes must be at the top
-of a module that can be imported. Events that can no longer happen are skipped, and if the property
-still holds at the end, a short search looks for another story within the same bounds: a message may
-only have been renamed.
+The file imports the protocol and the commands, so they must be defined at the top level of an
+importable module. The test skips events that are no longer enabled. If the property then holds, it
+runs a short search within the same bounds, because a message may merely have been renamed.
 """
 
 import re
@@ -47,7 +45,7 @@ def test_{name}() -> None:
 
 
 def regression_test(story: "Counterexample") -> str:
-    """The source. Raises BadInput for what cannot be imported."""
+    """Return the source of the test. Raises BadInput if a value cannot be imported."""
     names = Names()
     source = names.call(
         "Counterexample",
@@ -71,7 +69,7 @@ def regression_test(story: "Counterexample") -> str:
 
 
 class Names:
-    """Python expressions for values, and the imports that they need."""
+    """Writes values as Python expressions, and collects the imports that they need."""
 
     def __init__(self) -> None:
         always = "Budget", "Counterexample", "Scenario", "verify_scenario"
@@ -91,7 +89,7 @@ class Names:
         return "\n".join(lines)
 
     def kind(self, kind: type) -> str:
-        """The name of a class, which is imported."""
+        """Add an import for a class, and return its name."""
         module, name = kind.__module__, kind.__qualname__
         if module == "__main__" or module.endswith(".py") or not name.isidentifier():
             raise BadInput(
@@ -104,7 +102,7 @@ class Names:
         return name
 
     def scenario(self, scenario: Scenario, depth: int) -> str:
-        """With all that is not as it is by default."""
+        """Return a `Scenario` call with the fields that differ from their defaults."""
         fields = {}
         for field in msgspec.structs.fields(Scenario):
             value = getattr(scenario, field.name)
@@ -146,7 +144,7 @@ class Names:
         return f"{name}({', '.join(f'{k}={self.value(v)}' for k, v in fields.items())})"
 
     def call(self, name: str, fields: dict[str, str], depth: int) -> str:
-        """A call with a line for each argument."""
+        """Return a call with one argument on each line."""
         inside = "".join(f"{'    ' * (depth + 1)}{k}={v},\n" for k, v in fields.items())
         return f"{name}(\n{inside}{'    ' * depth})"
 
@@ -157,7 +155,7 @@ def _listed(items: list[str], depth: int) -> str:
 
 
 def _repr(value: Any) -> str:
-    """With the quotation marks that people prefer."""
+    """Return `repr(value)`, preferring double quotes for a string."""
     return _text(value) if isinstance(value, str) else repr(value)
 
 
@@ -169,7 +167,7 @@ def _text(text: str) -> str:
 
 
 def _quoted(text: str, depth: int, before: str = "") -> str:
-    """A text, in pieces if it is too long for a line."""
+    """Return a string literal, split across lines if it is too long."""
     if len(before) + len(_text(text)) < WIDTH - 4 * depth:
         return _text(text)
     room = WIDTH - 4 * (depth + 1)

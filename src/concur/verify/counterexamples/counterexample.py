@@ -1,14 +1,7 @@
-"""Counter-examples: how a protocol breaks, as a story that people read and machines replay.
+"""`Counterexample`: a sequence of events that makes a protocol violate a property.
 
-    answer = verify_scenario(scenario)
-    story = Counterexample.of(scenario, answer).minimised()
-    print(story.transcript())
-    story.diagram("story.svg")
-    story.save("story.json")
-    Path("test_story.py").write_text(story.regression_test())
-
-A story is a scenario and the labels of its events. It needs nothing of the exploration that found
-it: whoever replays it asks the protocol itself what each event comes to.
+A counterexample consists of a scenario and event labels. It is independent of the search that found
+it, because a replay runs the protocol's code again for each event.
 """
 
 from pathlib import Path
@@ -27,16 +20,15 @@ if TYPE_CHECKING:
     from concur.verify.verify import Verification
 
 MINIMISE_S = 3.0
-"""Seconds of processor time after which no search for a shorter story begins any more; the rest
-takes a fraction of that."""
+"""The CPU seconds after which no new search for a shorter counterexample starts."""
 
 
 class NotSo(ConcurError):
-    """A story does not happen as it is told: the protocol, or its model, is another one."""
+    """A counterexample no longer replays, because the protocol or its model has changed."""
 
 
 class Scene(NamedTuple):
-    """An event of a story with the state that it leads to. The first scene has no event."""
+    """An event of a counterexample and the state after it. The initial state has no event."""
 
     label: str
     action: Action | None
@@ -44,9 +36,23 @@ class Scene(NamedTuple):
 
 
 class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
-    """How `property` breaks in `scenario`: `events` are labels of transitions, in order.
+    """A run of `scenario` that violates a property.
 
-    `start` counts the states in which the scenario may begin; there is usually one.
+    Attributes
+    ----------
+    scenario : Scenario
+        The protocol and the bounds.
+    property, reason : str
+        The name of the violated property, and an explanation.
+    events : tuple of str
+        The labels of the transitions, in order.
+    start : int
+        The index of the initial state. Most scenarios have only one.
+
+    Examples
+    --------
+    >>> example = Counterexample.of(scenario, verify_scenario(scenario))  # doctest: +SKIP
+    >>> print(example.minimised().transcript())  # doctest: +SKIP
     """
 
     scenario: Scenario
@@ -57,10 +63,11 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, scenario: Scenario, verification: "Verification") -> Self:
-        """The story that a verification tells, from the very beginning on: a prologue is part of
-        it, and the bounds become what it uses up.
+        """Return the counterexample in a `verification` of `scenario`.
 
-        Raises ValueError if nothing is wrong, NotSo if it does not happen again.
+        The scenario's prologue becomes part of the events, and its bounds shrink to what they use.
+        Raises ValueError if the verdict is not "violated", and ReplayMismatch if the trace does not
+        replay.
         """
         from concur.verify.counterexamples.minimise import from_the_beginning
 
@@ -82,9 +89,10 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
     # --- replaying --------------------------------------------------------------------------------
 
     def again(self) -> tuple[str, str] | None:
-        """What breaks if these events happen once more, each that can at its turn: (property, why).
+        """Replay the events, skipping disabled ones, and return the violated (property, reason).
 
-        None if nothing does, as after the protocol is mended.
+        Return None if there is no violation, as after the bug is fixed. Raises BadInput if `start`
+        is out of range.
         """
         retrace = Retrace(self.scenario)
         if self.start >= len(retrace.starts):
@@ -92,7 +100,7 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         return retrace.read(self.events, self.start).broken
 
     def happens(self) -> bool:
-        """Whether every event can happen at its turn, and the property breaks with the last."""
+        """Return whether every event is enabled in turn and the last one violates `property`."""
         ending = Retrace(self.scenario).read(self.events, self.start, strict=True)
         return len(ending.events) == len(self.events) and self._is(ending.broken)
 
@@ -100,7 +108,10 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         return broken is not None and broken[0] == self.property
 
     def moments(self) -> tuple[Scene, ...]:
-        """The states, step by step, taken apart. Raises NotSo if an event cannot happen."""
+        """Return the initial state and the state after each event.
+
+        Raises ReplayMismatch if an event is not enabled.
+        """
         system = self.scenario.system()
         state = list(system.initial())[self.start]
         scenes = [Scene("", None, system.parts(state))]
@@ -115,47 +126,58 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(scenes)
 
     def replayed(self, stop_at: int | None = None) -> "Stepped":
-        """Real nodes in a `concur.testing` cluster, after the first `stop_at` events, or all.
+        """Replay the first `stop_at` events, or all, in a `concur.testing` cluster, and return it.
 
-        Raises NotSo if they are in other states than those of the model checker.
+        Raises ReplayMismatch if the state of a node differs from that in the model checker.
         """
         from concur.verify.counterexamples.manual_replay import step_through
 
         return step_through(self, stop_at)
 
-    # --- making it small --------------------------------------------------------------------------
+    # --- minimising -------------------------------------------------------------------------------
 
     def minimised(self, budget_s: float = MINIMISE_S) -> Self:
-        """The same with no event too many: without any one of them, `property` does not break.
+        """Return a counterexample from which no single event can be removed.
 
-        Then with fewer replicas, clients and commands, if it breaks in no more events.
+        It has fewer replicas, clients and commands if that takes no more events. No search for a
+        shorter one starts after `budget_s` CPU seconds; the remaining work takes a fraction of the
+        default.
         """
         from concur.verify.counterexamples.minimise import minimised
 
         return minimised(self, budget_s)
 
-    # --- telling it -------------------------------------------------------------------------------
+    # --- output -----------------------------------------------------------------------------------
 
     def transcript(self) -> str:
-        """Who does what, what comes of it, and what is broken at the end."""
+        """Return a text that shows each node's effects at each event, and then the violation."""
         from concur.verify.counterexamples.transcript import transcript
 
         return transcript(self)
 
     def diagram(self, path: str | Path) -> None:
-        """Draw the space-time diagram: an SVG file, or an HTML page with the transcript."""
+        """Write a space-time diagram to `path`: .svg, or .html with the transcript.
+
+        Raises BadInput for another suffix, or if there are too many events to draw.
+        """
         from concur.verify.counterexamples.picture import write_picture
 
         write_picture(self, path)
 
     def regression_test(self) -> str:
-        """The source of a test that fails if, and only if, this happens again."""
+        """Return the source of a pytest file that fails as long as the bug can be reproduced.
+
+        Raises BadInput if the file could not import the protocol or the commands.
+        """
         from concur.verify.counterexamples.as_source import regression_test
 
         return regression_test(self)
 
     def save(self, path: str | Path) -> None:
-        """Write it as JSON. Raises BadInput if a file could not say it."""
+        """Write it to `path` as JSON.
+
+        Raises BadInput if the format cannot represent its machine, commands or properties.
+        """
         from concur.verify.counterexamples.files import save
 
         save(self, path)
@@ -164,10 +186,10 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
     def load(
         cls, path: str | Path, protocol: "Protocol | type[Protocol] | str | None" = None
     ) -> Self:
-        """What `save` wrote. Raises BadInput if the file is something else.
+        """Read a file that `save` wrote. Raises BadInput if `path` is not such a file.
 
-        A protocol that is not one of Concur's must be given: a file does not decide which module is
-        imported. The parameters in the file replace those of `protocol`.
+        A user-defined protocol must be passed as `protocol`, because a file never causes a module
+        to be imported. The parameters in the file replace those of `protocol`.
         """
         from concur.verify.counterexamples.files import load
 

@@ -1,12 +1,13 @@
-"""Stories in files: JSON that says everything, and decides nothing.
+"""Save and load counterexamples as self-contained JSON files.
 
     {"format": "concur counterexample", "version": 1, "concur": "0.1.0",
      "protocol": "raft", "parameters": {...}, "scenario": {...},
      "property": "...", "reason": "...", "start": 0, "events": ["r1: r1 timer election", ...]}
 
-A protocol is named as in traces of the simulator: by its name, or as `package.module:Class`, which
-is imported only if whoever loads the file gives it. Commands stand as the machine encodes them,
-properties by their names.
+As in simulator traces, the protocol is stored by name or as `package.module:Class`. A file is
+untrusted: it never causes an import, so the caller must supply such a class. Commands are stored in
+the machine's encoding, and properties by name. Events are stored by label, so the wording of labels
+is part of the format.
 """
 
 from pathlib import Path
@@ -33,17 +34,17 @@ if TYPE_CHECKING:
 FORMAT = "concur counterexample"
 VERSION = 1
 BYTES_MAX = 16 << 20
-"""Of a file; stories take some kilobytes."""
+"""The largest file that is read. Counterexamples take a few kilobytes."""
 EVENTS_MAX = 10_000
 HEAD_BYTES = 200
-"""Within which a file says what it is."""
+"""The format name must appear within this many bytes."""
 APART = ("protocol", "machine", "commands", "properties")
-"""Fields of a scenario that JSON cannot hold as they are."""
+"""The fields of a scenario that need conversion to be stored as JSON."""
 PROPERTIES = {known.name: known for known in STANDARD}
 
 
 class Saved(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A file as it is, before anything in it is believed."""
+    """The contents of a file, before validation."""
 
     format: str
     version: int
@@ -61,7 +62,7 @@ class Saved(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 def is_story(path: str | Path) -> bool:
-    """Whether a file says that it is a counter-example."""
+    """Return whether a file declares the counterexample format."""
     try:
         with Path(path).open("rb") as file:
             return f'"format": "{FORMAT}"'.encode() in file.read(HEAD_BYTES)
@@ -75,7 +76,7 @@ def _storable(protocol: Protocol) -> dict[str, Property]:
 
 
 def save(story: "Counterexample", path: str | Path) -> None:
-    """Write a story. Raises BadInput if a file could not say it."""
+    """Write a counterexample. Raises BadInput if the format cannot represent it."""
     scenario = story.scenario
     machine = scenario.replicated
     for known in scenario.properties:
@@ -131,7 +132,7 @@ def _command(machine: Machine[Any, Any], command: Any, path: str | Path) -> Any:
 def load(
     path: str | Path, protocol: Protocol | type[Protocol] | str | None = None
 ) -> dict[str, Any]:
-    """The fields of the story in a file. Raises BadInput if it is not one."""
+    """Return the fields of the counterexample in a file. Raises BadInput if it is invalid."""
     where = f"counterexample {path}"
     saved = _read(path, where)
     if len(saved.events) > EVENTS_MAX:
@@ -160,7 +161,7 @@ def load(
         properties=tuple(known[name] for name in saved.properties),
         **_fields(saved.scenario, where),
     )
-    scenario.system()  # refuses what is out of bounds
+    scenario.system()  # validates the bounds
     return {
         "scenario": scenario,
         "property": saved.property,
@@ -183,7 +184,7 @@ def _read(path: str | Path, where: str) -> Saved:
 
 
 def _fields(given: dict[str, Any], where: str) -> dict[str, Any]:
-    """The plain fields of a scenario, each as its annotation says."""
+    """Convert the plain fields of a scenario to their annotated types."""
     kinds = get_type_hints(Scenario)
     found = {}
     for field, value in given.items():

@@ -1,9 +1,9 @@
-"""A story told to real nodes: the cluster of `concur.testing` takes the steps of the model checker.
+"""Replay a counterexample in a manually driven cluster, and compare it with the model checker.
 
-The nodes, what carries out their effects and what is on their disks are those of the transcripts
-and conformance checks. What the model checker decides is told to them: which letter arrives, which
-timer rings, how `choose` turns out, what time it is. After each event their states are compared
-with those of the model checker, field by field.
+The cluster (`concur.manual.cluster`) is the driver that transcripts and conformance checks use. The
+counterexample supplies all nondeterminism: which message arrives, which timer fires, the results of
+`choose` and the clock readings. After each event, every node is compared field by field with its
+state in the model checker.
 """
 
 from collections.abc import Callable
@@ -37,15 +37,15 @@ if TYPE_CHECKING:
 CHOSE = "chose "
 UNWRITTEN = "crash: sent, but not written"
 Disks = dict[str, tuple[dict[tuple[str, str], Any], dict[str, Snapshot]]]
-"""What is on the disks of a host: images and snapshots, by node."""
+"""The durable fields and snapshots of each node on a host."""
 RAISED = "no_step_raises"
 
 
 class SteppedSlot(NodeSlot):
-    """A seat whose inputs are those that the model checker gave."""
+    """A node slot whose inputs come from the counterexample."""
 
     clock: int = 0
-    """The uptime that it has during this event."""
+    """The node's uptime during the current event."""
 
     def uptime(self) -> int:
         return int(self._note(self.clock))
@@ -79,9 +79,10 @@ class SteppedSlot(NodeSlot):
 
 
 class Stepped(Cluster):
-    """The cluster of a scenario, which takes the events of its model.
+    """The cluster of a scenario, driven by the events of its model.
 
-    `command` is the last event as the command of a transcript, `failed` what a node raised in it.
+    `command` is the last event as a transcript command, and `failed` is the violation that a node
+    raised during it, if any.
     """
 
     def __init__(self, scenario: Scenario, watchers: tuple[Watcher, ...] = ()) -> None:
@@ -91,8 +92,8 @@ class Stepped(Cluster):
             replicas=scenario.replicas,
             clients=scenario.clients,
             spares=scenario.spares,
-            machine=hosts[0].cast.machine,  # with what the model checker counts in it
-            properties=(),  # the model checker has judged it
+            machine=hosts[0].cast.machine,  # the `CountingMachine`, so that states compare equal
+            properties=(),  # the model checker has checked them
             watchers=watchers,
         )
         self.turns = scenario.turns
@@ -110,7 +111,7 @@ class Stepped(Cluster):
             for id, seat in ((id, self.slots[id]) for id, _ in host.seats)
         }
 
-    # --- what a cluster does otherwise ------------------------------------------------------------
+    # --- overrides of Cluster ---------------------------------------------------------------------
 
     def step(self, seat: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
         try:
@@ -118,7 +119,7 @@ class Stepped(Cluster):
         except Violated as wrong:
             if wrong.property == RAISED:
                 raise
-            self.failed = str(wrong)  # a property of the node, once its step is done
+            self.failed = str(wrong)  # a node invariant, checked after the step has completed
         node = seat.node
         if node is None or not node.needs_turn_end():
             return
@@ -139,15 +140,15 @@ class Stepped(Cluster):
         seats = [seat for seat in self.slots.values() if seat.host == host]
         return {seat.id: (dict(seat.image), dict(seat.saved)) for seat in seats}
 
-    # --- the events of a story --------------------------------------------------------------------
+    # --- events -----------------------------------------------------------------------------------
 
     def begin(self, scene: "Scene") -> None:
-        """All nodes begin, as they do in the model."""
+        """Start all nodes as the model does."""
         for host, state in zip(self.hosts_, scene.parts.locals, strict=True):
             self._restart(host, state)
 
     def take(self, before: "Scene", scene: "Scene") -> None:
-        """One event. Raises BadInput for one that a cluster has no verb for."""
+        """Apply one event. Raises BadInput if the cluster has no equivalent."""
         action = scene.action
         assert action is not None
         host, after = self.hosts_[action.place], scene.parts.locals[action.place]
@@ -198,7 +199,7 @@ class Stepped(Cluster):
             )
 
     def letter(self, packet: Packet) -> InFlight:
-        """The letter with that message which was sent first."""
+        """Return the oldest message in flight that matches `packet`."""
         ends = packet.source, packet.to
         for letter in self.in_flight:
             if (letter.source, letter.to) == ends and letter.message == packet.message:
@@ -266,7 +267,7 @@ class Stepped(Cluster):
             self.saving.pop(id, None)
 
     def _restart(self, host: Host, after: HostState) -> None:
-        """As `Cluster.restart`, but each node begins as the model says."""
+        """Restart a host like `Cluster.restart`, but with the start kinds of the model."""
         for id, _ in host.seats:
             self.slots[id].create(after.incarnation)
         for (id, _), state in zip(host.seats, after.seats, strict=True):
@@ -285,7 +286,7 @@ class Stepped(Cluster):
     # --- comparing --------------------------------------------------------------------------------
 
     def differences(self, scene: "Scene") -> list[str]:
-        """Where these nodes and those of the model checker are not the same."""
+        """Return the differences between this cluster and a state of the model checker."""
         found: list[str] = []
         for host, state in zip(self.hosts_, scene.parts.locals, strict=True):
             for (id, _), seat in zip(host.seats, state.seats, strict=True):
@@ -300,7 +301,7 @@ class Stepped(Cluster):
                 (letter.source, letter.to) == ends and letter.message == packet.message
                 for letter in self.in_flight
             )
-            if count < copies:  # of very many copies, a cluster keeps more
+            if count < copies:  # the cluster may have more, because the model limits copies
                 found.append(f"{packet}: {count} under way, expected {copies}")
         return found
 
@@ -334,10 +335,10 @@ def step_through(
     watchers: tuple[Watcher, ...] = (),
     told: "Callable[[Stepped, Scene], None] | None" = None,
 ) -> Stepped:
-    """The cluster after the events of a story, or the first `stop_at` of them.
+    """Replay the first `stop_at` events of a counterexample, or all, and return the cluster.
 
-    `told` is called after the beginning and after each event. Raises NotSo if the nodes are not in
-    the states in which the model checker has them.
+    `on_state` is called after the start and after each event. Raises ReplayMismatch if the nodes
+    differ from their states in the model checker.
     """
     from concur.verify.counterexamples.counterexample import NotSo
 

@@ -1,17 +1,16 @@
-"""The smallest story of how a property breaks.
+"""Minimise a counterexample: remove events, lower the bounds and search for a shorter one.
 
-1. Delta debugging (Zeller and Hildebrandt 2002) over the events: leave out half of them, a quarter,
-   ..., each alone, until no one can be left out. What cannot happen without the others is skipped,
-   and where a message is gone, one between the same nodes and of the same kind takes its place.
-   In which order they are tried makes a difference, so it is done in several. Then each of them
-   happens as late as it can, next to what it is there for.
-2. The bounds are lowered to what the story uses up, commands that nobody asks for go, and clients
-   that ask for nothing. What is left is a small space, in which breadth-first search and walks look
-   for a shorter story.
-3. They do the same with fewer replicas, for one of no more events.
+1. Delta debugging (Zeller and Hildebrandt 2002) removes half of the events, then a quarter, and so
+   on, until no single event can be removed. Events that become disabled are skipped, and a missing
+   message is replaced by one of the same type between the same nodes. The result depends on the
+   order of removal, so several orders are tried. Each event is then moved as late as possible, next
+   to the event that needs it.
+2. The bounds are lowered to what the events use, and unused commands and clients are dropped. A
+   breadth-first search and random walks look for a shorter counterexample in the resulting space.
+3. The same searches run with fewer replicas, for a counterexample that is no longer.
 
-The first step is what guarantees that every event is needed. The searches have a budget, which is
-in processor time: a busy machine makes no longer stories.
+The first step guarantees that every event is needed. The searches have a budget in CPU time, so the
+result is no longer on a busy machine.
 """
 
 import re
@@ -40,18 +39,21 @@ from concur.verify.walks.walk import walk
 C = TypeVar("C", bound=Counterexample)
 
 ORDERS = 4
-"""In which events are left out; more were of little use."""
+"""The number of removal orders to try. More rarely help."""
 SEARCH_STATES_MAX = 20_000
-"""Of one breadth-first search."""
+"""The limit of one breadth-first search."""
 WALK_STATES_MAX, WALKS = 4_000, 1_000
-"""Of one round of walks; each walk has its own seed."""
+"""The limits of one round of walks. Each walk has its own seed."""
 ROUNDS = 6
 TIMER = re.compile(r"(?P<node>\S+) timer (?:\S*/)?(?P<kind>\S+)")
-"""What the move is called with which a timer rings."""
+"""Matches the name of an action that fires a timer."""
 
 
 def minimised(told: C, budget_s: float) -> C:
-    """A story of which no event can be left out; searches for a shorter one take `budget_s`."""
+    """Return a minimal form of counterexample `told`, searching for `budget_s` CPU seconds.
+
+    Raises ReplayMismatch if its events do not violate its property.
+    """
     end = process_time() + budget_s
     best = _shrunk(told)
     for search in (_searched, _walked):
@@ -64,7 +66,7 @@ def minimised(told: C, budget_s: float) -> C:
 
 
 def _shrunk(told: C) -> C:
-    """Without the events that are not needed, and with the bounds that the others use up."""
+    """Remove unnecessary events, and lower the bounds to what the others use."""
     retrace = Retrace(told.scenario)
     ending = retrace.read(told.events, told.start)
     if ending.broken is None or ending.broken[0] != told.property:
@@ -85,7 +87,7 @@ def _shrunk(told: C) -> C:
 def _late(
     retrace: Retrace, events: tuple[Event, ...], property: str, start: int
 ) -> tuple[Event, ...]:
-    """The same events, each as late as it can be: so it stands next to what it is there for."""
+    """Move each event as late as possible, so that it is next to the event that needs it."""
     for at in reversed(range(len(events) - 1)):
         for to in range(len(events) - 1, at, -1):
             moved = (*events[:at], *events[at + 1 : to + 1], events[at], *events[to + 1 :])
@@ -104,10 +106,11 @@ def needed(
     start: int = 0,
     dice: Stream | None = None,
 ) -> tuple[Event, ...]:
-    """Some of the events, of which no single one can be left out.
+    """Return a subsequence of `events` that violates `property`, with no removable event.
 
-    They are tried from the last to the first; with dice, in the order that these say, and only
-    with messages alike in the place of those that are gone, which is half the work.
+    `retrace` replays them from initial state number `start`. Events are tried from last to first.
+    With the random stream `dice`, they are tried in random order and only with substitution of
+    similar messages, which halves the work.
     """
     events = tuple(events)
     size = len(events)
@@ -131,7 +134,7 @@ def needed(
 def _breaks(
     retrace: Retrace, events: Sequence[Event], property: str, start: int, strictly: bool
 ) -> tuple[Event, ...] | None:
-    """What happens of these events if the property breaks with it."""
+    """Return the events that occur in a replay, if it violates `property`."""
     for loosely in (True, False) if strictly else (True,):
         ending = retrace.follow(events, start, loosely=loosely)
         if ending.broken is not None and ending.broken[0] == property:
@@ -143,9 +146,9 @@ def _breaks(
 
 
 def from_the_beginning(told: C) -> C:
-    """The story with what happened before it, and bounds that suffice for all of it.
+    """Return counterexample `told` with its prologue as events, and bounds that fit them.
 
-    The very same events, but for names of clients.
+    The events are unchanged, except that clients may be renumbered.
     """
     scenario = told.scenario
     if not scenario.prologue:
@@ -157,7 +160,7 @@ def from_the_beginning(told: C) -> C:
 
 
 def _fitted(told: C, events: Sequence[str]) -> C:
-    """These events with the lowest bounds, and the fewest clients and commands, that allow them."""
+    """Return `events` with the lowest bounds and the fewest clients and commands that they need."""
     scenario = told.scenario
     retrace = Retrace(scenario)
     asked, ordered = _asked(retrace.system, events)
@@ -189,7 +192,7 @@ def _fitted(told: C, events: Sequence[str]) -> C:
 
 
 def _asked(system: NodeSystem, events: Iterable[str]) -> tuple[list[int], int]:
-    """How many commands each client asks for, and how many orders an operator gives."""
+    """Count the commands that each client invokes, and the operator's admin commands."""
     said = Counter(
         label.partition(": ")[0]
         for label in events
@@ -203,8 +206,9 @@ def _asked(system: NodeSystem, events: Iterable[str]) -> tuple[list[int], int]:
 def _fewer_clients(
     commands: tuple[tuple[object, ...], ...], events: Sequence[str]
 ) -> Iterable[tuple[tuple[tuple[object, ...], ...], Sequence[str]]]:
-    """Scripts and events without the clients that ask for nothing, the others renamed; if that is
-    another story, only without those after the last that asks."""
+    """Yield candidate scripts and events: without idle clients and with the others renumbered, then
+    without trailing idle clients, then unchanged.
+    """
     asking = [at for at, script in enumerate(commands) if script]
     names = {f"c{at + 1}": f"c{new + 1}" for new, at in enumerate(asking)}
     renamed = [
@@ -217,7 +221,7 @@ def _fewer_clients(
 
 
 def _retold(told: C, scenario: Scenario, events: Sequence[str]) -> C | None:
-    """The story in another scenario, if it is one there."""
+    """Return the counterexample for `events` in `scenario`, or None if they are not one there."""
     try:
         retrace = Retrace(scenario)
     except BadInput:
@@ -239,7 +243,7 @@ def _retold(told: C, scenario: Scenario, events: Sequence[str]) -> C | None:
 
 
 class Only(Model[int]):
-    """A system in which one property matters."""
+    """A model of `system` that reports violations of only the named `property`."""
 
     def __init__(self, system: NodeSystem, property: str) -> None:
         self.name = system.name
@@ -261,12 +265,12 @@ class Only(Model[int]):
 
 
 def _searched(told: C, scenario: Scenario, events_max: int, end: float) -> C | None:
-    """The shortest story within a scenario, if it is found in time and has few enough events."""
+    """Search `scenario` breadth-first for a counterexample of at most `events_max` events."""
     return _sought(told, scenario, events_max, end, 0)
 
 
 def _walked(told: C, scenario: Scenario, events_max: int, end: float) -> C | None:
-    """The shortest of the stories that some walks find."""
+    """Return the shortest counterexample that several rounds of random walks find."""
     best = None
     for round in range(ROUNDS):
         found = _sought(told, scenario, events_max, end, 1 + round * WALKS)
@@ -278,7 +282,7 @@ def _walked(told: C, scenario: Scenario, events_max: int, end: float) -> C | Non
 
 
 def _sought(told: C, scenario: Scenario, events_max: int, end: float, seed: int) -> C | None:
-    """A story of few enough events within a scenario: of walks, or breadth-first with seed 0."""
+    """Search for a short enough counterexample: by walks from `seed`, or breadth-first if 0."""
     if events_max < 1 or process_time() >= end:
         return None
     try:
@@ -308,10 +312,10 @@ def _sought(told: C, scenario: Scenario, events_max: int, end: float, seed: int)
 
 
 def _with_fewer_replicas(told: C, end: float) -> C:
-    """The story in the smallest cluster in which it takes no more events."""
+    """Return a counterexample with the fewest replicas that need no more events."""
     scenario = told.scenario
     if scenario.orders or scenario.spares or not isinstance(scenario.timeouts_max, dict):
-        return told  # which name replicas, or it could not be fitted
+        return told  # admin commands name replicas, or the bounds could not be lowered
     anywhere: Counter[str] = Counter()
     for timer, most in scenario.timeouts_max.items():
         anywhere[timer.partition("@")[0]] += most

@@ -1,8 +1,8 @@
-"""A story as a space-time diagram: nodes are lines, events run down them in their order.
+"""Draw a counterexample as a space-time diagram, with one vertical line for each node.
 
-Drawn by `concur.plot.diagram`, as those of simulated runs. There is no time but the order of the
-events. A message that never arrives in the story plays no part in it, lost or late, and only its
-beginning is drawn.
+`concur.plot.diagram` does the drawing, as for simulated runs. The vertical axis is the order of
+events, not time. A message that never arrives does not contribute to the violation, so only its
+start is drawn.
 """
 
 from collections import Counter
@@ -44,12 +44,12 @@ if TYPE_CHECKING:
     from concur.verify.counterexamples.counterexample import Counterexample, Scene
 
 EVENT_NS = 1_000_000
-"""How far apart events are, in the nanoseconds that diagrams count."""
+"""The distance between events, in the nanoseconds that diagrams use."""
 SUFFIXES = (".svg", ".html")
 
 
 class Sketch:
-    """Watches a cluster and notes what a diagram shows."""
+    """Watches a cluster and collects the arrows, marks and spans of a diagram."""
 
     def __init__(self, renderer: Renderer) -> None:
         self.renderer = renderer
@@ -67,7 +67,7 @@ class Sketch:
         return max(self.events, 0) * EVENT_NS
 
     def event(self, cluster: Stepped, scene: "Scene") -> None:
-        """What became of letters and hosts in the event that has just happened."""
+        """Record the messages and crashes of the event that has just been replayed."""
         action = scene.action
         gone = set(self._flying) - {letter.number for letter in cluster.in_flight}
         for number in sorted(gone):
@@ -150,10 +150,10 @@ class Sketch:
     def _mark(self, kind: str, node: str, label: str, title: str) -> None:
         self.marks.append(Mark(kind, node, self.at, self.events, label, title))
 
-    # --- telling ----------------------------------------------------------------------------------
+    # --- result -----------------------------------------------------------------------------------
 
     def told(self, cluster: Stepped, story: "Counterexample", node: str) -> DiagramData:
-        """What was seen; the property breaks at `node`. Raises BadInput if it is too much."""
+        """Return the diagram, with the violation marked at `node`. Raises BadInput if too large."""
         items = len(self.arrows) + len(self.marks)
         if items > ITEMS_MAX:
             raise BadInput(
@@ -196,12 +196,12 @@ class Sketch:
 
 
 def picture(story: "Counterexample", note: str = "") -> str:
-    """The diagram as the text of an SVG file; `note` stands below its title."""
+    """Return the diagram as SVG text, with `note` below its title."""
     sketch = Sketch(Renderer(story.scenario.replicated))
 
     def event(cluster: Stepped, scene: "Scene") -> None:
         sketch.event(cluster, scene)
-        sketch.events += 1  # what nodes do from here on belongs to the next event
+        sketch.events += 1  # later effects belong to the next event
 
     cluster = step_through(story, watchers=(sketch.watch,), told=event)
     sketch.events -= 1
@@ -212,7 +212,7 @@ def picture(story: "Counterexample", note: str = "") -> str:
 
 
 def write_picture(story: "Counterexample", path: str | Path) -> None:
-    """Write the diagram, as SVG or on an HTML page, which needs nothing else and runs nothing."""
+    """Write the diagram as SVG, or as a self-contained HTML page without scripts."""
     check_target("diagram", path)
     suffix = Path(path).suffix.lower()
     if suffix not in SUFFIXES:

@@ -1,12 +1,12 @@
-"""Following a story: the same events again, in a model that has seen nothing else.
+"""Replay a sequence of events in a fresh model of a scenario.
 
-An event is known by its label, which says what happens where, with every field of the message and,
-of several outcomes, which one. Labels hold no numbers of the engine, so a story can be followed in
-any model of its scenario, and as far as it makes sense in one of another protocol, or with lower
+An event is identified by its label, which names the host, the action, every field of the message,
+and the outcome if there are several. Labels contain no intern ids, so a counterexample replays in
+any model of its scenario and, as far as its events are enabled, with another protocol or lower
 bounds.
 
-`Retrace` is quick: it asks for what follows from one event, not for all that may happen, and keeps
-the answers. Many stories of one scenario share nearly all of them.
+`Replayer.follow` computes only the transition of each event, not all successors, and caches it. The
+many replays of a minimisation share nearly all of their transitions.
 """
 
 from collections.abc import Iterable, Sequence
@@ -19,14 +19,14 @@ from concur.verify.nodes.step import Packet
 from concur.verify.scenario import Scenario
 
 ACCIDENTS = {"lose": ("loss",), "duplicate": ("duplicate",)}
-"""What happens to messages, and the bound that it uses up."""
+"""The kinds of network fault, and the bound that each counts against."""
 
 
 class Event(NamedTuple):
-    """An event of a story, without the numbers of any model.
+    """An event, independent of any model's intern ids.
 
-    `what` is the label less the outcome. Of a message `alike` says between which nodes it goes, and
-    of which kind it is: there may be another one with other fields where this one never was.
+    `what` is the label without the outcome. For a message, `similar` is its sender, recipient and
+    type, by which a substitute is found if this exact message was never sent.
     """
 
     kind: str
@@ -41,9 +41,9 @@ class Event(NamedTuple):
 
 
 class Ending(NamedTuple):
-    """How far a story went: what happened of it, the last state, and what broke there if any.
+    """The events that occurred in a replay, the final state, and its violation if any.
 
-    `costs` are the bounds that it used up, once for each time, where all was looked at.
+    `costs` has one entry for each unit of a bound that was used. Only `Replayer.read` sets it.
     """
 
     events: tuple[Event, ...]
@@ -53,7 +53,7 @@ class Ending(NamedTuple):
 
 
 class Retrace:
-    """Follows stories within one scenario."""
+    """Replays sequences of events within one scenario."""
 
     def __init__(self, scenario: Scenario) -> None:
         self.scenario = scenario
@@ -66,15 +66,15 @@ class Retrace:
         self._free: dict[tuple[int, int], list[tuple[str, str, tuple[int, int, int]]]] = {}
 
     def event(self, action: Action) -> Event:
-        """What this transition is in any model."""
+        """Return the model-independent form of a transition."""
         what = self.system.label(action._replace(step=action.step._replace(label="")))
         host = self.system.behaviours[action.place].name
         return Event(action.kind, host, what, action.step.label, _alike(action.message))
 
     def read(self, labels: Iterable[str], start: int = 0, strict: bool = False) -> Ending:
-        """Follow labels, with all that may happen looked at in every state.
+        """Replay `labels` by listing all transitions of each state, up to the first violation.
 
-        What cannot happen at its turn is left out. If `strict`, nothing follows it.
+        A disabled event is skipped, or ends the replay if `strict`.
         """
         system = self.system
         state = self.starts[start]
@@ -96,7 +96,9 @@ class Retrace:
         return Ending(tuple(events), state, broken, tuple(costs))
 
     def follow(self, events: Sequence[Event], start: int = 0, *, loosely: bool = False) -> Ending:
-        """The same for events, quickly. `loosely`: for a message that is not there, one like it."""
+        """Replay `events` from the cache. If `loosely`, a similar message replaces a missing
+        one.
+        """
         system = self.system
         state = self.starts[start]
         happened: list[Event] = []
@@ -115,7 +117,7 @@ class Retrace:
     # --- one event --------------------------------------------------------------------------------
 
     def after(self, state: int, event: Event) -> int | None:
-        """The state after an event, None if it cannot happen in `state`."""
+        """Return the state after an event, or None if it is not enabled in `state`."""
         system = self.system
         if event.kind not in ("receive", "move"):
             return self._looked_up(state, event)
@@ -143,7 +145,7 @@ class Retrace:
             asked = system.answers.ask(question, local | budget)
             answers = [(name, step.label, delta) for name, step, delta in asked]
             if question >= 0 and asked and not any(step.costs for _, step, _ in asked):
-                self._free[question, local] = answers  # the same whatever is left of the bounds
+                self._free[question, local] = answers  # independent of the remaining bounds
             else:
                 self._answers[question, local | budget] = answers
         for called, label, (delta, said, kept) in answers:
@@ -175,7 +177,7 @@ class Retrace:
         return bool(copies & (1 << packing.width) - 1)
 
     def _known(self) -> dict[str, int]:
-        """The numbers of all envelopes that the model has met, by their labels."""
+        """Return the ids of all envelopes that the model has interned, by label."""
         known, envelopes = self._envelopes, self.system.answers.envelopes
         for number in range(len(known), len(envelopes)):
             source, target, message = envelopes[number]

@@ -1,9 +1,8 @@
-"""A story as a transcript: the form of `concur.manual.transcripts`, so that people learn one form.
+"""Print a counterexample in the transcript format of `concur.manual.transcripts`.
 
-A block for each event: what happens, as the command of a transcript, a rule, and what the nodes do.
-Below what transcripts print stands what else a step has changed in its node ("now role = ..."),
-for much that goes wrong is nowhere written down. At the end stands what is broken, and if that is
-what clients saw, their history in words.
+Each event is a block with a command, a separator and the nodes' effects. A step's changes to
+volatile fields are listed too ("now role = ..."), because many bugs leave no trace on disk. The
+violation comes last, with an explanation of the history if that is not linearizable.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -22,15 +21,15 @@ if TYPE_CHECKING:
 
 LINEARIZABILITY = "linearizability"
 EXPLAIN_S_MAX = 2.0
-"""To find out which operations show that a history of a few is not linearizable."""
+"""The time limit for finding the operations that make a history non-linearizable."""
 VALUE_CHARS_MAX = 72
-"""Of one field that has changed."""
+"""The length to which the value of a changed field is truncated."""
 SILENT = ("machine_state", "sessions", "incarnation", "began")
-"""Fields that change with everything, or are told with the start."""
+"""Fields that change in nearly every step, or that the start event already shows."""
 
 
 class Teller:
-    """Watches a cluster and writes down each step; `lines` are those since they were last taken."""
+    """Watches a cluster and renders each step. `lines` holds the output not yet taken."""
 
     def __init__(self, renderer: Renderer) -> None:
         self.renderer = renderer
@@ -47,7 +46,7 @@ class Teller:
             self.lines += [f"  {line}" for line in lines]
 
     def _changed(self, node: Node[Any], before: Any, effects: list[Effect]) -> list[str]:
-        """What the step has changed in memory alone."""
+        """Return a line that lists the fields which the step changed but did not persist."""
         on_disk = {
             change.field
             for effect in effects
@@ -68,7 +67,7 @@ class Teller:
 
 
 def transcript(story: "Counterexample") -> str:
-    """The story for people, from the start of the nodes to what is broken."""
+    """Return the whole transcript, from the start of the nodes to the violation."""
     blocks, cluster = told(story)
     parts = ["\n".join(f"# {line}" for line in headline(story)), *blocks]
     last = [f"# {line}".rstrip() for line in ending(story)]
@@ -79,7 +78,7 @@ def transcript(story: "Counterexample") -> str:
 
 
 def told(story: "Counterexample", stop_at: int | None = None) -> tuple[list[str], Stepped]:
-    """A block of text for the beginning, and for each of the first events; and the cluster then."""
+    """Return text blocks for the start and the first `stop_at` events, and the final cluster."""
     teller = Teller(Renderer(story.scenario.replicated))
     blocks: list[str] = []
 
@@ -94,7 +93,7 @@ def told(story: "Counterexample", stop_at: int | None = None) -> tuple[list[str]
 
 
 def headline(story: "Counterexample") -> list[str]:
-    """What this is a story of."""
+    """Return the lines that introduce a counterexample."""
     scenario, events = story.scenario, len(story.events)
     label = scenario.protocol.label
     clients = f"{scenario.clients} client{'s'[: scenario.clients != 1]}"
@@ -117,7 +116,7 @@ def _start(story: "Counterexample") -> str:
 
 
 def ending(story: "Counterexample") -> list[str]:
-    """What is broken at the end, and why."""
+    """Return the lines that describe the violation."""
     lines = [f"BROKEN {story.property}: {story.reason}"]
     if story.property == LINEARIZABILITY:
         lines += ["", *history_in_words(story)]
@@ -125,7 +124,7 @@ def ending(story: "Counterexample") -> list[str]:
 
 
 def history_in_words(story: "Counterexample") -> list[str]:
-    """Why what the clients saw is not linearizable, with a picture of their operations."""
+    """Return an explanation of why the history is not linearizable, with a timeline."""
     system = story.scenario.system()
     judge = system.observer
     assert isinstance(judge, Judge)

@@ -1,4 +1,4 @@
-"""Liveness: what comes in the end, for protocols (`response`) and for any finite model (`fair`)."""
+"""Liveness checks: bounded response of protocols (`responds`), and temporal claims (`live`)."""
 
 from concur.verify.liveness.fair import (
     AlwaysEventually,

@@ -1,22 +1,15 @@
-"""What must come true in the end: claims of liveness about any finite model, under stated fairness.
+"""Check a liveness claim on any finite model, under explicitly stated weak fairness.
 
-    from concur.verify.liveness.fair import LeadsTo, live, weakly_fair
+**Runs** are infinite. A run takes a step whenever one is enabled, and stays in a state without
+successors forever. No fairness is assumed unless it is stated. *Weak fairness* of a class of
+actions means that if the class is continuously enabled from some point on, its actions occur
+infinitely often. As in TLA+, a step that changes nothing belongs to no class.
 
-    claim = LeadsTo(lambda s: s.hungry, lambda s: s.eats)
-    answer = live(Table(), claim, weakly_fair("anna *", "bert *"))
-    answer.verdict, answer.stem, answer.cycle
-
-**Runs** are endless. Something happens as long as anything can; where nothing follows a state, it
-stays so for ever. Fairness rules out runs that a scheduler would have to be wicked to choose; none
-is assumed unless it is stated. *Weak fairness* of a class of actions: if from some point on an
-action of the class is possible all the time, one of the class happens again and again. A step that
-changes nothing is no action of any class, neither as possible nor as happening, as in TLA+.
-
-**How.** The whole graph of reachable states is built, and searched for a run that breaks the
-claim: a lasso, which is a path to a state and a fair cycle from there. A claim about endless runs
-cannot be judged along paths that visit each state once: where paths join and where cycles close is
-just where it fails. "holds" is said only if the graph is complete and has no such lasso. A lasso
-that is found while some states are still unexplored is a violation all the same.
+**Method.** `live` builds the graph of all reachable states and searches it for a lasso that
+violates the claim: a path to some state, and a fair cycle from there. A search that follows each
+state only once would miss the violations where paths join and cycles close. The verdict is "holds"
+only if the graph is complete and has no such lasso. A lasso in an incomplete graph is still a
+violation.
 """
 
 from collections.abc import Callable, Sequence
@@ -33,11 +26,14 @@ from concur.verify.liveness.lasso import Ending, Lasso, find_lasso
 from concur.verify.model import Model
 
 Predicate = Callable[[Any], bool]
-"""What may be true of a state."""
+"""A condition on a state."""
 
 
 class Eventually(msgspec.Struct, frozen=True):
-    """In each run, `holds` is true at some time."""
+    """The claim that in every run, the predicate `holds` is true of some state.
+
+    `name` identifies the claim in results.
+    """
 
     holds: Predicate
     name: str = "eventually"
@@ -48,7 +44,10 @@ class Eventually(msgspec.Struct, frozen=True):
 
 
 class AlwaysEventually(msgspec.Struct, frozen=True):
-    """In each run, `holds` is true again and again, without end."""
+    """The claim that in every run, the predicate `holds` is true infinitely often.
+
+    `name` identifies the claim in results.
+    """
 
     holds: Predicate
     name: str = "always_eventually"
@@ -59,7 +58,10 @@ class AlwaysEventually(msgspec.Struct, frozen=True):
 
 
 class LeadsTo(msgspec.Struct, frozen=True):
-    """In each run, whenever `cause` is true, `effect` is true then or later."""
+    """The claim that whenever the predicate `cause` is true, `effect` is true then or later.
+
+    `name` identifies the claim in results.
+    """
 
     cause: Predicate
     effect: Predicate
@@ -71,8 +73,11 @@ class LeadsTo(msgspec.Struct, frozen=True):
 
 
 class EventuallyStable(msgspec.Struct, frozen=True):
-    """In each run in which from some point on `desired` is true for ever, from some point on
-    `matched` is, too. (Say: once nobody asks for changes any more, the system is as was asked.)"""
+    """The claim that if the predicate `desired` eventually stays true, so does `matched`.
+
+    For example: once the requested configuration stops changing, the system converges to it. `name`
+    identifies the claim in results.
+    """
 
     desired: Predicate
     matched: Predicate
@@ -88,24 +93,51 @@ Claim = Eventually | AlwaysEventually | LeadsTo | EventuallyStable
 
 
 class WeaklyFair(msgspec.Struct, frozen=True):
-    """A class of actions that is treated with weak fairness, and what people call it."""
+    """A weakly fair class of actions.
+
+    Attributes
+    ----------
+    name : str
+        The name of the class in results.
+    takes : callable
+        Returns whether a `Transition` belongs to the class.
+    """
 
     name: str
     takes: Callable[[Transition], bool]
 
 
 def weakly_fair(*patterns: str) -> tuple[WeaklyFair, ...]:
-    """A class for each pattern: of all actions whose label matches it ("thread 1 *", `fnmatch`)."""
+    """Return one weakly fair class for each `fnmatch` pattern on labels, such as "thread 1 *"."""
     return tuple([WeaklyFair(pattern, _labelled(pattern)) for pattern in patterns])
 
 
 class Liveness(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of `live`.
+    """The result of `live`.
 
-    "holds" if all reachable states were explored and no fair run breaks the claim. "violated" if
-    one does: it goes along `stem`, from an initial state, and then along `cycle`, again and again;
-    the last state of the cycle is the last one of the stem. An empty cycle: nothing follows. Else
-    the verdict is "unknown". `fairness` are the names of the classes that are treated fairly.
+    Attributes
+    ----------
+    model, claim : str
+        The names of the model and of the claim.
+    fairness : tuple of str
+        The names of the weakly fair classes.
+    verdict : {"holds", "violated", "unknown"}
+        "holds" if all reachable states were explored and no fair run violates the claim.
+    exhausted : bool
+        Whether all reachable states were explored.
+    unique_states, transitions : int
+        The size of the explored graph.
+    reason : str
+        An explanation of the violation.
+    stem, cycle : tuple of Moment
+        The violating run follows `stem` from an initial state and then repeats `cycle`, which ends
+        in the last state of `stem`. The cycle is empty if that state has no successors.
+    seconds : float
+        The wall time of the check.
+    stopped_by : str
+        The limit or event that ended the exploration early, or "".
+    covered : str
+        One sentence that states exactly what was searched.
     """
 
     model: str
@@ -134,11 +166,33 @@ def live(
     budget: Budget = Budget(),  # noqa: B008
     progress: Callable[[Progress], None] | None = None,
 ) -> Liveness:
-    """Whether `claim` is true of every run of `model` that is fair to each class of `fairness`.
+    """Check that `claim` is true of every fair run of `model`.
 
-    Symmetry is not used: fairness to each of two processes is more than fairness to one of them.
-    Properties that must always hold are not looked at (`explore`). Ctrl-C and a lack of memory end
-    it with a partial answer, as the budget does.
+    Invariants are not checked; use `explore` for those. Symmetry is not used, because fairness to
+    each of two processes is stronger than fairness to one of them.
+
+    Parameters
+    ----------
+    model : Model
+        A finite model.
+    claim : Eventually, AlwaysEventually, LeadsTo or EventuallyStable
+        The claim to check.
+    fairness : sequence of WeaklyFair
+        The classes of actions to which runs must be weakly fair.
+    budget : Budget
+        The limits on building the graph.
+    progress : callable, optional
+        Called periodically with a `Progress`.
+
+    Returns
+    -------
+    Liveness
+        The verdict, which is partial after a limit, Ctrl-C or a `MemoryError`.
+
+    Examples
+    --------
+    >>> claim = LeadsTo(lambda state: state.hungry, lambda state: state.eating)
+    >>> live(Philosophers(), claim, weakly_fair("p1 *", "p2 *")).verdict  # doctest: +SKIP
     """
     meter = Meter(budget, progress, "liveness")
     graph = Graph(model, [fair.takes for fair in fairness], meter)

@@ -1,8 +1,8 @@
-"""The graph of all reachable states of a model, in arrays, and its strongly connected parts.
+"""The graph of a model's reachable states, stored in arrays, and its strongly connected components.
 
-States are numbered in order of their distance from the beginning. What follows state `n` are the
-edges from `begin[n]` to `begin[n + 1]`, each with the number of its target. States whose successors
-are not known, because the budget was used up, are `expanded` and above.
+States are numbered in breadth-first order. The edges of state `n` are numbered from `begin[n]` up
+to `begin[n + 1]`, and `targets` holds the state that each leads to. If the budget runs out, the
+states numbered `expanded` and above have unknown successors.
 """
 
 from array import array
@@ -15,7 +15,7 @@ from concur.verify.model import Model
 S = TypeVar("S")
 
 NOBODY = -1
-"""Instead of the number of a state: there is none."""
+"""The placeholder for a missing state or edge number."""
 
 
 class Transition(NamedTuple):
@@ -27,14 +27,14 @@ class Transition(NamedTuple):
 
 
 Kind = Callable[[Transition], bool]
-"""Whether a transition belongs to a class of actions."""
+"""Returns whether a transition belongs to a class of actions."""
 
 
 class Graph(Generic[S]):
-    """Built as far as the meter allows; `stopped_by` is "" if it is complete.
+    """The state graph, built until `meter` stops it. `stopped_by` is "" if it is complete.
 
-    `kinds` are classes of actions. The class numbered k is bit k of a mask: `taken` has the mask of
-    each edge, and `enabled` that of each state. A step that changes nothing is of no class.
+    Action class `kinds[k]` is bit k of a mask. `taken` holds the mask of each edge, and `enabled`
+    that of each state. A step that changes nothing belongs to no class.
     """
 
     def __init__(self, model: Model[S], kinds: Sequence[Kind], meter: Meter) -> None:
@@ -45,7 +45,7 @@ class Graph(Generic[S]):
         self.targets = array("q")
         self.begin = array("q", [0])
         self.parents = array("q")
-        """The state from which each was reached first, by a shortest path."""
+        """The predecessor of each state on a shortest path."""
         self.depths = array("l")
         self.taken: list[int] = []
         self.enabled: list[int] = []
@@ -57,7 +57,7 @@ class Graph(Generic[S]):
             self.stopped_by = "interrupted"
         except MemoryError:
             self.stopped_by = "memory"
-        # What was added for a state that is not complete is of no use.
+        # Discard the edges of a partly expanded state.
         del self.targets[self.begin[-1] :]
         del self.taken[self.begin[-1] if self.kinds else 0 :]
         del self.enabled[self.expanded :]
@@ -70,11 +70,11 @@ class Graph(Generic[S]):
         return range(self.begin[state], self.begin[state + 1])
 
     def ends(self, state: int) -> bool:
-        """Whether nothing follows, which is known."""
+        """Return whether `state` is known to have no successors."""
         return state < self.expanded and self.begin[state] == self.begin[state + 1]
 
     def source(self, edge: int) -> int:
-        """The state that an edge leaves."""
+        """Return the state that an edge leaves."""
         low, high = 0, self.expanded
         while high - low > 1:
             middle = (low + high) // 2
@@ -84,7 +84,7 @@ class Graph(Generic[S]):
         return low
 
     def label(self, edge: int) -> str:
-        """What the model calls an edge."""
+        """Return the model's label for an edge."""
         source = self.source(edge)
         steps = list(self.model.steps(self.states[source]))
         return steps[edge - self.begin[source]][0]
@@ -134,8 +134,10 @@ class Graph(Generic[S]):
 
 
 def components(graph: Graph[Any], inside: Callable[[int], bool]) -> Iterator[list[int]]:
-    """The strongly connected components among the states that are `inside` (Tarjan 1972), without
-    recursion. States that are not expanded have no successors here."""
+    """Yield the strongly connected components of the states that are `inside` (Tarjan 1972).
+
+    The search is iterative. Unexpanded states are treated as having no successors.
+    """
     index = array("q", [NOBODY]) * len(graph.states)
     low = array("q", [0]) * len(graph.states)
     is_open = bytearray(len(graph.states))

@@ -1,8 +1,8 @@
-"""Endless runs of a finite graph that are fair: a stem from the beginning, then a cycle.
+"""Find a fair lasso in a state graph: a path from an initial state, followed by a cycle.
 
-A finite model has a run that breaks a claim of liveness if and only if it has one of this shape.
-So the search is for a strongly connected component in which a run can stay for ever, and fulfil all
-that fairness asks for: it then visits all of the component again and again.
+A finite model violates a liveness claim if and only if it has a violating run of this shape. The
+search looks for a strongly connected component in which a run can stay forever, visiting all of it
+infinitely often, and meet every fairness condition.
 """
 
 from array import array
@@ -12,15 +12,17 @@ from typing import Any, NamedTuple
 from concur.verify.liveness.graph import NOBODY, Graph, components
 
 COMPONENTS_MAX = 20
-"""Components, the nearest first, in each of which a cycle is made, to tell the shortest."""
+"""How many of the nearest components are tried for the shortest lasso."""
 ENTRIES_MAX = 50
-"""States of one component, the nearest first, from which cycles are tried."""
+"""How many of the nearest states of a component are tried as the start of the cycle."""
 
 
 class Ending(NamedTuple):
-    """How a run that breaks a claim goes on: from some state for which `begins` holds it stays
-    where `stays` holds, and comes by where `visits` holds again and again. `at_once`: from the very
-    first state on."""
+    """The suffix of a run that violates a claim.
+
+    It starts in a state that satisfies `begins`, stays in states that satisfy `stays`, and
+    satisfies `visits` infinitely often. With `at_once`, it must start in an initial state.
+    """
 
     begins: Callable[[Any], bool]
     stays: Callable[[Any], bool]
@@ -29,8 +31,10 @@ class Ending(NamedTuple):
 
 
 class Lasso(NamedTuple):
-    """A path from an initial state to `entry`, and a cycle from there back to it, as edges. An
-    empty cycle: nothing follows `entry`, and so it stays for ever."""
+    """The edges of a path from an initial state to `entry`, and of a cycle back to `entry`.
+
+    The cycle is empty if `entry` has no successors.
+    """
 
     stem: list[int]
     cycle: list[int]
@@ -38,8 +42,10 @@ class Lasso(NamedTuple):
 
 
 def find_lasso(graph: Graph[Any], ending: Ending) -> Lasso | None:
-    """A lasso in which every class of the graph's actions is treated with weak fairness; a short
-    one, though not always the shortest. None if there is none among the expanded states."""
+    """Return a short, weakly fair lasso with the given suffix, or None if the graph has none.
+
+    The lasso is not always the shortest. Only expanded states are considered.
+    """
     search = _Search(graph, ending)
     candidates = sorted(search.candidates(), key=lambda c: (search.distance[c[0]], c[0]))
     found: Lasso | None = None
@@ -56,8 +62,7 @@ def find_lasso(graph: Graph[Any], ending: Ending) -> Lasso | None:
 
 
 class _Search:
-    """`distance` and `came_by` tell the shortest way to each state that a run can be in after it
-    has begun to break the claim."""
+    """`distance` and `last_edge` give the shortest path to each state that the suffix can reach."""
 
     def __init__(self, graph: Graph[Any], ending: Ending) -> None:
         self.graph = graph
@@ -74,7 +79,7 @@ class _Search:
         return state < len(self.stays) and bool(self.stays[state])
 
     def _reach(self, beginnings: list[int]) -> None:
-        """Breadth-first from all beginnings at once, each as far away as it is."""
+        """Search breadth-first from all starts of the suffix, each entering at its own depth."""
         graph = self.graph
         waiting = sorted(beginnings, key=lambda state: graph.depths[state])[::-1]
         layer: list[int] = []
@@ -99,7 +104,7 @@ class _Search:
             depth += 1
 
     def candidates(self) -> list[list[int]]:
-        """Components in which a run can stay as it should, the nearest states of each first."""
+        """Return the components that hold a fair violating run, each sorted by distance."""
         found = []
         for component in components(self.graph, lambda state: self.distance[state] != NOBODY):
             if self._is_endless(component) and self._is_right(component):
@@ -114,7 +119,7 @@ class _Search:
         return any(graph.targets[edge] == state for edge in graph.edges(state))
 
     def _is_right(self, component: list[int]) -> bool:
-        """Whether a run that visits all of it again and again is fair, and breaks the claim."""
+        """Return whether a run that cycles through all of `component` is fair and violating."""
         graph = self.graph
         if not any(self.visits(graph.states[state]) for state in component):
             return False
@@ -129,7 +134,7 @@ class _Search:
                     fair |= graph.taken[edge]
         return fair & self.all_kinds == self.all_kinds
 
-    # --- the way --------------------------------------------------------------------------------
+    # --- paths ------------------------------------------------------------------------------------
 
     def stem(self, entry: int) -> list[int]:
         graph, edges = self.graph, []
@@ -143,7 +148,7 @@ class _Search:
         return edges[::-1]
 
     def cycle(self, entry: int, members: set[int]) -> list[int]:
-        """From `entry` always to what is nearest of all that is missing, then back."""
+        """Return a cycle from `entry` that always goes to the nearest unmet condition next."""
         graph = self.graph
         if graph.ends(entry):
             return []
@@ -152,7 +157,7 @@ class _Search:
         unfair = self.all_kinds & (graph.enabled[entry] if self.all_kinds else 0)
 
         def met(edge: int) -> tuple[bool, int]:
-            """Whether the claim is broken, and who is treated fairly, by taking this edge."""
+            """Return whether this edge satisfies `visits`, and the classes that it is fair to."""
             target = graph.targets[edge]
             fair = graph.taken[edge] | ~graph.enabled[target] if self.all_kinds else 0
             return self.visits(graph.states[target]), fair
@@ -175,7 +180,7 @@ class _Search:
         return path
 
     def _shortest(self, start: int, members: set[int], goal: Callable[[int], bool]) -> list[int]:
-        """The shortest path from `start` that ends with an edge as it should be."""
+        """Return the shortest path from `start` whose last edge satisfies `goal`."""
         graph = self.graph
         came_by: dict[int, int] = {}
         layer = [start]

@@ -1,41 +1,33 @@
-"""Whether every command is answered once faults stop: bounded response, with what it rests on.
+"""Check bounded response: once faults stop and messages are fast, every command is answered.
 
-    from concur.verify import Scenario
-    from concur.verify.liveness.response import responds
+**The claim.** An asynchronous system need not respond at all, so the claim is about what happens
+after it stabilises. The check has two parts:
 
-    answer = responds(Scenario(protocol=Paxos(), clients=1, commands=1, faults="crash=1"))
-    answer.verdict, answer.assumed, answer.span_s_max
+1. Explore all states within the scenario's bounds, as `explore` does: every order of messages,
+   timeouts and crashes.
+2. From each of those states, stop all faults and run the hosts deterministically under each of
+   several schedules (`concur.verify.liveness.stable_run`), until all commands are answered,
+   including those that clients have not invoked yet.
 
-**What is shown.** An asynchronous system need not answer at all, so a claim of liveness is about
-what comes after: *faults stop, and from then on messages are quick*. It is shown in two parts.
+"Holds" means that the first part was exhaustive and that, from every state and under every schedule
+in `Response.assumed`, each command is answered within `rings_max` timeouts and before its client
+gives up. It does not cover other bounds or other schedules, such as those in which messages take as
+long as timers.
 
-1. All states within the bounds of a scenario are explored, as `explore` does: every order of
-   messages, every ringing of timers, every crash that the bounds allow.
-2. From each of them, faults stop. The hosts then are a clockwork (`liveness.aftermath`), which is
-   wound in each of several ways, and runs until all commands are answered: those that were asked
-   for, and those that clients still have in mind.
+**Assumptions.**
 
-So "holds" means: from every state that was explored, under every schedule that `assumed` names,
-every command is answered within `rings_max` rings of timers and `span_s_max` seconds of the hosts'
-time, before its client gives up. It is said only if the first part was exhausted. It says nothing
-about other bounds, nor about other schedules: those in which messages take as long as timers.
-
-**What it rests on**, for the reader to accept:
-
-* *Old messages.* When faults stop, nothing is on its way. No case is left out by that. Each message
-  that was on its way has arrived, or never will. Where it arrives, and in which order, is explored
-  by the first part, which goes through all states that come of it; in each of these the rest is
-  lost. Where no message may be lost (`late_is_lost` off), only states are looked at in which no
-  message that is on its way would have an effect.
-* *Hosts that are down* stay down, if no more are down or have forgotten what they promised than the
-  protocol bears (`crash_tolerance`). Where more are down, they must come up again, and the first
-  part has explored the states in which they have; so such a state is no case of its own. Without a
-  majority nobody is to answer.
-* *Answers.* What ends an operation because a message arrived is an answer, also "no" and "nobody
-  knows". A client that ends one when its own timer rings, other than with a result, has given up.
-  How long it has waited before faults stopped counts: where the bounds let a client's timers ring
-  so often that little is left until its deadline, the deadline is what fails.
-* *Operators* give no orders any more. What they have ordered may go on.
+* *Old messages.* No message is in flight when faults stop. This omits no case: each old message
+  either has arrived or never will, and the first part explores every such delivery in every order.
+  If messages cannot be lost (`late_is_lost=False`), runs start only from states in which no message
+  in flight would have an effect.
+* *Crashed hosts* stay down, if the number of hosts that are down or have lost their state is within
+  `Protocol.crash_tolerance`. Other states are skipped: no response is required without a quorum,
+  and the first part also reaches the states in which those hosts have restarted.
+* *Answers.* Any completion caused by a message is an answer, even a failure or an unknown outcome.
+  A client that completes an operation without a result when its own timer fires has given up. The
+  time that it waited before faults stopped counts, so bounds that let a client's timers fire until
+  just before its deadline can cause a violation.
+* *Operators* issue no further admin commands. Those already issued may proceed.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -62,20 +54,34 @@ from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
 
 RINGS_MAX = 2000
-"""Rings of timers within which all must be answered. Clients give up long before."""
+"""The default limit on timeouts until all commands are answered. Clients give up much sooner."""
 
 
 class Response(msgspec.Struct, frozen=True, kw_only=True):
-    """What `responds` found out.
+    """The result of `responds`.
 
-    `states` were explored, and `situations` are the different ones to begin with when faults stop;
-    from each of them every one of the `schedules` was run. `rounds_max` rings of timers and
-    `span_s_max` seconds of hosts' time are the most that any of these took until all was answered.
-    `assumed` states the schedules in words.
-
-    A violation is told by `trace`, up to the moment when faults stop, and `after`, from there on
-    under `schedule`. If that comes back to where it was, `lasso` are the events that then repeat
-    for ever, the last ones of `after`.
+    Attributes
+    ----------
+    protocol, verdict, exhausted, property, reason, bounds, covered, stopped_by, seconds
+        As in `Verification`.
+    states, transitions, depth : int
+        The counts of the search before faults stop.
+    situations : int
+        The number of distinct combinations of local states from which all commands were answered.
+    schedules : int
+        The number of schedules run from each of them.
+    rounds_max : int
+        The most timeouts that any run needed to answer all commands.
+    span_s_max : float
+        The most simulated seconds that any run needed.
+    assumed : str
+        A description of the assumptions and schedules.
+    trace, after : tuple of str
+        The events of a violation before and after faults stop.
+    lasso : tuple of str
+        The suffix of `after` that repeats forever, if the run returns to an earlier state.
+    schedule : str
+        The schedule of the violation.
     """
 
     protocol: str
@@ -114,14 +120,41 @@ def responds(
     rings_max: int = RINGS_MAX,
     progress: Callable[[Progress], None] | None = None,
 ) -> Response:
-    """Whether every command is answered once faults stop, from every state of `scenario`.
+    """Check that, from every state of `scenario`, all commands are answered once faults stop.
 
-    The module says what that means, and `Response` what is told. `rings_max` bounds how long it may
-    take. With strategy "walks", beginnings are met on random walks from `seed` on, which finds
-    violations in large spaces and proves nothing. Reductions that leave out states are not for
-    this: every state is a beginning.
+    `concur.verify.liveness.response` states the claim and its assumptions. No reductions are used,
+    because every state is a starting point.
 
-    Raises BadInput for what cannot be checked, as `verify` does; so far also for wall clocks.
+    Parameters
+    ----------
+    scenario : Scenario
+        The protocol, and the bounds on what happens before faults stop.
+    strategy : {"breadth-first", "depth-first", "deepening", "walks"}
+        How to find the starting states. "walks" can find violations in large state spaces, but
+        proves nothing.
+    seed : int
+        The seed of the first random walk.
+    budget : Budget
+        The limits on time, states and memory.
+    rings_max : int
+        The number of timeouts within which all commands must be answered.
+    progress : callable, optional
+        Called periodically with a `Progress`.
+
+    Returns
+    -------
+    Response
+        The verdict and its assumptions.
+
+    Raises
+    ------
+    BadInput
+        If `verify` would reject the scenario, or if it uses wall clocks.
+
+    Examples
+    --------
+    >>> responds(Scenario(protocol="paxos", clients=1, commands=1, timeouts_max=0)).verdict
+    'holds'
     """
     if set(scenario.protocol.tags.needs) & set(NEEDS):
         raise BadInput(
@@ -186,7 +219,9 @@ def responds(
 
 
 class Responding(Model[int]):
-    """A scenario's system, in which a state is broken if not all is answered from there on."""
+    """A scenario's model, with the added invariant that all commands are answered from each
+    state.
+    """
 
     def __init__(self, scenario: Scenario, rings_max: int = RINGS_MAX) -> None:
         self.scenario = scenario
@@ -201,7 +236,7 @@ class Responding(Model[int]):
             Aftermath(numbering, schedule, rings_max) for schedule in schedules(self.hosts)
         ]
         self.responded: set[tuple[int, ...]] = set()
-        """The local states of all hosts, from which all is answered."""
+        """The combinations of local states from which all commands are known to be answered."""
         self.most = Calm(0, 0)
         self.failed: tuple[tuple[HostState, ...], Aftermath] | None = None
 
@@ -239,18 +274,18 @@ class Responding(Model[int]):
         return None
 
     def _begins(self, state: int) -> bool:
-        """Whether all that is on its way may be lost, or would change nothing."""
+        """Return whether all messages in flight may be lost or would have no effect."""
         if self.scenario.late_is_lost:
             return True
         return all(action.kind != "receive" for action, _ in self.system.actions(state))
 
     def _enough(self, state: int, states: Sequence[HostState]) -> bool:
-        """Whether enough hosts are up, and know what they promised."""
+        """Return whether enough hosts are up and have their promised state."""
         observed = self.system.observed(state)
         down = {host.name for host, local in zip(self.hosts, states, strict=True) if local.down}
         return not observed.over and len(down | set(observed.forgotten)) <= self.tolerance
 
-    # --- for people -------------------------------------------------------------------------------
+    # --- descriptions -----------------------------------------------------------------------------
 
     def words(self, schedule: Schedule) -> str:
         return (
@@ -271,12 +306,12 @@ class Responding(Model[int]):
 
 
 def timed(system: NodeSystem) -> NodeSystem:
-    """A system that nothing was asked of yet, with states that tell how long armed timers take."""
+    """Make the states of a system record the durations of timers. It must be unexplored."""
     for host in system.behaviours:
         assert isinstance(host, Host)
         rules = msgspec.structs.replace(host.cast.rules, durations=True)
         host.cast = cast = msgspec.structs.replace(host.cast, rules=rules)
-        world = Circumstances(  # in the end all timers ring
+        world = Circumstances(  # after faults stop, all timers may fire
             config=cast.config, orders=cast.orders, wipes="wipe" in cast.rules.faults
         )
         host.tells_time = tuple(
@@ -287,7 +322,7 @@ def timed(system: NodeSystem) -> NodeSystem:
 
 
 def schedules(hosts: Sequence[Host]) -> list[Schedule]:
-    """Each server first; timers overdue or as armed; the oldest message first, or the newest."""
+    """Return all schedules: each server first, both timer modes and both delivery orders."""
     return [
         Schedule(place, overdue, newest_first)
         for place, host in enumerate(hosts)

@@ -1,24 +1,25 @@
-"""What becomes of hosts once faults have stopped and messages are quick: one run, told exactly.
+"""Run hosts deterministically after faults have stopped, until all commands are answered.
 
-After a fault-free moment a system of nodes is a clockwork. Here it is wound by a `Schedule`:
+A `Schedule` resolves all nondeterminism:
 
-* **Messages take no time** compared with any timer, and none is lost or doubled. All that are on
-  their way arrive, and those that are sent in consequence, before anything else happens: the oldest
-  first, or the newest first. To a host that is down, nothing arrives. When nothing is on its way,
-  the hosts do what is left to do by themselves (hear a neighbour on the same host, end a turn, save
-  a snapshot), and clients with nothing under way ask for their next command.
-* **All clocks run at one rate**, and timers ring when they are due. Of those that are due together,
-  the ones of the first host ring first, then those of the next, and at one host by name. The first
-  host is `first`, which is followed by the other servers in turn, then by clients.
-* **Timers that are armed in the beginning** are due when they say, or, with `overdue`, at once: at
-  all servers, for asynchrony may have lasted as long as one likes. Clients are never overdue, for
-  one that has slept through its deadline has given up with good reason.
-* **Jitter**: servers draw evenly spaced values, `first` the least and the last one the most, always
-  the same; clients draw the least. So each server is once the quickest, and none is twice in a tie.
-* **Choices** (`Node.choose`) take each option in turn.
+* **Messages take no time** compared with timers, and are neither lost nor duplicated. All messages
+  in flight, and those that they cause, are delivered before anything else happens: oldest first, or
+  newest first. Messages to a crashed host are dropped. With no message in flight, hosts run their
+  internal actions (local deliveries, turn ends, snapshot writes), and idle clients invoke their
+  next command.
+* **All clocks run at the same rate**, and timers fire when due. Ties are broken by host, then by
+  timer name. Hosts are ordered from `first` through the other servers in rotation, then clients.
+* **Timers that are armed at the start** keep their deadlines. With `overdue`, those of servers fire
+  at once, because the asynchronous period may have been arbitrarily long. Client timers are never
+  overdue: a client whose deadline passed in that period is right to give up.
+* **Jitter.** Servers draw fixed, evenly spaced values, from the least for `first` to the greatest
+  for the last. Clients draw the least. Each server is thus the quickest in some schedule, and
+  servers do not tie repeatedly.
+* **Choices** (`Node.choose`) take each option in rotation.
 
-Between two rings nothing is on its way, so the state is but the hosts' local states. It moves from
-one *rest* to the next, and runs that meet in a rest go on together: each rest is left once.
+Between two timeouts no message is in flight, so the global state is only the hosts' local states. A
+run moves from one such *quiescent* state to the next. Results are cached by quiescent state, so
+runs that meet share the rest of their work.
 """
 
 from collections import deque
@@ -42,14 +43,14 @@ from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.host import HostState, TimerKey
 
 EVENTS_MAX = 10_000
-"""Between two rings. Messages that go on for longer never come to rest."""
+"""The limit on events between two timeouts. A longer exchange is treated as endless."""
 
 Rest = tuple[int, ...]
-"""The number of each host's local state, and how many choices were made."""
+"""The intern id of each host's local state, followed by the number of choices made."""
 
 
 class Schedule(msgspec.Struct, frozen=True, array_like=True):
-    """Which of the runs: see above. `first` is a place."""
+    """One deterministic schedule; see the module docstring. `first` is a host index."""
 
     first: int
     overdue: bool
@@ -57,14 +58,14 @@ class Schedule(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Calm(NamedTuple):
-    """Every command was answered: after so many rings and nanoseconds."""
+    """The number of timeouts and nanoseconds until all commands were answered."""
 
     rings: int
     span_ns: int
 
 
 class Happened(NamedTuple):
-    """The same at a host with its times: the number of its next local state."""
+    """The result of an event at a host. `local` is the intern id of the next local state."""
 
     local: int
     sends: tuple[int, ...]
@@ -73,7 +74,7 @@ class Happened(NamedTuple):
 
 
 class Aftermath:
-    """The runs of hosts under one schedule; all schedules of a system share `numbering`."""
+    """Runs hosts under one schedule. The runners of a system share one `StepCache`."""
 
     def __init__(self, numbering: Numbering, schedule: Schedule, rings_max: int) -> None:
         self.numbering = numbering
@@ -95,8 +96,10 @@ class Aftermath:
     # --- runs -------------------------------------------------------------------------------------
 
     def run(self, states: Sequence[HostState], story: list[str] | None = None) -> Calm | Silent:
-        """What becomes of hosts in these states, with nothing on its way. A `story`, if any, is
-        told event by event, all from the beginning."""
+        """Run the hosts from `states`, with no message in flight.
+
+        If `trace` is given, bypass the cache of results and append every event to it.
+        """
         self.story = story
         known = self.known if story is None else {}
         begin = [
@@ -150,10 +153,10 @@ class Aftermath:
             if isinstance(host, ClientHost) and (state := self.numbering.state(place, rest[place]))
         )
 
-    # --- from one rest to the next ----------------------------------------------------------------
+    # --- from one quiescent state to the next -----------------------------------------------------
 
     def _ring(self, rest: Rest, so_far_ns: int) -> tuple[Rest, int, Silent | None]:
-        """The next timer rings, and what it sets off comes to an end."""
+        """Fire the next timer, and run until the system is quiescent again."""
         numbering = self.numbering
         after_ns, ringing = -1, 0
         for place in self.order:
@@ -181,7 +184,7 @@ class Aftermath:
         return settled, after_ns, wrong
 
     def _settle(self, locals: list[int], mail: deque[int]) -> tuple[Rest, Silent | None]:
-        """All messages arrive, and hosts do what they have to do by themselves."""
+        """Deliver all messages and run all internal actions."""
         numbering = self.numbering
         for _ in range(EVENTS_MAX):
             if mail:
@@ -217,7 +220,7 @@ class Aftermath:
     # --- one host ---------------------------------------------------------------------------------
 
     def _timed(self, place: int, local: int, event: Any, choices: int) -> Happened:
-        """What an event comes to at a host with its times."""
+        """Compute the result of an event at a host, including its timers."""
         core, uptimes, timers = self.numbering.locals[place][local]
         question = place, core, event, choices
         answer = self.numbering.answer(question, uptimes, self.ranks[place])

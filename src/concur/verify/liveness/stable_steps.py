@@ -1,9 +1,9 @@
-"""What hosts do once faults have stopped: single steps, remembered for all runs (`aftermath`).
+"""Compute and cache the steps of hosts after faults have stopped, for the runs of `stable_run`.
 
-The state of a host is kept in two parts. Its *core* is all that does not change as time passes; the
-rest are its uptimes, and its timers with the time that they still have to go. What an event comes
-to depends on the core, seldom on the uptime or on jitter, and never on timers. So it is found out
-once for each core, and for each time and jitter only where somebody looked.
+A host's state is split in two. The *core* is everything that does not change as time passes; the
+rest is its uptimes and the time left on its timers. The result of an event depends on the core,
+rarely on uptime or jitter, and never on the timers. It is therefore cached by core, and also by
+uptime or jitter only if the step read them.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -19,16 +19,18 @@ from concur.verify.nodes.host import Host, HostState, TimerKey
 from concur.verify.nodes.step import Fact, Packet, Seated, Stage, Wrong
 
 ANSWERED = "every_command_is_answered"
-"""The property that is judged here."""
+"""The name of the liveness property."""
 
 CHOICES = 60
-"""Choices are counted modulo this, which every number of options up to 6 divides."""
+"""Choices are counted modulo this number, which is divisible by 1 to 6 options."""
 NUMBERS_MAX = 1 << 24
 
 
 class Silent(NamedTuple):
-    """`property` does not hold, and why. From event `lasso` of the story on it goes round for
-    ever; None if the story ends (or goes on) otherwise."""
+    """A violation of `property` after faults have stopped.
+
+    If the run loops forever, `lasso` is the index in the trace at which the loop starts.
+    """
 
     property: str
     why: str
@@ -36,9 +38,12 @@ class Silent(NamedTuple):
 
 
 class Local(NamedTuple):
-    """What a host is in. `core` is the number of its `HostState` without times, `uptimes` are those
-    of its seats (0 where nobody looks), `timers` what is armed and in how many nanoseconds it is
-    due, the next one first."""
+    """The local state of a host.
+
+    `core` is the intern id of its `HostState` without times. `uptimes` has one entry for each slot,
+    0 if the node never reads it. `timers` are the armed timers with the nanoseconds left, earliest
+    first.
+    """
 
     core: int
     uptimes: tuple[int, ...]
@@ -46,15 +51,15 @@ class Local(NamedTuple):
 
 
 Armed = tuple[int, TimerKey]
-"""A timer of a host: its seat and its name."""
+"""A timer of a host: the slot index and the timer's key."""
 
 
 Question = tuple[int, int, Any, int]
-"""A place, the number of its core, what happens, and how many choices were made before."""
+"""A host index, the id of its core, an event, and the number of earlier choices."""
 
 
 class Answer(NamedTuple):
-    """What one event at one host came to. `timers` were set, or cancelled (None)."""
+    """The result of an event on a core. `timers` were set, or cancelled if their delay is None."""
 
     core: int
     timers: tuple[tuple[Armed, int | None], ...]
@@ -64,8 +69,7 @@ class Answer(NamedTuple):
 
 
 class Numbering:
-    """Numbers for what the runs of all schedules have in common: the cores of each place, the local
-    states, and envelopes."""
+    """Interns the cores, local states and messages of all schedules, and caches their steps."""
 
     def __init__(self, hosts: Sequence[Host]) -> None:
         self.hosts = hosts
@@ -88,13 +92,13 @@ class Numbering:
         return number
 
     def state(self, place: int, number: int) -> HostState:
-        """The state of a host without its times."""
+        """Return the state of a host without its times."""
         state: HostState = self.cores[place][self.locals[place][number].core]
         return state
 
     def begin(self, place: int, state: HostState, overdue: bool) -> int:
-        """The number of a host's state when faults stop."""
-        # States of a system are one object each, however many situations they are part of.
+        """Return the intern id of a host's local state at the moment when faults stop."""
+        # The system interns host states, so their identity is a valid key.
         known = self._begun.get((place, id(state), overdue))
         if known is None:
             number = self._begin(place, state, overdue)
@@ -114,9 +118,9 @@ class Numbering:
         return self.local(place, Local(core, tuple(uptimes), in_order(timers)))
 
     def answer(self, question: Question, uptimes: tuple[int, ...], rank: tuple[int, int]) -> Answer:
-        """What an event comes to at a host without its times.
+        """Return the result of an event on a core.
 
-        Most steps look neither at the time nor at their jitter, and come to the same always.
+        Most steps read neither uptime nor jitter, so those are in the cache key only if needed.
         """
         needs = self._needs.get(question, (False, False))
         key = question, uptimes if needs[0] else None, rank if needs[1] else None
@@ -164,7 +168,7 @@ class Numbering:
         return answer, stage.reads_time, stage.draws
 
     def later(self, place: int, number: int, after_ns: int) -> int:
-        """The number of a host's state so much later, with nothing having happened."""
+        """Return the id of a host's state after `after_ns` have passed without an event."""
         known = self._later[place]
         later = known.get((number, after_ns))
         if later is None:
@@ -179,7 +183,7 @@ class Numbering:
         return later
 
     def chore(self, place: int, number: int) -> "Chore | None":
-        """What a host has to do by itself before time passes."""
+        """Return the next action that a host takes before time passes, or None."""
         core = self.locals[place][number].core
         known = self._chores[place]
         if core not in known:
@@ -193,8 +197,8 @@ def what_is_wrong(host: Host, step: Step, rings: bool) -> Silent | None:
             return Silent(fact.property, fact.why)
         if not rings or not isinstance(host, ClientHost) or not isinstance(fact, Fact):
             continue
-        # Any answer that a message brings will do. To give up because of one's own timer will not,
-        # whatever one says then.
+        # Any completion caused by a message is an answer. One caused by the client's own timer is
+        # an answer only if it has a result.
         ended = fact.what
         if isinstance(ended, Complete) and type(ended.outcome) is not Ok:
             why = f"{fact.node} gives up on its command {ended.op}: {ended.outcome}"
@@ -213,7 +217,7 @@ CHORES: dict[str, Callable[[int], Callable[[Stage], None]]] = {
 
 
 def chore(host: Host, state: HostState) -> Chore | None:
-    """What a host has to do by itself before time passes."""
+    """Return the next action that a host takes before time passes, or None."""
     if state.down:
         return None
     if state.inbox:
@@ -229,9 +233,11 @@ def chore(host: Host, state: HostState) -> Chore | None:
 
 
 class Calmly(Stage):
-    """A step with the jitter of its host, choices in turn, and the time when it is taken. It notes
-    which timers are `changed`, and whether somebody looked at the time or drew jitter. `rank` is
-    that of the host among those that draw: (0, 2) is the least of three."""
+    """A step with fixed jitter, choices in rotation, and given uptimes.
+
+    It records the `changed` timers, and whether a node read its uptime or drew jitter. `rank`
+    selects the jitter: (0, 2) is the least of three values.
+    """
 
     def __init__(
         self,
@@ -280,7 +286,7 @@ class SeatedCalmly(Seated):
 
 
 def in_order(timers: Iterable[tuple[Armed, int]]) -> tuple[tuple[Armed, int], ...]:
-    """The next one to ring first; of those that are due together, by name."""
+    """Sort timers by deadline, then by slot and name."""
     found = list(timers)
     if len(found) > 1:
         found.sort(key=lambda timer: (timer[1], timer[0][0], repr(timer[0][1])))

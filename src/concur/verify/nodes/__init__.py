@@ -1,1 +1,1 @@
-"""The code of protocols as a `System`: hosts, clients, operators, clocks, what is judged."""
+"""Model a protocol as a `System`: its hosts, clients, operators, clocks and properties."""

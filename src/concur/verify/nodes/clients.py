@@ -1,7 +1,7 @@
-"""Clients in the model checker: hosts that ask for one command after the other.
+"""Client hosts for the model checker, each of which invokes a fixed list of commands in order.
 
-A client asks for the next of its commands when the last one has ended, at once or later. It does
-not crash: for everybody else that is the same as one whose answers never arrive.
+A client may invoke its next command at any time after the previous one has completed. Clients do
+not crash: to other nodes, a crashed client looks like one whose replies never arrive.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,7 +23,7 @@ COMMANDS_MAX = 100
 
 
 class ClientHost(Host):
-    """A client with a script: `bodies` are its encoded commands, in order."""
+    """A client that invokes the encoded commands in `bodies`, in order."""
 
     def __init__(
         self, cast: Cast, place: int, seats: tuple[tuple[str, Role], ...], bodies: tuple[bytes, ...]
@@ -47,9 +47,10 @@ class ClientHost(Host):
 def scripts(
     machine: Machine[Any, Any], clients: int, commands: "int | Sequence[Sequence[Any]] | None"
 ) -> tuple[tuple[Any, ...], ...]:
-    """The commands of each client. None: each puts a value of its own, then gets, on one key.
+    """Return the commands of each client. Raises BadInput.
 
-    A number is how many commands there are in all, dealt out in turn: puts first, then gets.
+    If `commands` is a number, that many are assigned round-robin, and each client alternates puts
+    of unique values with gets, on one key. None means one put and one get for each client.
     """
     if commands is not None and not isinstance(commands, int):
         given = tuple(tuple(script) for script in commands)

@@ -1,20 +1,19 @@
-"""Wall clocks in the model checker: what they may say is a choice, within bounds.
+"""Wall clocks for the model checker: each reading is a nondeterministic choice within bounds.
 
-A clock says 0, 1, ... `most` ticks, and a tick is a second. Each reading is a branch: it may be any
-number that the clock of this host has not passed, so clocks stand still (two readings tie, on one
-host and on two), run, and leap ahead. A crash does not touch them. `jumps` (the fault "jump") says
-that they may be set back.
+A clock reads 0 to `reading_max` ticks of one second. A reading may be any value that is not below
+the host's previous one, so clocks stand still (readings tie, on one host or on two), advance and
+leap ahead. A crash does not affect them. With the fault "jump", they may also be set back.
 
-* With no bound on the skew clocks know nothing of each other. That is what one may count on who
-  reads `now` (CORE.md, 11): nothing at all. `interval()` then reaches over all times there are.
-* With `skew` there is a true time, which passes from 0 to `most` in events of its own, and a clock
-  is off by `skew` ticks at the most. `interval()` is as wide as that to both sides, so the true
-  time always lies in it, and the intervals of two moments that are far enough apart do not overlap.
+* Without a bound on the skew, clocks are independent, because `now` guarantees nothing
+  (docs/contract.md, rule 11). `interval()` then covers all possible times.
+* With a bound, a true time advances from 0 to `reading_max` in separate events, and each clock is
+  within `skew` ticks of it. `interval()` extends by `skew` in both directions, so it always
+  contains the true time, and the intervals of readings that are far enough apart do not overlap.
 
-The true time is a bound that is used up, so that the steps of hosts, which are remembered for each
-local state, need not have it in theirs: a step that looks at a clock has the true time among its
-costs as a condition ("true time is 2"), and is no step at another time (`OnTime`). A place of its
-own lets it pass.
+The true time is stored as a bound that counts down, which keeps it out of the local states by which
+transitions are cached. A step that reads a clock lists the true time among its costs as a
+precondition ("true time is 2"), and is disabled at any other time (`TimedPacking`). A separate
+actor, `TrueTime`, advances it.
 """
 
 import msgspec
@@ -26,16 +25,16 @@ from concur.verify.engine.packing import Packing
 
 TICK_NS = SECOND
 TIME, JUMP = "time", "jump"
-"""The bounds that are used up when true time passes, and when a clock is set back."""
+"""The bounds that count ticks of true time, and backward jumps of a clock."""
 AT = "true time is "
 SAYS = "its clock says "
-"""What the labels of steps say of readings, in order."""
+"""The prefix of each clock reading in the label of a step."""
 NEEDS = ("synchronized_clock", "bounded_clock")
-"""Tags of protocols that read clocks; those of the latter rely on the bound of `interval()`."""
+"""The `Tags.needs` of protocols that read clocks. The second relies on `interval()`."""
 
 
 class Clocks(msgspec.Struct, frozen=True):
-    """What wall clocks may say. See the module's description."""
+    """The bounds on wall-clock readings, in ticks."""
 
     most: int
     skew: int
@@ -43,7 +42,7 @@ class Clocks(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, clock_max: int, skew_max: int | None, jumps: int) -> "Clocks | None":
-        """None: there are no wall clocks. Raises BadInput for bounds that bound nothing."""
+        """Return the bounds, or None without wall clocks. Raises BadInput if they conflict."""
         whole("clock_max", clock_max, 0, BOUND_MAX)
         if skew_max is not None:
             whole("skew_max", skew_max, 0, BOUND_MAX)
@@ -56,15 +55,15 @@ class Clocks(msgspec.Struct, frozen=True):
 
     @property
     def bounded(self) -> bool:
-        """Whether there is a true time: else every clock is as far off as it can be."""
+        """Whether the skew restricts readings, so that a true time must be modelled."""
         return self.skew < self.most
 
     def times(self, last: int) -> range:
-        """When it can be that a clock is read which said `last` before."""
+        """Return the true times at which a clock whose previous reading was `last` can be read."""
         return range(0 if self.jumps else max(0, last - self.skew), self.most + 1)
 
     def readings(self, last: int, time: int) -> list[int]:
-        """What a clock that said `last` before may say at a true time."""
+        """Return the possible readings at true time `time` after a reading of `last`."""
         first = max(0, time - self.skew) if self.bounded else 0
         if not self.jumps:
             first = max(first, last)
@@ -73,7 +72,7 @@ class Clocks(msgspec.Struct, frozen=True):
 
 
 class OnTime(Packing):
-    """A layout whose bound TIME counts down what is left of the true time."""
+    """A state layout that disables steps whose true-time precondition does not hold."""
 
     @property
     def is_conditional(self) -> bool:

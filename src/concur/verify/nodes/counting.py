@@ -1,14 +1,13 @@
-"""At most once: the machine that is replicated, counting how often each command was executed.
+"""Check at-most-once execution by wrapping the state machine with a count for each command.
 
-The count is part of the machine's state, so it goes wherever that goes: into snapshots, from one
-replica to another, back with a speculation that is given up, and it is gone after a crash. A
-protocol sees nothing of it. So it does not matter how a command came to be executed twice: by a
-session table that forgot, one that nobody asked, or a client that took another number when it
-asked again.
+The counts are part of the machine's state, so they follow it into snapshots and state transfers,
+are rolled back with speculative execution, and are lost in a crash. The protocol cannot see them.
+The check therefore catches a repeated execution whatever its cause: a session table that dropped an
+entry or was bypassed, or a client that retried with a new sequence number.
 
-Commands are told apart by their bytes, and may be executed as often as clients ask for them in all
-their scripts; so give each command of a scenario bytes of its own. Those that only read do not
-count, for they may be answered again.
+Commands are identified by their encoding, and each may be executed as often as it occurs in the
+clients' scripts. Give a scenario distinct commands to get the strongest check. Read-only commands
+are not counted, because they may be repeated.
 """
 
 from collections.abc import Mapping
@@ -27,12 +26,14 @@ DELEGATED = (
     "validate", "read_only", "conflicts", "key", "is_command", "encode", "decode", "recall",
     "encode_result", "decode_result", "event", "command", "completion",
 )  # fmt: skip
-"""What has nothing to do with states."""
+"""The methods of a machine that do not involve its state."""
 
 
 class Executed(msgspec.Struct, frozen=True, array_like=True):
-    """A machine's `state`, and how often each command was executed on the way there. `repeated` is
-    the first that was executed too often."""
+    """A machine's `state`, with the number of `times` that each command was executed.
+
+    `repeated` is the first command that exceeded its limit.
+    """
 
     state: Any
     times: Map[bytes, int] = Map()
@@ -40,7 +41,7 @@ class Executed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Packed(msgspec.Struct, frozen=True, array_like=True):
-    """The same in bytes."""
+    """The serialised form of `CountedState`."""
 
     state: bytes
     times: tuple[tuple[bytes, int], ...]
@@ -48,12 +49,12 @@ class Packed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Counting(Machine[Executed, Any]):
-    """`machine`, where no command may be executed more often than `asked` says, if it is there."""
+    """Wraps `machine`, and flags a command that is executed more often than `limits` allows."""
 
     def __init__(self, machine: Machine[Any, Any], asked: Mapping[bytes, int]) -> None:
         self.machine = machine
         self.asked = dict(asked)
-        # Of the instance, where other machines have them of the class: one class, many machines.
+        # Other machines define these on the class, but this class wraps many machines.
         self.name = machine.name  # type: ignore[misc]
         self.commands = machine.commands  # type: ignore[misc]
         for verb in DELEGATED:
@@ -74,7 +75,8 @@ class Counting(Machine[Executed, Any]):
         try:
             if self.machine.read_only(self.machine.recall(body)):
                 return before
-        except BadInput:  # no command of this machine: its result says so, and that is all
+        # not a command of this machine: the result is an error, and nothing changes
+        except BadInput:
             return before
         times = before.times.get(body, 0) + 1
         too_often = not before.repeated and times > self.asked.get(body, times)
@@ -102,5 +104,5 @@ class Counting(Machine[Executed, Any]):
 
 
 def repeated(state: Any) -> bytes:
-    """The command that was executed too often on the way to this state of a machine, if any."""
+    """Return the first command that was executed too often in a machine's `state`, or b""."""
     return state.repeated if type(state) is Executed else b""

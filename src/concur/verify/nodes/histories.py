@@ -1,23 +1,25 @@
-"""What the model checker remembers of a run, and judges: histories of clients, and global folds.
+"""The model checker's observer for protocols: it records client histories and checks properties.
 
-| property | what it says | where it is checked |
+| property | meaning | checked in |
 | --- | --- | --- |
-| `linearizability` | what clients saw has an order that the machine allows | `Judge.broken` |
-| `agreement` | no two decide differently in a slot, nor one at two times | `concur.properties` |
-| `at_most_one_leader_per_ballot` | or term, or view | `concur.properties` |
-| `leader_completeness` | later leaders begin with all that was committed | `leaders` |
-| `validity` | what is decided, a client has asked for by then | `Judge` |
-| integrity | one decision for a slot, and of what was proposed | agreement and validity |
-| `at_most_once` | no machine executes a command twice | `counting`, `stage.Seated.check` |
-| `every_operation_ends_exactly_once` | and not before it began | `stage.Stage.say` |
-| `no_step_raises` | assertions of the code hold | `stage.Seated.step` |
-| the invariants of nodes, by their names | local properties | `stage.Seated.check` |
+| `linearizability`, `X consistency` | the history fits `Tags.consistency` | `Checker.broken` |
+| `agreement` | at most one value is decided for each log slot | `concur.properties` |
+| `at_most_one_leader_per_ballot` | a ballot is also called a term or view | `concur.properties` |
+| `leader_completeness` | later leaders start with all committed entries | `leaders` |
+| `validity` | a client has invoked each decided command | `Checker.after` |
+| `at_most_once` | no machine executes a command twice | `counting`, `NodeSlot.check` |
+| `every_operation_ends_exactly_once` | and only after its invocation | `StepContext.emit` |
+| `no_step_raises` | no handler raises an exception | `NodeSlot.step` |
+| the name of a node invariant | the invariant holds after each step | `NodeSlot.check` |
 | others | folds over decisions and observations | `Scenario.properties` |
 
-A history holds no times. For each client it has what its operations came to, and for each of them
-how many operations of each other client had ended when it was asked for: exactly the order in real
-time that linearizability refers to. So situations that no client can tell apart are equal values,
-and each distinct history is checked once.
+Agreement and leader uniqueness are checked if the protocol claims them (docs/contract.md, rules 22
+to 24). Integrity follows from agreement and validity.
+
+A history has no timestamps. For each operation it records the outcome, and how many operations of
+each client had completed at its invocation. That is exactly the real-time order to which
+linearizability refers. Runs that clients cannot distinguish thus have equal histories, and each
+distinct history is checked once.
 """
 
 from collections.abc import Sequence
@@ -40,19 +42,22 @@ from concur.verify.nodes.leaders import LEADER_COMPLETENESS, Committed, Inherite
 from concur.verify.nodes.step import Fact, Wrong
 
 CHECK_S_MAX = 60.0
-"""For one history, of a few operations; it takes microseconds."""
+"""The time limit for checking one history. With so few operations, it is never approached."""
 
 OPENING = opening("", 0).session
-"""Sessions are opened by commands that no client asked for, in sessions named like this."""
+"""The session prefix of commands that open sessions, which are in no client's script."""
 
 OK, FAIL, INFO = "ok", "fail", "info"
 
 Ends = tuple[int, ...]
-"""How many operations of each client had ended."""
+"""The number of completed operations of each client."""
 
 
 class Ended(msgspec.Struct, frozen=True, array_like=True):
-    """An operation that ended. `result` is encoded; `type` is "info" if nobody knows (effects)."""
+    """A completed operation. `result` is encoded; `type` is "info" if the outcome is unknown.
+
+    `preceding` counts the operations that had completed when this one was invoked.
+    """
 
     seen: Ends
     type: str
@@ -60,15 +65,18 @@ class Ended(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Client(msgspec.Struct, frozen=True, array_like=True):
-    """A client's operations: those that ended, and what the one under way had `seen`."""
+    """A client's completed operations, and the `preceding` counts of its `pending` one, if any."""
 
     ended: tuple[Ended, ...] = ()
     asked: Ends | None = None
 
 
 class Judged(msgspec.Struct, frozen=True, array_like=True):
-    """The value of the observer. Once something is `wrong`, or too much is `forgotten`, no more is
-    noted: nothing that follows matters."""
+    """The state of the observer.
+
+    It stops changing after a `violation`, or once the run is `out_of_scope` because too many
+    replicas are in `state_lost`.
+    """
 
     clients: tuple[Client, ...]
     folds: tuple[Any, ...]
@@ -79,11 +87,11 @@ class Judged(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Judge(Observer):
-    """Linearizability of what clients saw, the properties, validity, and the local properties.
+    """Checks the consistency of client histories, validity and the protocol's properties.
 
-    `scripts` are the commands of each client by its id, in order. `forget_max` is how many
-    replicas may have lost their memory at a time; a run in which more do proves nothing, and is
-    `over`.
+    `scripts` maps each client id to its commands. `state_loss_max` is the number of replicas that
+    may be without their promised state at the same time. A run that exceeds it is outside the
+    protocol's fault model and is not checked further.
     """
 
     def __init__(
@@ -103,7 +111,7 @@ class Judge(Observer):
         self._bodies = [[machine.encode(c) for c in script] for script in scripts.values()]
 
     def heard(self, observed: Observe) -> bool:
-        """Whether anybody here wants to know: the fewer facts, the fewer different runs."""
+        """Return whether a property needs this observation. Fewer events mean fewer states."""
         if observed.name in (LEADER, RECOVERED):
             return True
         return any(
@@ -184,7 +192,7 @@ class Judge(Observer):
     def _valid(self, value: Judged, what: Decide) -> bool:
         command = what.command
         if not command.session or command.session.startswith(OPENING):
-            return True  # the protocol's own, which asks the machine for nothing
+            return True  # an internal command of the protocol, which the machine does not execute
         return any(
             command.body in bodies[: len(client.ended) + (client.asked is not None)]
             for bodies, client in zip(self._bodies, value.clients, strict=True)
@@ -210,8 +218,11 @@ class Judge(Observer):
         return msgspec.structs.replace(value, clients=clients)
 
     def history(self, clients: tuple[Client, ...]) -> History:
-        """A history with the same order in real time. Processes are numbered by client; one that
-        goes on after nobody knows what became of its last operation does so as another process."""
+        """Build a `History` with the same real-time order.
+
+        Each client is one process. After an operation with an unknown outcome, it continues as a
+        new process.
+        """
         history = History(self.machine.name)
         scripts = tuple(self.scripts.values())
         process = list(range(len(clients)))
@@ -249,7 +260,7 @@ class Judge(Observer):
     def _may_end(
         self, clients: tuple[Client, ...], open: list[int | None], ended: list[int], at: int
     ) -> bool:
-        """Whether everything has been asked for that was, before this operation ended."""
+        """Return whether all invocations that precede client `at`'s next completion are added."""
         for other, client in enumerate(clients):
             following = ended[other] + (open[other] is not None)
             if following < len(client.ended):

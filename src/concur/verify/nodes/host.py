@@ -1,32 +1,34 @@
-"""Nodes in the model checker: a host with the nodes that stand on it, as one `Behaviour`.
+"""Model one host, with the protocol nodes that run on it, as an actor of the model checker.
 
-The checker runs the very code that the simulator and a real cluster run. A host's local state is
-what its nodes hold and what its driver would hold for them (disk, timers, snapshots on their way).
-To find out what becomes of it, scratch nodes are put into that state, take the step, and are read.
-CORE.md says what may happen; this is how it is made small:
+The model checker runs the same node code as the simulator and a real cluster. A host's local state
+is the state of its nodes plus what a driver would keep for them: disk, timers and pending
+snapshots. To compute a transition, the host restores scratch nodes to that state, steps them and
+reads the result. docs/contract.md defines what may happen. These abstractions keep the state space
+small:
 
-* **A step is atomic**: what it persists is durable when it ends, and what it sends is on its way.
-  A driver does less at a time (CORE.md, 5): it takes some steps, writes their records in one sync,
-  and then releases what they made visible, first in first out. Say it crashes having taken the
-  steps 1 to n since the last sync. While it syncs, a prefix of their records is on disk, up to that
-  of some step k (k = 0: none), and nothing of what they send is out: that is a crash after step k
-  here, where the messages of steps 1 to k never arrive. Once the sync is over all records are
-  there, and some messages are out: a crash after step n, where the others never arrive. What a host
-  had queued but not taken is on its way here, and never arrives. What a step lets go ahead of its
-  record (`Node.release`) is out earlier: a crash between the two is an outcome of the step.
-* **Nothing ever has to arrive**, so nobody can tell a message that is lost, or held up by a
-  partition, or sent to a host that is down, from one that is late. None of that is an event: the
-  message stays where it is.
-* **Streams** keep their order: what was sent before the last message that had an effect has none
-  any more. So any message may be lost, as by a connection that broke and came back. Nobody is told
-  of that; who must know has a timer, too.
-* **Any armed timer may ring**, whatever its duration, as often as the bounds allow. One that would
-  change nothing but itself does not ring: who waits with it can do all that is possible without it.
-* **Time** is as the timers say: `uptime` stands still, except that a timer that rings was due. It
-  passes otherwise by bounded ticks, of one host at a time. Roles that never look at it have none.
-* `jitter` is one value; each value of `choose` is a branch.
-* **The end of a turn** follows each step at once, or is an event of its own (`Rules.turns`).
-* **Snapshots** become durable later, in an event of their own, in order.
+* **A step is atomic.** When it ends, its writes are durable and its messages are in flight. A real
+  driver takes several steps, syncs their records together and then releases their messages in order
+  (docs/contract.md, rule 5). Suppose that it crashes after steps 1 to n since the last sync. During
+  the sync, the records up to some step k (possibly none) are on disk and no message has left: here,
+  that is a crash after step k in which the messages of steps 1 to k never arrive. After the sync,
+  all records are on disk and some messages have left: a crash after step n in which the others
+  never arrive. Messages that the host had queued but not handled are in flight here, and never
+  arrive. Messages that a step releases before its record (`Node.release`) leave earlier, so a crash
+  between the two is a separate outcome of the step.
+* **No message has to arrive.** A message that is lost, blocked by a partition or sent to a crashed
+  host is indistinguishable from a late one. None of these is an event: the message stays in flight.
+* **Streams keep their order.** Once a message has had an effect, earlier ones on its stream are
+  ignored. Any message may thus be lost, as if the connection broke and was re-established. Neither
+  end is notified, so a node that must detect this needs a timer.
+* **Any armed timer may fire**, whatever its duration, as often as the bounds allow. A timer that
+  would change nothing but itself does not fire: a node with the timer armed can do everything that
+  it could do without it.
+* **Time follows the timers.** `uptime` stands still, except that a firing timer advances it to its
+  deadline. Otherwise it advances by a bounded number of ticks, at one host at a time. Roles that
+  never read it have no uptime.
+* `jitter` returns a single value. Each option of `choose` is a branch.
+* **A turn ends** right after each step, or in a separate event (`Rules.turns`).
+* **Snapshots** become durable later, in order, each in a separate event.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -47,18 +49,31 @@ from concur.verify.nodes.step import Fact, Packet, Stage, time_matters
 Facts = tuple[Fact, ...]
 
 TimerKey = tuple[str, TimerName]
-"""The path of the node that set it, and its name."""
+"""The path of the node that set a timer, and the timer's name."""
 
 TICK_NS_MIN = SECOND
-"""How far a tick goes at least, where no timer says how far is far."""
+"""The least time by which a tick advances uptime, if no timer is due later."""
 
 
 class SeatState(msgspec.Struct, frozen=True, array_like=True):
-    """One node and what its driver holds for it. `node` is `Node.snapshot()`, None while down.
+    """The state of a node slot: one node, and what its driver keeps for it.
 
-    `image` and `saved` are on disk. `saving` are snapshots on their way there, oldest first.
-    `timers` are armed, with the uptime at which they are due. `began` says how the last incarnation
-    began, `turn` whether a `TurnEnd` is due.
+    Attributes
+    ----------
+    node : tuple or None
+        `Node.snapshot()`, or None while the host is down.
+    image : Map
+        The durable fields on disk, by (path, field).
+    saved, saving : tuple of (str, Snapshot)
+        The snapshots on disk, and those still being written (oldest first), with their paths.
+    timers : tuple of (TimerKey, int)
+        The armed timers, with the uptime in nanoseconds at which each is due.
+    uptime : int
+        The node's uptime in nanoseconds.
+    turn : bool
+        Whether a `TurnEnd` is due.
+    began : str
+        The start kind of the latest incarnation.
     """
 
     node: tuple[Any, ...] | None
@@ -72,12 +87,27 @@ class SeatState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class HostState(msgspec.Struct, frozen=True, array_like=True):
-    """The local state of a host. `inbox` are messages from a node here to another one here.
+    """The local state of a host.
 
-    `down` is "" while it is up, else how it will begin again. A client's host has asked for the
-    first `asked` of its commands, or an operator's of its orders, and `waits` for the last of them.
-    `wall` is what its wall clock said last. `sent` and `heard` are the numbers of the last messages
-    on streams to and from other hosts.
+    Attributes
+    ----------
+    seats : tuple of SlotState
+        The state of each node slot.
+    inbox : tuple of (int, Deliver)
+        Undelivered messages between nodes of this host, with the recipient's slot index.
+    incarnation : int
+        The number of times that the host has started.
+    down : str
+        "" while the host is up; otherwise the kind of its next start.
+    asked : int
+        The number of commands that a client or operator has invoked.
+    waits : bool
+        Whether the last of those commands is still in flight.
+    wall : int
+        The latest reading of the wall clock, in ticks.
+    sent, heard : Map of str to int
+        For each other host, the sequence number of the last stream message sent to it, and of the
+        last one received from it.
     """
 
     seats: tuple[SeatState, ...]
@@ -92,14 +122,28 @@ class HostState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Rules(msgspec.Struct, frozen=True, kw_only=True):
-    """What may happen, by the names of the bounds that it costs.
+    """The events that may happen at a host, and the bounds that they count against.
 
-    `timers` maps the name of a timer and a node ("": any) to the bound that its ringing costs; one
-    that is not named costs `other_timers`, and with "" it never rings. `faults` are "crash" and
-    "wipe", `ticks` says that time may pass, `turns` that the end of a turn is an event. `heard`
-    says which observations anybody wants to hear. `durations` says that a state tells how long each
-    armed timer takes, also one that never rings here: what comes after will need it
-    (`concur.verify.liveness.response`).
+    Attributes
+    ----------
+    timers : dict of (str, str) to str
+        Maps a timer name and a node id ("" for any node) to the bound that a firing counts against.
+        A timer whose bound is "" never fires.
+    other_timers : str
+        The bound for all other timers.
+    faults : tuple of str
+        The enabled faults, among "crash" and "wipe".
+    ticks : bool
+        Whether time may pass without a timer firing.
+    turns : bool
+        Whether the end of a turn is a separate event.
+    durations : bool
+        Whether states record the duration of every armed timer, including those that never fire
+        here. `concur.verify.liveness.response` needs them.
+    heard : callable
+        Returns whether an observation is passed to the observer.
+    clocks : Clocks or None
+        The bounds on wall clocks, or None if nodes must not read them.
     """
 
     timers: dict[tuple[str, str], str] = {}
@@ -112,17 +156,32 @@ class Rules(msgspec.Struct, frozen=True, kw_only=True):
     clocks: Clocks | None = None
 
     def timer(self, name: TimerName, node: str) -> str:
-        """Which bound it costs that this timer of `node` rings; "" if it never does."""
+        """Return the bound that timer `name` of `node` counts against, or "" if it never fires."""
         kind = name if isinstance(name, str) else str(name[0])
         at_any = self.timers.get((kind, ""), self.other_timers)
         return self.timers.get((kind, node), at_any)
 
     def rings(self, name: TimerName, node: str) -> bool:
+        """Return whether timer `name` of `node` may fire."""
         return bool(self.timer(name, node))
 
 
 class Cast(msgspec.Struct, frozen=True):
-    """Who is there, and where: `places` maps a node's id to its place and its seat there."""
+    """The nodes of a scenario and their placement, shared by all hosts.
+
+    Attributes
+    ----------
+    protocol : Protocol
+        The protocol, with its parameters.
+    config : Config
+        The node ids of each role.
+    machine : Machine
+        The replicated state machine.
+    rules : Rules
+        The events that may happen.
+    places : dict of str to (int, int)
+        Maps a node id to the index of its host and of its slot on that host.
+    """
 
     protocol: Protocol
     config: Config
@@ -132,15 +191,25 @@ class Cast(msgspec.Struct, frozen=True):
 
     @property
     def orders(self) -> bool:
-        """Whether an operator is there."""
+        """Whether the scenario has an operator."""
         return any(id in self.places for id in self.config.role(OPERATOR.name))
 
 
 class Host(Behaviour):
-    """The nodes of one host; `seats` are their ids and roles, `place` is its number."""
+    """The actor that runs the nodes of one host.
+
+    Parameters
+    ----------
+    cast : Topology
+        The nodes of the scenario and their placement.
+    place : int
+        The index of this host.
+    seats : tuple of (str, Role)
+        The id and role of the node in each slot.
+    """
 
     tells: ClassVar[bool] = True
-    """Whether the operations that end here are those of the history."""
+    """Whether operations that complete on this host belong to the client history."""
 
     def __init__(self, cast: Cast, place: int, seats: tuple[tuple[str, Role], ...]) -> None:
         self.name = seats[0][0] if seats else ""
@@ -148,7 +217,7 @@ class Host(Behaviour):
         self.place = place
         self.seats = seats
         self.names = {there: id for id, (there, at) in cast.places.items() if at == 0}
-        """Of all hosts, by their places."""
+        """The name of each host, by index."""
         world = Circumstances(
             config=cast.config,
             orders=cast.orders,
@@ -163,17 +232,18 @@ class Host(Behaviour):
         self._scratch: list[Node[Any]] = [self.new_node(at, {}) for at in range(len(seats))]
 
     def new_node(self, at: int, durable: dict[tuple[str, str], Any]) -> Node[Any]:
+        """Create the node of slot `at` from its `durable` fields."""
         id, role = self.seats[at]
         cast = self.cast
         return role.node(id, cast.protocol, cast.config, cast.machine, durable=durable)
 
     def scratch(self, at: int, snapshot: tuple[Any, ...]) -> Node[Any]:
-        """The scratch node of a seat, in the state that `snapshot` says."""
+        """Return the scratch node of slot `at`, restored to `snapshot`."""
         node = self._scratch[at]
         node.restore(snapshot)
         return node
 
-    # --- what may happen --------------------------------------------------------------------------
+    # --- transitions ------------------------------------------------------------------------------
 
     def start(self) -> Iterable[Step]:
         nobody = HostState(tuple(SeatState(None) for _ in self.seats), incarnation=0, down="new")
@@ -181,7 +251,7 @@ class Host(Behaviour):
 
     def receive(self, state: HostState, source: int, message: Packet) -> Iterable[Step]:
         if state.down:
-            return ()  # it waits for the host, or is as good as lost
+            return ()  # the message stays in flight, which also models its loss
         root, _, path = message.to.partition("/")
         at = self.cast.places[root][1]
         event = Deliver(message.source, message.message, path)
@@ -194,7 +264,7 @@ class Host(Behaviour):
         steps = self._outcomes(state, lambda stage: stage.step(at, event))
         if not message.number:
             return list(steps)
-        # What has no effect overtakes nobody.
+        # A message without effect must not make earlier ones on its stream obsolete.
         return [
             step._replace(state=before)
             if step.state == state and not step.sends and not step.events
@@ -230,7 +300,7 @@ class Host(Behaviour):
     # --- steps ------------------------------------------------------------------------------------
 
     def _outcomes(self, state: HostState, act: Callable[[Stage], None]) -> Iterator[Step]:
-        """What `act` comes to, once for each way in which `choose` may turn out."""
+        """Yield the outcomes of `act`, for every combination of nondeterministic choices."""
         script: list[int] = []
         while True:
             stage = Stage(self, state, script)
@@ -254,7 +324,7 @@ class Host(Behaviour):
         )
 
     def _begin(self, state: HostState) -> Iterator[Step]:
-        """It comes up, with what is on its disks."""
+        """Start the nodes of a host that is down, from their disks."""
         kind = state.down
         kinds = [self._restart_kind(seat) if kind == "restart" else kind for seat in state.seats]
         up = msgspec.structs.replace(state, down="", incarnation=state.incarnation + 1)
@@ -290,7 +360,7 @@ class Host(Behaviour):
                 )
 
     def _ticks(self, state: HostState) -> Iterator[tuple[str, Step]]:
-        """Time passes here, beyond all that is due."""
+        """Advance this host's uptime to the deadline of its last timer, or beyond."""
         moved = state
         for at, seat in enumerate(state.seats):
             if self.tells_time[at]:
@@ -307,7 +377,7 @@ class Host(Behaviour):
             yield fault, Step(after, events=said, costs=(fault,))
 
     def _crashed(self, state: HostState, *, wiped: bool = False) -> tuple[HostState, Facts]:
-        """What a crash leaves, and what the observer hears of it."""
+        """Return the state after a crash, and the events to report to the observer."""
         seats = tuple(
             SeatState(
                 None,
@@ -335,8 +405,11 @@ class Host(Behaviour):
         return after, said
 
     def _crash_unwritten(self, state: HostState, step: Step) -> Iterator[Step]:
-        """Only a mutant sends before it has written: a crash may leave its word without its record
-        (`concur.testing.unsafe`). That of one step, where a driver may lose those of several."""
+        """Yield a crash after a step's messages have left but before its record is written.
+
+        Only mutants send that early (`concur.testing.unsafe`). This loses the record of one step,
+        whereas a real driver may lose those of several.
+        """
         pairs = zip(state.seats, step.state.seats, strict=True)
         wrote = any(before.image != after.image for before, after in pairs)
         if self.hasty and wrote and "crash" in self.cast.rules.faults:
@@ -345,7 +418,7 @@ class Host(Behaviour):
             yield Step(after, step.sends, (*step.events, *said), label, ("crash",))
 
     def _crash_behind(self, stage: Stage) -> Iterator[Step]:
-        """What a step lets go ahead of its record (`Node.release`) is out; the record is not."""
+        """Yield the crashes between an early send (`Node.release`) and the record after it."""
         if not stage.ahead or stage.failed or "crash" not in self.cast.rules.faults:
             return
         for record, ahead, sends, facts in stage.ahead:
@@ -353,7 +426,7 @@ class Host(Behaviour):
             label = ", ".join((*stage.words, f"{AHEAD}{record}"))
             yield Step(after, sends, (*facts, *said), label, ("crash",))
 
-    # --- for people -------------------------------------------------------------------------------
+    # --- display ----------------------------------------------------------------------------------
 
     def show(self, state: HostState) -> str:
         if state.down:
@@ -373,9 +446,9 @@ class Host(Behaviour):
 
 
 AHEAD = "crash: before it wrote record "
-"""How a step ends after which a host has said more than it knows."""
+"""The label of a crash after an early send; the number of the lost record follows."""
 LOST = Observe("memory lost", ())
-"""What a host says, for the observer, when it forgets what it promised."""
+"""The observation that reports the loss of a replica's promised state to the observer."""
 
 
 def _at(act: Callable[[Stage, int], None], at: int) -> Callable[[Stage], None]:
@@ -383,7 +456,7 @@ def _at(act: Callable[[Stage, int], None], at: int) -> Callable[[Stage], None]:
 
 
 def _with(state: HostState, at: int, **changes: Any) -> HostState:
-    """The state with some fields of one seat changed."""
+    """Return `state` with some fields of slot `at` replaced."""
     seat = msgspec.structs.replace(state.seats[at], **changes)
     seats = (*state.seats[:at], seat, *state.seats[at + 1 :])
     return msgspec.structs.replace(state, seats=seats)

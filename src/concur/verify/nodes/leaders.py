@@ -1,14 +1,14 @@
-"""Leader completeness: what a leader commits is in the log that every later leader begins with.
+"""Check leader completeness: every later leader starts with all committed entries in its log.
 
     Ongaro, Ousterhout: In search of an understandable consensus algorithm, 2014, figure 3
 
-Agreement follows from it, but breaks much later: a committed entry that was lost shows there only
-when another command has been asked for, has taken its place and was executed, and not at all if it
-had no command in it. So this property makes stories half as long, and many need no client.
+Agreement follows from this property, but is violated much later: only when another command has
+replaced the lost entry and been executed, and never if the entry held no command. Checking leader
+completeness thus gives counterexamples of about half the length, and many need no client.
 
-It is checked of nodes that tell their `leadership`. "Later" is by ballots, not by time: a leader
-that was deposed, and does not know, may commit after its successor has begun. What a leader
-commits in the very step that ends its ballot, as a change of members may, is left to agreement.
+The check applies to nodes that implement `Node.leadership`. "Later" refers to ballots, not to time:
+a deposed leader may still commit after its successor has started. Entries that a leader commits in
+the step that ends its ballot, as in a membership change, are covered only by agreement.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ LEADER_COMPLETENESS = "leader_completeness"
 
 
 class Inherited(msgspec.Struct, frozen=True, array_like=True):
-    """The leader of `ballot` has begun with `entries`, behind a snapshot up to index `base`."""
+    """The leader of `ballot` started with `entries`, which follow a snapshot at index `base`."""
 
     ballot: Any
     base: int
@@ -32,7 +32,7 @@ class Inherited(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Committed(msgspec.Struct, frozen=True, array_like=True):
-    """The leader of `ballot` has committed `entry`."""
+    """The leader of `ballot` committed `entry` at `index`."""
 
     ballot: Any
     index: int
@@ -40,7 +40,7 @@ class Committed(msgspec.Struct, frozen=True, array_like=True):
 
 
 def news(before: Leadership | None, now: Leadership | None) -> Iterator[Inherited | Committed]:
-    """What a step of a node has brought about."""
+    """Yield the leadership events of a step, given the node's leadership before and after it."""
     if now is None:
         return
     ballot, log, committed = now
@@ -53,17 +53,17 @@ def news(before: Leadership | None, now: Leadership | None) -> Iterator[Inherite
 
 
 class Succession(msgspec.Struct, frozen=True, array_like=True):
-    """How each ballot began, and for each index the lowest ballot that committed there."""
+    """The initial log of each ballot, and for each index the lowest ballot that committed it."""
 
     inherited: Map[Any, Inherited] = Map()
     committed: Map[int, Committed] = Map()
 
     def after(self, new: Inherited | Committed) -> "Succession":
-        """Raises Broken."""
+        """Return the state after event `new`. Raises Broken if a leader lacks a committed entry."""
         if isinstance(new, Inherited):
             for committed in self.committed.values():
                 _compare(committed, new)
-            if new.ballot in self.inherited:  # it goes on after a restart
+            if new.ballot in self.inherited:  # the leader resumes its ballot after a restart
                 return self
             return Succession(self.inherited.put(new.ballot, new), self.committed)
         for inherited in self.inherited.values():

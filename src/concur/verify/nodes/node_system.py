@@ -1,4 +1,4 @@
-"""A `System` whose places are hosts of nodes: what it does otherwise."""
+"""The model of a protocol: a `System` whose actors are hosts that run nodes."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -13,13 +13,13 @@ from concur.verify.nodes.prefix import play
 
 
 class NodeSystem(System):
-    """A system of nodes. Three things are not as in `System`:
+    """A system of hosts. It differs from `System` in three ways:
 
-    * Of one message from one node to another, sent again and again, only `envelopes_max` copies are
-      on their way at a time. The next one is lost, as any message may be.
-    * A run in which more memories were lost than the protocol bears proves nothing, so nothing
-      follows it.
-    * It begins where the `prologue` leads, with all bounds as they were.
+    * At most `envelopes_max` copies of a message are in flight between two nodes. Further copies
+      are dropped, as any message may be.
+    * A state in which more replicas have lost their state than the protocol tolerates has no
+      successors.
+    * The initial states are those after the `prologue`, with the full bounds remaining.
     """
 
     layout = OnTime
@@ -54,13 +54,12 @@ class NodeSystem(System):
             yield moments[-1].state
 
     def beginnings(self) -> Iterator[list[Moment]]:
-        """How it comes to each of the initial states: the moments of the prologue, from the very
-        first state on."""
+        """Yield the trace of the prologue that leads to each initial state."""
         for state in super().initial():
             yield play(self, state, self.prologue)
 
     def refilled(self, state: int) -> int:
-        """The state with all bounds as at the beginning; but time has passed."""
+        """Return `state` with all bounds reset, except that the true time is kept."""
         full, mask = self.packing.full_budget, self.packing.budget_mask
         if TIME in self.packing.fields:
             shift, rest = self.packing.fields[TIME]
@@ -68,11 +67,11 @@ class NodeSystem(System):
         return state & ~mask | full
 
     def names(self) -> list[str]:
-        """Of the places."""
+        """Return the names of the hosts, by index."""
         return [behaviour.name for behaviour in self.behaviours]
 
     def situation(self, state: int) -> tuple[int, ...]:
-        """The numbers of all local states."""
+        """Return the intern ids of all local states."""
         return tuple((state >> shift) & LOCAL_MASK for shift in self.packing.shifts)
 
     def successors(self, state: int) -> list[int]:
@@ -95,7 +94,7 @@ class NodeSystem(System):
         return self._lose_copies([state])[0]
 
     def _lose_copies(self, states: list[int]) -> list[int]:
-        """A counter that has reached its guard bit goes back to the most that it may hold."""
+        """Reset each copy counter that has overflowed into its guard bit to its maximum."""
         packing = self.packing
         guard = packing.guard << packing.network
         for at, state in enumerate(states):
@@ -104,15 +103,15 @@ class NodeSystem(System):
                 states[at] = (state ^ over) | (over - (over >> packing.width - 1))
         return states
 
-    # --- for people -------------------------------------------------------------------------------
+    # --- statistics -------------------------------------------------------------------------------
 
     def local_states(self) -> dict[str, int]:
-        """How many local states each host was seen in."""
+        """Return the number of distinct local states seen for each host."""
         hosts = zip(self.behaviours, self._locals, strict=True)
         return {host.name: len(numbers) for host, numbers in hosts}
 
     def any_answered(self) -> bool:
-        """Whether an operation of a client was seen to end."""
+        """Return whether a client operation completed in some history seen so far."""
         return any(client.ended for judged in self._observed.values for client in judged.clients)
 
     def all_answered(self) -> bool:
@@ -128,5 +127,5 @@ class NodeSystem(System):
         return len(succeeded) == sum(map(len, self.observer.scripts.values()))
 
     def histories(self) -> int:
-        """How many different values the observer had."""
+        """Return the number of distinct observer states."""
         return len(self._observed)

@@ -1,10 +1,9 @@
-"""Operators in the model checker: hosts that give orders, for other members or another leader.
+"""Operator hosts for the model checker, which request membership changes and leader transfers.
 
-An operator may give its next order at any time, before the last one has ended too, as people do who
-lose patience; its node then says that nobody knows what became of that one. Whom it asks, and whom
-next, is its node's own affair (`concur.parts.membership`), so an operator that is to try another
-replica needs its timer "ask". Orders are no operations of the machine that is replicated: no
-history has them.
+An operator may issue its next admin command (an `Order`) at any time, even before the previous one
+has completed. Its node then reports the previous outcome as unknown. The node chooses which replica
+to contact (`concur.parts.membership`), and tries another only if its "ask" timer may fire. Admin
+commands are not operations of the replicated machine, so they appear in no history.
 """
 
 from collections.abc import Iterable
@@ -24,7 +23,7 @@ from concur.verify.nodes.step import Stage
 
 
 class OperatorHost(Host):
-    """An operator with its orders, in order."""
+    """An operator that issues the admin commands in `orders`, in order."""
 
     tells: ClassVar[bool] = False
 
@@ -51,15 +50,15 @@ class OperatorHost(Host):
 def orders_of(
     given: Iterable["Order | str"], protocol: Protocol, config: Config
 ) -> tuple[Order, ...]:
-    """Orders, which may be written as texts ("members=r1,r2,r4 learners=r5", "leader=r2").
+    """Validate admin commands, parsing texts such as "members=r1,r2 learners=r5" or "leader=r2".
 
-    Raises BadInput for what makes no sense, or names who is not there.
+    Raises BadInput if a command is malformed or names an unknown replica.
     """
     found = tuple(_parsed(order) if isinstance(order, str) else order for order in given)
     if found and OPERATOR not in protocol.roles():
         raise BadInput(f"orders: {protocol.label} takes none, for it has no operator")
     for order in found:
-        order_body(order.members, order.learners, order.leader)  # refuses what makes no sense
+        order_body(order.members, order.learners, order.leader)  # raises BadInput if malformed
         for name in (*order.members, *order.learners, *filter(None, [order.leader])):
             if name not in config.universe:
                 known = ", ".join(config.universe)
@@ -82,7 +81,7 @@ def _parsed(text: str) -> Order:
 
 
 def words_of(order: Order) -> str:
-    """An order as text, which `orders_of` reads."""
+    """Return an admin command in the text form that `parse_orders` reads."""
     settings = {
         "members": ",".join(order.members),
         "learners": ",".join(order.learners),

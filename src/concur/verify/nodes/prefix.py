@@ -1,17 +1,15 @@
-"""What has happened before anything is explored: searches can begin after a first election.
+"""Play a scenario's prologue: a fixed prefix of events, such as an election, before the search.
 
-A prologue is part of its scenario, is told with the bounds, and what then "holds" is about runs
-that begin with it. Each of its entries is one of
+The prologue is reported with the bounds, and "holds" covers only runs that start with it. Each
+entry is one of:
 
-* an event: a transition's label (`System.label`), or a part of one that no other label has then;
-* `quiet`: every message that is on its way arrives, those that were discovered first first, and all
-  else that goes by itself is done (ends of turns, snapshots, neighbours) until nothing is left to
-  do. Nobody asks for anything meanwhile, no timer rings and nobody crashes; of several outcomes it
-  is the first;
-* `quiet among r1, r2, c1`: the same for these hosts, and for messages between them.
+* An event: the label of a transition (`System.label`), or a substring that identifies one.
+* `quiet`: deliver all messages in flight, in order of discovery, and run all internal actions (turn
+  ends, snapshot writes, local deliveries) until none is left. No command is invoked, no timer fires
+  and no host crashes meanwhile. A step with several outcomes takes the first.
+* `quiet among r1, r2, c1`: the same, restricted to these hosts and the messages between them.
 
-Nothing that happens in a prologue is charged: the bounds are those of what follows. But what the
-bounds rule out altogether cannot happen in a prologue either.
+Prologue events do not count against the bounds, but an event whose bound is zero cannot occur.
 """
 
 from collections.abc import Sequence
@@ -24,35 +22,35 @@ from concur.verify.exploration import Moment
 
 QUIET, AMONG = "quiet", "quiet among "
 QUIET_MAX = 10_000
-"""Events until it must be quiet."""
+"""The limit on the events of one `quiet` entry."""
 OF_ITSELF = ("hears its neighbour", "turn ends", "snapshot saved")
-"""Moves of a host that nobody has to wish for."""
+"""The actions of a host that need no external trigger."""
 WORDS_MAX = 90
-"""Of a label in a complaint."""
+"""The length to which labels are truncated in error messages."""
 
 
 class Playable(Interface):
-    """What a prologue needs of a system."""
+    """The methods of `NodeSystem` that a prologue needs."""
 
     def actions(self, state: int) -> list[tuple[Action, int]]: ...
 
     def label(self, action: Action) -> str: ...
 
     def refilled(self, state: int) -> int:
-        """The state with all bounds as at the beginning."""
+        """Return `state` with all bounds reset."""
         ...
 
     def names(self) -> list[str]:
-        """Of the places."""
+        """Return the names of the hosts, by index."""
         ...
 
     def keeps(self, source: int, target: int, message: Any) -> bool:
-        """Whether a message stays on its way when it is delivered."""
+        """Return whether a message stays in flight after it is delivered."""
         ...
 
 
 def play(system: Playable, state: int, prologue: Sequence[str]) -> list[Moment]:
-    """The moments from `state` to where the prologue leads. Raises BadInput if it leads nowhere."""
+    """Return the trace of `prologue` from `state`. Raises BadInput if an entry is impossible."""
     moments = [Moment("", state)]
     for number, entry in enumerate(prologue, 1):
         where = f"prologue, entry {number}"
@@ -85,7 +83,7 @@ def _calm(system: Playable, moments: list[Moment], among: str, where: str) -> No
             raise BadInput(f"{where}: {name!r}, expected some of {', '.join(known)}")
     places = [known.index(name) for name in names]
     heard: set[tuple[int, int, Any]] = set()
-    """What was delivered, and is still on its way: once is enough."""
+    """Messages that stay in flight after delivery; each is delivered only once."""
     for _ in range(QUIET_MAX):
         state = moments[-1].state
         for action, after in system.actions(state):

@@ -1,4 +1,4 @@
-"""One step of a host, under way: scratch nodes step, and their effects are carried out."""
+"""Execute one step of a host in the model checker: run scratch nodes and apply their effects."""
 
 from operator import is_
 from traceback import walk_tb
@@ -42,8 +42,10 @@ TURN_END = TurnEnd()
 
 
 class Ahead(NamedTuple):
-    """What is out when record number `record` of an event, from 1 on, is still to be written. Of
-    the nodes, `state` has what is on disk."""
+    """The messages and events that have left a host before record number `record` is written.
+
+    Records are numbered from 1 within a transition. The slots of `state` hold only what is on disk.
+    """
 
     record: int
     state: "HostState"
@@ -52,8 +54,11 @@ class Ahead(NamedTuple):
 
 
 class Packet(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A message on its way from one host to another, with the addresses of both ends. `number` is
-    its place in the stream between the two, 0 for a datagram."""
+    """A message in flight between two hosts, with the addresses of its sender and recipient.
+
+    `number` is its sequence number on the stream, or 0 for a datagram. The repr of a packet is part
+    of event labels, which counterexample files store.
+    """
 
     source: str
     to: str
@@ -65,25 +70,24 @@ class Packet(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Fact(msgspec.Struct, frozen=True, array_like=True):
-    """Something that became visible at `node`: what it decided, observed, completed, was asked;
-    what it began to lead with, and committed then."""
+    """An invocation, completion, decision, observation or leadership event at `node`."""
 
     node: str
     what: Decide | Observe | Complete | Invoke | Inherited | Committed
 
 
 class Wrong(msgspec.Struct, frozen=True, array_like=True):
-    """A property of one node that does not hold."""
+    """A violated property, with an explanation."""
 
     property: str
     why: str
 
 
 class Stage:
-    """A step of `host` in `state`. `script` says how the first choices turn out, 0 what follows.
+    """Accumulates the result of one step of `host` from `state`.
 
-    `chosen` are the choices that were made, each with the number of its options. `under_way` are
-    the operations that may end.
+    `script` fixes the first nondeterministic choices; later ones take option 0. `chosen` records
+    each choice with its number of options. `in_flight` lists the operations that may complete.
     """
 
     def __init__(self, host: "Host", state: "HostState", script: list[int]) -> None:
@@ -98,7 +102,7 @@ class Stage:
         self.seats = [Seated(self, at, seat) for at, seat in enumerate(state.seats)]
         self.under_way = [state.asked] if state.waits else []
         self.wall = state.wall
-        self.time: int | None = None  # if it is known
+        self.time: int | None = None  # the true time, once a clock reading has fixed it
         self.words: list[str] = []
         self.costs: list[str] = []
         self.failed = False
@@ -108,14 +112,14 @@ class Stage:
     def seat(self, at: int) -> "SeatState":
         return self.state.seats[at]
 
-    # --- what a host may do -----------------------------------------------------------------------
+    # --- actions ----------------------------------------------------------------------------------
 
     def create(self, at: int, kind: str) -> None:
-        """A fresh node, with what is on its disk, if that was not wiped."""
+        """Create the node of slot `at` from its disk, for a start of the given kind."""
         self.seats[at].create(kind)
 
     def step(self, at: int, event: Event) -> None:
-        """One event at one node, and the end of its turn unless that is an event of its own."""
+        """Handle `event` in slot `at`, then end the turn unless that is a separate event."""
         seated = self.seats[at]
         seated.step(event)
         if self.failed or not seated.node.needs_turn_end():
@@ -139,11 +143,11 @@ class Stage:
         seated.saved[path] = snapshot
         self.step(at, SnapshotSaved(snapshot.index, path))
 
-    # --- what comes of it -------------------------------------------------------------------------
+    # --- results ----------------------------------------------------------------------------------
 
     def outcome(self) -> Step:
         words, costs = ", ".join(self.words), tuple(self.costs)
-        if self.failed:  # fail-stop: nothing of it is persisted or released (1)
+        if self.failed:  # fail-stop: nothing is persisted or sent (docs/contract.md, rule 1)
             return Step(self.state, (), tuple(self.facts), words, costs)
         seats = tuple([seated.state() for seated in self.seats])
         for seated, seat in zip(self.seats, seats, strict=True):
@@ -162,14 +166,14 @@ class Stage:
         return Step(after, tuple(self.sends), tuple(self.facts), words, costs)
 
     def branch(self, options: int) -> int:
-        """One of so many: this time as the script says."""
+        """Make the next choice among `options`, following the script."""
         at = len(self.chosen)
         choice = self.script[at] if at < len(self.script) else 0
         self.chosen.append((choice, options))
         return choice
 
     def read_clock(self) -> tuple[int, Clocks]:
-        """What the wall clock of this host says now, in ticks (`concur.verify.nodes.clocks`)."""
+        """Choose a reading of this host's wall clock, in ticks (`concur.verify.nodes.clocks`)."""
         clocks = self.host.cast.rules.clocks
         if clocks is None:
             raise NeedsClock(
@@ -201,7 +205,7 @@ class Stage:
         self.facts.append(Fact(node, what))
 
     def note_record(self, *, ahead: bool) -> None:
-        """A record follows; `ahead` if the step has said something that does not wait for it."""
+        """Count a record that is about to be written. If `ahead`, earlier effects have left."""
         self.records += 1
         if ahead:
             disks = tuple([seated.disk() for seated in self.seats])
@@ -211,7 +215,7 @@ class Stage:
     def post(self, source: str, to: str, message: Message, stream: bool) -> None:
         place = self.host.cast.places.get(to.partition("/")[0])
         if place is None:
-            return  # nobody is there: an operator without orders
+            return  # the recipient is not modelled, such as an operator without commands
         if place[0] == self.host.place:
             self.inbox.append((place[1], Deliver(source, message, to.partition("/")[2])))
         else:
@@ -224,7 +228,7 @@ class Stage:
 
 
 class Seated:
-    """One node on the stage, and the inputs of its steps. Thawed only when it takes a step."""
+    """One node during a step, and the source of its inputs. The node is restored on first use."""
 
     def __init__(self, stage: Stage, at: int, before: "SeatState") -> None:
         self.stage = stage
@@ -278,7 +282,7 @@ class Seated:
             self.stage.facts.append(Fact(self.id, new))
 
     def check(self) -> None:
-        """The local properties, where something happened."""
+        """Check the node's invariants and at-most-once execution, if the node was restored."""
         if self._node is not None:
             for name in self._node.broken_invariants():
                 self.stage.facts.append(Wrong(name, f"broken at {self.id}"))
@@ -289,14 +293,16 @@ class Seated:
                     self.stage.facts.append(Wrong(AT_MOST_ONCE, why))
 
     def disk(self) -> "SeatState":
-        """What a crash would leave now."""
+        """Return the state that a crash would leave at this point."""
         before = self.before
         image = before.image if self.image is None else Map(self.image.items())
         return type(before)(None, image, tuple(sorted(self.saved.items())), began=self.began)
 
     def state(self) -> "SeatState":
-        """The very state of before if nothing was rebound. Most messages change nothing, and to
-        find an equal state among the known ones costs more than their step."""
+        """Return the slot's new state, which is the old object if no field was rebound.
+
+        Most messages change nothing, and interning an equal state would cost more than their step.
+        """
         before = self.before
         if self._node is None:
             return before
@@ -344,7 +350,7 @@ class Seated:
         if not rules.durations and not rules.timer(effect.name, self.id):
             return
         tells_time = self.stage.host.tells_time[self.at]
-        # Where nobody looks at the time, it stays 0, and `due` is how long the timer takes.
+        # If the node never reads its uptime, that stays 0, and `due` is the timer's duration.
         due = self.uptime_ns + max(effect.after_ns, 0) if tells_time or rules.durations else 0
         self.timers[effect.path, effect.name] = due
 
@@ -382,7 +388,7 @@ class Seated:
 
 
 class NeedsClock(BadInput):
-    """A protocol reads wall time."""
+    """A node read the wall clock in a scenario that has none."""
 
 
 def _raised_by_checker(error: Exception) -> bool:
@@ -393,7 +399,7 @@ def _raised_by_checker(error: Exception) -> bool:
 
 
 def time_matters(role: type[Node[Any]]) -> bool:
-    """Whether any method of a role looks at `uptime`."""
+    """Return whether any method of a node class mentions `uptime`."""
     return any(
         "uptime" in code.co_names
         for cls in role.__mro__

@@ -1,4 +1,4 @@
-"""True time as a place of the model checker, which lets it pass (`concur.verify.nodes.clocks`)."""
+"""The actor that advances the true time in the model checker (`concur.verify.nodes.clocks`)."""
 
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -11,7 +11,7 @@ from concur.verify.nodes.host import Cast, Host, HostState
 
 
 class TrueTime(Host):
-    """A host with nobody on it, whose clock is right."""
+    """A host without nodes whose wall clock is the true time."""
 
     def __init__(self, cast: Cast, place: int, clocks: Clocks) -> None:
         super().__init__(cast, place, ())
