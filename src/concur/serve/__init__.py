@@ -1,6 +1,9 @@
-"""The real cluster: the node code that the simulator runs, on real disks and sockets.
+"""The real cluster: runs the same protocol code as the simulator, on real disks and sockets.
 
-It logs under `concur.serve`. Only the process of a node writes that somewhere unasked.
+`server` assembles one node from `storage`, `net` (the transport), `host` (the driver), `redis` (the
+gateway) and `ops` (the admin endpoint). Applications use `client`.
+
+The package logs to the `concur.serve` logger. Only `concur serve` installs a handler for it.
 """
 
 import logging

@@ -1,8 +1,8 @@
-"""The unique ID of a cluster: how a node stores it, and which peers it may talk to.
+"""Store a cluster's unique ID, and decide whether two nodes belong to the same cluster.
 
-A cluster's name can be reused; its ID is random and drawn once (`concur.serve.peers`). Each group
-of replicas has its own. The ID has a file of its own, so that versions without IDs can still open
-the storage.
+A cluster's name can be reused; its ID is random and generated once (`concur.serve.peers`). Each
+replica group has its own. The ID is kept in a separate file, so that versions without IDs can still
+open the storage.
 """
 
 from typing import Annotated, Literal

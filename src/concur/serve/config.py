@@ -1,36 +1,36 @@
-"""What one node of a real cluster is told: a TOML file, every value of which is checked.
+"""Read and validate the TOML configuration of one node of a real cluster.
 
-cluster = "orders"              # nodes of another cluster are refused
+cluster = "orders"              # nodes of another cluster are rejected
 node = "r1"                     # one of [nodes]
 protocol = "raft"               # as `concur list` prints it, or package.module:Class
 machine = "redis"               # or another machine, or package.module:Class
 directory = "r1"                # journal and snapshots; relative to this file
-members = 3                     # so many of [nodes] vote at first, default all: never change it
-thrifty_s = 0.0                 # how long proposals may wait for followers beyond a majority
+members = 3                     # initial voters among [nodes], default all; never change it
+thrifty_s = 0.0                 # delay of proposals to followers beyond a majority
 
 [parameters]                    # of the protocol
 election_timeout_s = [0.15, 0.3]
 
-[nodes]                         # every replica, and where the others reach it
+[nodes]                         # every replica, and the address at which its peers reach it
 r1 = "127.0.0.1:7101"
 r2 = "127.0.0.1:7102"
 r3 = "127.0.0.1:7103"
 
 [listen]                        # addresses to bind; port 0 takes a free one
-peers = "127.0.0.1:7101"        # default: what [nodes] says
+peers = "127.0.0.1:7101"        # default: the address in [nodes]
 redis = "127.0.0.1:6379"        # "" for none
 admin = "127.0.0.1:8001"        # "" for none
 
-[security]                      # needed beyond loopback, unless insecure = true
+[security]                      # required beyond loopback, unless insecure = true
 certificate = "r1.pem"          # of this node, for peers and clients
 key = "r1.key"
-authority = "ca.pem"            # who signs the certificates of peers
-password_file = "password"      # what clients say in AUTH
-token_file = "token"            # what administrators send
+authority = "ca.pem"            # signs the certificates of peers
+password_file = "password"      # for the Redis AUTH command
+token_file = "token"            # for the admin endpoint
 insecure = false
 
-[groups.audit]                  # another group of replicas on the same nodes, behind the same ports
-protocol = "multi-paxos"        # of the peers; everything in it is its own
+[groups.audit]                  # another replica group; shares the nodes and the peer port
+protocol = "multi-paxos"
 machine = "redis"
 directory = "r1-audit"
 redis = "127.0.0.1:6380"
@@ -57,11 +57,11 @@ SECRET_BYTES_MAX = 4096
 
 
 UNWRITTEN = ("group", "base")
-"""Fields of `NodeConfig` that no file has."""
+"""Fields of `NodeConfig` that are derived, and cannot be set in a file."""
 
 
 class Listen(msgspec.Struct, frozen=True):
-    """Addresses to bind. None: the one of [nodes]; "": none."""
+    """Addresses to bind. None means the address in [nodes], and "" disables the listener."""
 
     peers: str | None = None
     redis: str = ""
@@ -69,7 +69,7 @@ class Listen(msgspec.Struct, frozen=True):
 
 
 class Security(msgspec.Struct, frozen=True):
-    """Files, relative to the configuration, and whether to do without."""
+    """Paths of certificates and secrets, relative to the configuration file."""
 
     certificate: str = ""
     key: str = ""
@@ -80,7 +80,7 @@ class Security(msgspec.Struct, frozen=True):
 
 
 class Group(msgspec.Struct, frozen=True, kw_only=True):
-    """A further group of replicas on the same nodes: what it does not share with the first."""
+    """The settings that an additional replica group does not share with the first group."""
 
     protocol: str
     directory: str
@@ -92,7 +92,7 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """One node of a cluster. `read` checks what types cannot say."""
+    """The configuration of one node. `read` also checks what the types cannot express."""
 
     cluster: str
     node: str
@@ -107,12 +107,12 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
     security: Security = Security()
     groups: dict[str, Group] = {}
     group: str = ""
-    """Which of the groups this is about; "" is the first, which the file does not name."""
+    """The group that this configuration describes; "" is the first, unnamed group."""
     base: str = "."
-    """The folder that relative paths start from."""
+    """The directory against which relative paths are resolved."""
 
     def others(self) -> "tuple[NodeConfig, ...]":
-        """What each further group is told: as the first, but for what its table says."""
+        """Return each additional group's configuration: this one, overridden by its table."""
         return tuple(
             msgspec.structs.replace(
                 self, group=name, groups={}, protocol=own.protocol, machine=own.machine,
@@ -127,7 +127,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         return expand(name, self.base)
 
     def secret(self, name: str) -> str:
-        """The first line of a file, "" for no file. Raises BadInput."""
+        """Return the first line of the file `name`, or "" if `name` is empty. Raises BadInput."""
         if not name:
             return ""
         path = self.path(name)
@@ -142,7 +142,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         return first.decode("utf-8", "surrogateescape")
 
     def tls_files(self) -> tuple[Path, Path, Path] | None:
-        """Certificate, key and authority; None for none. Raises BadInput for a part of them."""
+        """Return the certificate, key and authority, or None. Raises BadInput if incomplete."""
         said = self.security
         names = (said.certificate, said.key, said.authority)
         if not any(names):
@@ -156,7 +156,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.nodes[self.node] if self.listen.peers is None else self.listen.peers
 
     def make_protocol(self) -> Protocol:
-        """The protocol with its parameters, validated for this many replicas. Raises BadInput."""
+        """Return the configured protocol, validated for this cluster's size. Raises BadInput."""
         kind = protocol_named(self.protocol)
         given = {k: tuple(v) if isinstance(v, list) else v for k, v in self.parameters.items()}
         plain = {k: v for k, v in given.items() if "__" not in k}
@@ -167,11 +167,11 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 OFFERED: frozenset[str] = frozenset()
-"""Of what a protocol may need of its world (`Tags.needs`), what sockets and a disk offer."""
+"""The entries of `Tags.needs` that sockets and a disk can satisfy."""
 
 
 def runs_on_tcp(protocol: Protocol) -> None:
-    """Raise BadInput if a protocol needs what machines joined by TCP do not have, or is wrong."""
+    """Raise BadInput if a protocol is known to be incorrect, or needs more than TCP and a disk."""
     if protocol.tags.exhibit:
         raise BadInput(
             f"protocol {protocol.label}: an exhibit, which is known to be wrong, expected a "
@@ -186,8 +186,10 @@ def runs_on_tcp(protocol: Protocol) -> None:
 
 
 def universe(protocol: Protocol, nodes: int, members: int | None = None) -> Config:
-    """Who is there: for each node a replica, the client of its gateway, and an operator. The first
-    `members` replicas vote at the start, all if it is None."""
+    """Return the ids of a cluster: a replica, a gateway client and an operator for each node.
+
+    The first `members` replicas are the initial voters; None means all.
+    """
     members = members or nodes
     config = Config.of(protocol.roles(), members, nodes, nodes - members)
     operators = tuple(f"o{i + 1}" for i in range(nodes))
@@ -196,7 +198,7 @@ def universe(protocol: Protocol, nodes: int, members: int | None = None) -> Conf
 
 
 def read(path: str | Path) -> NodeConfig:
-    """Read a configuration. Raises BadInput: which file, which key, what was expected."""
+    """Read and validate a configuration file. Raises BadInput, naming the file and the key."""
     path = expand(path)
     plain = read_toml(path, str(path), FILE_BYTES_MAX)
     refuse_unknown(plain, str(path))
@@ -213,7 +215,7 @@ def read(path: str | Path) -> NodeConfig:
 
 
 def refuse_unknown(plain: dict[str, Any], where: str) -> None:
-    """Raise BadInput for a field that there is not, naming those that there are."""
+    """Raise BadInput for an unknown field, listing the valid ones."""
     further = plain.get("groups")
     tables = [
         (where, plain, NodeConfig),
@@ -234,7 +236,7 @@ def refuse_unknown(plain: dict[str, Any], where: str) -> None:
 
 
 def check(config: NodeConfig, where: str) -> None:
-    """Raise BadInput for what the types allow and no cluster can have."""
+    """Raise BadInput for values that have the right type but cannot describe a cluster."""
     if not config.cluster:
         raise BadInput(f"{where}: cluster is empty, expected a name that all its nodes share")
     if not 1 <= len(config.nodes) <= NODES_MAX:
@@ -257,7 +259,7 @@ def check(config: NodeConfig, where: str) -> None:
 
 
 def check_groups(config: NodeConfig, where: str) -> None:
-    """Raise BadInput for groups that cannot live beside each other."""
+    """Raise BadInput if an additional group is invalid or shares a directory with another."""
     folders = {config.path(config.directory).resolve(): "the first group"}
     for other in config.others():
         name = other.group

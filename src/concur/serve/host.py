@@ -1,21 +1,21 @@
-"""A host: the nodes of one process, driven by turns over a journal, sockets and a real clock.
+"""Drive the protocol nodes of one process over a journal, sockets and a real clock.
 
-The twin of `concur.simulate.hosts`, with the same rules and real time:
+This is the counterpart of `concur.simulate.hosts`. Rule numbers refer to docs/contract.md.
 
-1. A turn drains the inbox: messages, timers that rang, and what applications asked for. At its end
-   each node that has gathered something gets its `TurnEnd` (CORE 14).
-2. Once a step has persisted something, nothing that is said after it leaves (CORE 5). What was
-   said before leaves at once, so that peers write while this node does. At the end of the turn all
-   records go to the journal with one write and one sync, and the rest leaves, in order. So a turn
-   that finds much to do shares its sync among much. The sync blocks the loop: meanwhile the next
-   turn gathers, and a thread would cost more than it saves.
-3. What is said to a node of the same host goes into the inbox, so one turn may carry a command from
-   the gateway's client to the replica and on.
-4. Whatever goes to another process leaves with one write for each peer: before the sync what need
-   not wait for it, and after it all else.
+1. A *turn* drains the inbox of messages, expired timers and client requests. Each node that has
+   accumulated work then receives `TurnEnd` (rule 14).
+2. Once a step has persisted something, all later effects are held back (rule 5). Earlier ones leave
+   at once, so that peers write while this node does. At the end of the turn, all records go to the
+   journal with one write and one sync, and the held effects are released in order. A busy turn thus
+   shares its sync among many commands. The sync blocks the event loop: input for the next turn
+   accumulates meanwhile, and a thread would cost more than it saves.
+3. A message to a node of the same host goes straight into the inbox, so one turn can carry a
+   command from the gateway's client node to the replica and on to the peers.
+4. Messages to other processes are flushed with one write per peer: once before the sync, for those
+   that need not wait for it, and once after it.
 
-A step that raises, an invariant that does not hold, or a sync that fails, stops the host for good:
-nothing leaves any more (CORE 1, 5). `failed` says why.
+If a step raises, an invariant is violated or a sync fails, the host fail-stops and sends nothing
+more (rules 1 and 5). `Host.failed` then holds the exception.
 """
 
 import asyncio
@@ -66,25 +66,25 @@ log = logging.getLogger("concur.serve.host")
 
 TURN_END = TurnEnd()
 TURN_EVENTS_MAX = 1000
-"""Events of one turn; the next turn begins with the rest, after sockets were looked at."""
+"""Events per turn. The rest wait for the next turn, after the sockets have been polled."""
 INBOX_MAX = 100_000
-"""Events that wait for a turn; at the limit messages are dropped, which a network may do (21)."""
+"""Inbox capacity. Further messages are dropped (docs/contract.md, rule 21)."""
 LATE_S = 0.02
-"""A timer that rings later than by this lets what has arrived meanwhile go first."""
+"""A timer that is overdue by more than this fires after the messages that arrived meanwhile."""
 WATCH_S = 1.0
-"""How often the invariants of all nodes are evaluated, and the clocks compared."""
+"""Interval at which the host evaluates all invariants and checks the clocks."""
 
 
 class Stopped(ConcurError):
-    """A node must not go on: a step raised, or an invariant does not hold."""
+    """A node violated an invariant and must not continue."""
 
 
 class Disk(Protocol):
-    """What a host asks of its storage (`concur.serve.storage.store.Store`)."""
+    """The storage interface that a host needs; see `concur.serve.storage.store.Store`."""
 
     @property
     def dirty(self) -> bool:
-        """Whether something was appended since the last sync."""
+        """Whether records have been appended since the last sync."""
 
     def append(self, place: str, persist: Persist) -> None: ...
 
@@ -94,7 +94,7 @@ class Disk(Protocol):
 
 
 class Network(Protocol):
-    """What a host asks of its transport (`concur.serve.net.transport.Transport`)."""
+    """The transport interface that a host needs; see `concur.serve.net.transport.Transport`."""
 
     def send(self, group: str, source: str, to: str, path: str, message: bytes) -> bool: ...
 
@@ -102,8 +102,10 @@ class Network(Protocol):
 
 
 class Ringing:
-    """A timer that is set, until it is cancelled, replaced or has had its step. `deadline_s` is of
-    the loop's clock, and infinite once it has rung."""
+    """A timer that is set and has not yet been cancelled, replaced or delivered.
+
+    `deadline_s` is on the event loop's clock, and becomes infinite when the timer fires.
+    """
 
     __slots__ = ("deadline_s",)
 
@@ -112,7 +114,7 @@ class Ringing:
 
 
 class Place:
-    """Where one node lives: its timers, its inputs, and who waits for its completions."""
+    """The host's state for one node: its timers, its step inputs and its completion callbacks."""
 
     def __init__(self, host: "Host", node: Node[Any], role: Role, seed: int) -> None:
         self.host = host
@@ -123,7 +125,7 @@ class Place:
         self.routes: dict[str, tuple[Place | None, str, str]] = {}
         self.waiting: dict[int, Callable[[Outcome], None]] = {}
         self.last_op = 0
-        self.leader = ""  # whom its node followed at the end of the last turn
+        self.leader = ""  # as of the end of the last turn
         self.thrift: Thrift | None = None
         self._jitter = Stream(seed, "jitter", self.id)
         self._choices = Stream(seed, "choose", self.id)
@@ -152,7 +154,7 @@ class Place:
 
 
 class Host:
-    """The nodes of one group of replicas in this process. Belongs to one event loop."""
+    """Runs the nodes of one replica group in this process, on one event loop."""
 
     def __init__(
         self,
@@ -165,8 +167,12 @@ class Host:
         seed: int | None = None,
         thrifty_s: float = 0.0,
     ) -> None:
-        """`observe` hears what nodes decide and observe, once it is visible. `seed` decides jitter
-        and choices; None takes one from the system. For `thrifty_s` see `concur.serve.thrifty`."""
+        """Create a host on the running event loop.
+
+        `observe` is called with each `Decide` and `Observe` once it is visible. `seed` determines
+        jitter and choices; None draws a random one. A positive `thrifty_s` enables
+        `concur.serve.thrifty`.
+        """
         self.network = network
         self.disk = disk
         self.group = group
@@ -185,7 +191,7 @@ class Host:
         self._inbox: deque[tuple[Place, str, Any, Any]] = deque()
         self._held: list[tuple[Place, Effect]] = []
         self._waking = False
-        self._dirty = False  # the disk, in this turn
+        self._dirty = False  # whether this turn needs a sync
         self._stopped = False
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_s = math.inf
@@ -194,7 +200,7 @@ class Host:
         self._replicas: list[Place] = []
         self._watching = self.loop.call_later(WATCH_S, self._watch)
 
-    # --- who lives here -------------------------------------------------------------------------
+    # --- nodes and their input --------------------------------------------------------------------
 
     def add(
         self,
@@ -207,7 +213,7 @@ class Host:
         durable: "Mapping[tuple[str, str], Any] | None" = None,
         saved: "Mapping[str, Snapshot] | None" = None,
     ) -> Place:
-        """A node with what its journal holds, which begins with `start` in the next turn."""
+        """Restore a node from its durable fields and snapshots, and queue its `start` event."""
         image = restored(durable or {}, saved or {})
         node = role.node(id, protocol, config, machine, durable=image)
         place = self.places[id] = Place(self, node, role, self._seed)
@@ -225,14 +231,14 @@ class Host:
         return place
 
     def invoke(self, id: str, body: bytes, done: Callable[[Outcome], None]) -> None:
-        """Ask the client node `id` for `body`; `done` hears once how it ended."""
+        """Submit `body` to the client node `id`. `done` is called once, with the outcome."""
         place = self.places[id]
         place.last_op += 1
         place.waiting[place.last_op] = done
         self._put(place, "", Invoke(place.last_op, body), None)
 
     def receive(self, source: str, target: str, path: str, message: Message) -> None:
-        """A message came from another process."""
+        """Queue a message from another process."""
         place = self.places.get(target)
         if place is None:
             self.counters["dropped: no such node"] += 1
@@ -244,18 +250,18 @@ class Host:
             self._put(place, source, message, path)
 
     def hear(self, event: Event) -> None:
-        """Something that all nodes of streams should know: a link broke, or is back."""
+        """Queue a `LinkUp` or `LinkDown` event for every node whose role uses stream links."""
         for place in self.places.values():
             if place.role.links == "stream":
                 self._put(place, "", event, None)
 
     @property
     def inbox_length(self) -> int:
-        """Events that wait for a turn."""
+        """The number of events waiting for a turn."""
         return len(self._inbox)
 
     def stop(self) -> None:
-        """No more turns. What was not released is as lost as in a crash."""
+        """Stop running turns. Effects that are still held back are lost, as in a crash."""
         self._stopped = True
         self._watching.cancel()
         self._set_alarm(math.inf)
@@ -265,7 +271,7 @@ class Host:
                 place.thrift.stop()
 
     def _put(self, place: Place, source: str, what: Any, detail: Any) -> None:
-        """`detail` is the path of a message, or the timer that rang."""
+        """Queue an event. `detail` is a message's path, or the timer that fired."""
         self._inbox.append((place, source, what, detail))
         self._wake()
 
@@ -291,7 +297,7 @@ class Host:
             for place, effect in held:
                 self._release(place, effect)
             self.network.flush()
-        except Exception as error:  # fail-stop: whatever it is, nothing more leaves this host
+        except Exception as error:  # fail-stop: nothing more leaves this host
             self.fail(error)
             return
         self.counters["turns"] += 1
@@ -305,7 +311,9 @@ class Host:
             self._wake()
 
     def _steps(self) -> None:
-        """All steps of a turn: until nothing is left to do, or something must be synced first."""
+        """Run the steps of one turn, until the inbox is empty, a sync is due or the limit is
+        hit.
+        """
         inbox = self._inbox
         left = TURN_EVENTS_MAX
         while True:
@@ -352,7 +360,7 @@ class Host:
                 self._release(place, effect)
 
     def _release(self, place: Place, effect: Effect) -> None:
-        """An effect becomes visible."""
+        """Make an effect visible."""
         kind = type(effect)
         if kind is Send:
             self._send(place, effect.to, effect)  # type: ignore[union-attr,arg-type]
@@ -416,7 +424,7 @@ class Host:
             self._observe(place.id, effect)
 
     def _follows(self, place: Place, leader: str) -> None:
-        """The node believes in another leader than before, or in none."""
+        """Record and log that the node follows a different leader, or none."""
         before, place.leader = place.leader, leader
         if leader:
             self.counters["leader changes"] += 1
@@ -428,8 +436,11 @@ class Host:
     # --- timers ---------------------------------------------------------------------------------
 
     def _set_timer(self, place: Place, effect: SetTimer) -> None:
-        """Most timers are replaced or cancelled long before their time, so the loop knows of the
-        earliest only, and hears of no change that makes it later."""
+        """Set or replace a timer.
+
+        Most timers are replaced or cancelled long before they expire. The event loop therefore
+        holds one alarm, for the earliest deadline, and that alarm is never moved to a later time.
+        """
         key = effect.path, effect.name
         if effect.after_ns <= 0:
             timer = place.timers[key] = Ringing(math.inf)
@@ -446,7 +457,7 @@ class Host:
         self._alarm = self.loop.call_at(at_s, self._look_at_timers) if at_s < math.inf else None
 
     def _look_at_timers(self) -> None:
-        now_s = max(self.loop.time(), self._alarm_s)  # loops round
+        now_s = max(self.loop.time(), self._alarm_s)  # event loops round their deadlines
         timers = [
             (timer.deadline_s, place, key, timer)
             for place in self.places.values()
@@ -460,15 +471,16 @@ class Host:
             if now_s < deadline_s + LATE_S:
                 self._rings(place, key, timer)
             else:
-                # This process stood still. What the timer waits for may be in the sockets, and
-                # uvloop looks at those after it has run the timers and what they call soon.
+                # The process was stalled, and the message that would cancel this timer may be
+                # waiting in a socket. uvloop polls sockets only after it has run timers and their
+                # `call_soon` callbacks, so defer twice.
                 self.loop.call_soon(self.loop.call_soon, self._rings, place, key, timer)
         self._set_alarm(math.inf)
 
     def _rings(self, place: Place, key: tuple[str, TimerName], timer: Ringing) -> None:
         self._put(place, "", Timer(key[1], key[0]), timer)
 
-    # --- ending ---------------------------------------------------------------------------------
+    # --- failure ----------------------------------------------------------------------------------
 
     def _watch(self) -> None:
         for place in self.places.values():
@@ -479,7 +491,7 @@ class Host:
         self._watching = self.loop.call_later(WATCH_S, self._watch)
 
     def fail(self, error: Exception) -> None:
-        """Stop for good."""
+        """Stop permanently, and report `error` through `failed`."""
         self.stop()
         log.critical("stopped: %s: %s", type(error).__name__, error, exc_info=error)
         if not self.failed.done():

@@ -1,17 +1,19 @@
 """Agree on a cluster ID, and keep nodes of other clusters away from the protocol.
 
-**Drawing.** A leader without an ID draws one and commits it as the name of a client session. Every
-protocol with a log orders and snapshots sessions, and versions without IDs execute the command
-like any other. If several leaders draw, the first in the log wins. Without a log, the one decision
-belongs to the application, so only the first member ever draws.
+**Generating.** A leader without an ID generates one and commits it as the name of a client session.
+Every protocol with a log orders and snapshots sessions, and versions without IDs execute the
+command like any other. If several leaders propose an ID, the first in the log wins. A protocol
+without a log cannot commit one (a single decision belongs to the application), so only its first
+member ever generates an ID.
 
 **Adopting.** A node stores the ID when it executes that command or when a peer announces it,
-whichever comes first. So the ID outlives the session, and no holder's message reaches a node that
-could still draw another. A spare, or a wiped node that has not recovered, cannot tell an earlier
-cluster from its own. It waits until a majority announces one ID, as no quorum counts on it yet.
+whichever comes first. The ID thus outlives the session, and no message from a node that holds it
+reaches a node that could still generate another. A spare, or a wiped node that has not recovered,
+cannot tell an earlier cluster from its own. It waits until a majority announces one ID, which is
+safe because no quorum depends on it yet.
 
 **Checking.** An announcement is the first frame on each link, so it precedes the protocol's
-messages. Those of a peer in conflict (`cluster_id.conflict`) are dropped. Clients and versions
+messages. Messages from a conflicting peer (`cluster_id.conflict`) are dropped. Clients and versions
 without IDs announce nothing and are admitted. The check is per group, because groups share links.
 """
 
@@ -47,7 +49,7 @@ _SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
 
 
 class WrongCluster(Mismatch):
-    """A majority of the members belongs to another cluster than this node's storage."""
+    """A majority of the members belongs to a different cluster than this node's storage."""
 
 
 def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
@@ -67,7 +69,7 @@ class Peers:
         self.conflicts: dict[str, str] = {}
         """The reason, for each peer that belongs to another cluster."""
         self.blocked: frozenset[str] = frozenset()
-        """The ids whose messages are dropped: all roles on such peers."""
+        """The ids whose messages are dropped: those of all roles on the ignored peers."""
         self._node = server.config.node
         self._others = [name for name in server.config.nodes if name != self._node]
         self._sent: dict[str, Announcement] = {}
@@ -86,11 +88,11 @@ class Peers:
         cluster_id.write(store.disk, self.record)
 
     def start(self) -> None:
-        """Start polling the replica, which the host must have by now."""
+        """Start polling the replica, which must already have been added to the host."""
         self._timer = self.server.host.loop.call_later(POLL_S, self._poll)
 
     def expects_id(self) -> bool:
-        """Return whether the node has no ID yet, although nothing keeps a leader from drawing."""
+        """Return whether the node has no ID yet, although a leader is free to generate one."""
         return self._timer is not None and not self.record.id and self._can_draw()
 
     def stop(self) -> None:
@@ -100,7 +102,7 @@ class Peers:
     # --- announcements ----------------------------------------------------------------------------
 
     def link_up(self, peer: str) -> None:
-        """Send the announcement, before anything else uses the new link."""
+        """Send the announcement before anything else uses the new link."""
         if peer in self._others:
             self._sent.pop(peer, None)
             self._announce()
@@ -168,7 +170,7 @@ class Peers:
         return {peer for peer, theirs in self.announced.items() if theirs.record.id == id}
 
     def _adopt_announced(self) -> None:
-        # One holder's objection rules out its ID, whatever the other holders know.
+        # If one holder of an ID conflicts with this node, reject the ID from all holders.
         rejected = {self.announced[peer].record.id for peer in self._find_conflicts()}
         for theirs in self.announced.values():
             id = theirs.record.id
@@ -205,7 +207,7 @@ class Peers:
         return True
 
     def _stop_if_outvoted(self) -> None:
-        """Stop, so that the data of another cluster is not served even by a local read."""
+        """Stop if a majority runs another cluster, so that not even local reads are served."""
         server = self.server
         for peer, why in self.conflicts.items():
             id = self.announced[peer].record.id
@@ -221,7 +223,7 @@ class Peers:
                     )
                 )
 
-    # --- drawing ----------------------------------------------------------------------------------
+    # --- generating -------------------------------------------------------------------------------
 
     def _poll(self) -> None:
         host = self.server.host

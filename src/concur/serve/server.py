@@ -1,4 +1,4 @@
-"""One node of a cluster: storage, transport and host put together, and the doors to them."""
+"""Assemble one cluster node from its storage, transport, host, Redis gateway and admin endpoint."""
 
 import asyncio
 import logging
@@ -45,10 +45,10 @@ from concur.status import ReplicaStatus
 log = logging.getLogger("concur.serve")
 
 RETIRE_S_MAX = 1.0
-"""How long a node that stops waits for clients that do not read, and then for another leader."""
+"""Limit for each phase of a graceful shutdown: draining clients, and transferring leadership."""
 
 CLOCK_AHEAD_S = 60
-"""A clock that is so much behind what another said is worth a line in the log."""
+"""Warn when the replicated time is this far ahead of the local clock."""
 
 
 def identity_of(config: NodeConfig) -> Identity:
@@ -58,7 +58,7 @@ def identity_of(config: NodeConfig) -> Identity:
 
 
 def only_in_memory(protocol: Protocol) -> str:
-    """What people should know of a protocol without a disk before they trust it with data."""
+    """Return the warning for a protocol that does not write its state to disk."""
     return (
         f"{protocol.label} keeps data in memory only: it is lost when a majority of the nodes "
         "stops at once"
@@ -66,7 +66,7 @@ def only_in_memory(protocol: Protocol) -> str:
 
 
 def roles_of(config: NodeConfig, everyone: Config) -> list[tuple[str, Role]]:
-    """Who lives on a node: the id and role of its replica, its gateway's client, its operator."""
+    """Return the id and role of each protocol node in this process: replica, client, operator."""
     if sorted(everyone.universe) != sorted(config.nodes):
         raise BadInput(
             f"protocol {config.protocol}: {len(config.nodes)} nodes, expected "
@@ -88,13 +88,14 @@ def roles_of(config: NodeConfig, everyone: Config) -> list[tuple[str, Role]]:
 
 
 class Server:
-    """A node that serves from `start` to `stop`. Belongs to one event loop.
+    """A cluster node, which serves between `start` and `stop` on one event loop.
 
-    `others` are its further groups: servers too, that share this one's transport, life and end.
+    Each additional replica group is a `Server` too, listed in `others`. It shares this server's
+    transport, and starts and stops with it.
     """
 
     def __init__(self, config: NodeConfig) -> None:
-        """Raises BadInput for what the configuration should not say. Touches nothing yet."""
+        """Validate the configuration without opening anything. Raises BadInput."""
         self.config = config
         self.protocol = config.make_protocol()
         self.everyone = universe(self.protocol, len(config.nodes), config.members)
@@ -109,14 +110,16 @@ class Server:
         self.peers = Peers(self)
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
-        """How to close what is open, the last first."""
+        """Closes the open resources, in reverse order."""
         self._told_of_time = False
         self.others = tuple(map(Server, config.others()))
         self.groups = {server.config.group: server for server in (self, *self.others)}
 
     def _refuse_unguarded(self) -> None:
-        """Raise BadInput, before anything is written, for a secret that is missing or a door that
-        strangers could use."""
+        """Raise BadInput if a secret is missing, or a listener is exposed without protection.
+
+        This runs before anything is written to disk.
+        """
         for config in (server.config for server in self.groups.values()):
             security, tls = config.security, bool(config.tls_files())
             password, token = map(config.secret, (security.password_file, security.token_file))
@@ -138,8 +141,10 @@ class Server:
         return directory, identity_of(self.config), kinds, self.machine
 
     def make_store(self, group: str | None = None) -> None:
-        """Make the storage of this node of a new cluster, or of one new group in it. Raises
-        BadInput if there is one."""
+        """Create this node's storage for a new cluster, or only for the new `group`.
+
+        Raises BadInput if the storage already exists.
+        """
         if group is not None and group not in self.groups:
             known = ", ".join(filter(None, self.groups)) or "[groups] in the configuration"
             raise BadInput(f"group {group!r}: expected {known}")
@@ -148,13 +153,13 @@ class Server:
             Store.make(*server._storage)
 
     def open_store(self) -> Store:
-        """The node's storage; that of a node which lost it, if the protocol can bear that."""
+        """Open the storage. If it is damaged or missing, start as wiped if the protocol can."""
         try:
             return Store.open(*self._storage)
         except Damaged as error:
             if not self.protocol.tags.recovers_wiped:
                 raise
-            log.error("%s", str(error).removesuffix(f"; {ADVICE}"))  # which is being followed
+            log.error("%s", str(error).removesuffix(f"; {ADVICE}"))  # the node follows that advice
             log.error("%s begins as wiped, and recovers from the others", self.config.node)
             if isinstance(error, Missing):
                 folder = self.config.path(self.config.directory)
@@ -163,10 +168,10 @@ class Server:
                 )
             return Store.open(*self._storage, wiped=True)
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- start and stop ---------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Open everything and begin. Raises BadInput, Damaged or OSError, leaving nothing open."""
+        """Start serving. Raises BadInput, Damaged or OSError, and then leaves nothing open."""
         self._opened = AsyncExitStack()
         try:
             await self._start()
@@ -193,7 +198,7 @@ class Server:
             limits=Limits(connections_max=min(Limits().connections_max, peers_share())),
         )
         self._opened.push_async_callback(transport.close)
-        for server in servers:  # hosts first, for whoever dials us may speak at once
+        for server in servers:  # create the hosts first: a peer may send as soon as it connects
             server.transport = transport
             server.host = Host(
                 transport, server.store, group=server.config.group, thrifty_s=config.thrifty_s
@@ -212,7 +217,7 @@ class Server:
     async def _begin(
         self, opened: AsyncExitStack, door: ssl.SSLContext | None, clients_max: int
     ) -> None:
-        """Let the nodes of one group live, and open its doors."""
+        """Start the protocol nodes of this group, and open its listeners."""
         config, store, host = self.config, self.store, self.host
         loop = asyncio.get_running_loop()
         loop.add_reader(store.completions_fd, store.completed)
@@ -225,7 +230,7 @@ class Server:
                 store.images.get(id), saved,
             )  # fmt: skip
             place.node.bind(place, parts=store.parts(id))
-        store.images.clear()  # what they hold lives on in the nodes, and changes
+        store.images.clear()  # the nodes own this state now
         store.snapshots.clear()
         self.peers.start()
         opened.callback(self.peers.stop)
@@ -297,9 +302,12 @@ class Server:
         self.addresses["redis"] = join_address(host, port)
 
     def _due(self, replica: Node[Any], now_ms: int) -> bool:
-        """Whether the keys that expire next do so now; one node of all should say so."""
+        """Return whether this node should propose a tick to expire keys.
+
+        Only the leader does, if the protocol has one.
+        """
         if not self.protocol.tags.runs_machine:
-            return False  # a tick would be what is decided
+            return False  # the tick would become the decided value
         leads = replica.replica_status().leader in (None, replica.id)
         space: Keyspace = replica.machine_state
         ahead_s = (space.now_ms - now_ms) / 1000
@@ -316,8 +324,10 @@ class Server:
         return leads and due(space, now_ms)
 
     async def retire(self) -> None:
-        """Before `stop`, for those who are served: clients hear the answers that they wait for, and
-        somebody else leads. What takes longer than RETIRE_S_MAX each is given up."""
+        """Prepare for `stop`: send the pending replies to clients, then transfer leadership.
+
+        Each phase is abandoned after `RETIRE_S_MAX`.
+        """
         await asyncio.gather(*(server._retire() for server in self.groups.values()))
 
     async def _retire(self) -> None:
@@ -331,20 +341,20 @@ class Server:
             await self.redis.finish()
 
     async def _hand_over(self) -> None:
-        """Let another member lead, if this node does and one can be reached."""
+        """Transfer leadership to a reachable member, if this node is the leader."""
         if self.replica_status().leader != self.config.node or not self.handles(TransferLeadership):
             return
         heir = next((id for id in self.members if self._reaches(id)), "")
         if heir:
             done = self.order(Order(leader=heir))
-            while not done.done() and self._reaches(heir):  # it may be about to stop as well
+            while not done.done() and self._reaches(heir):  # it may be stopping too
                 await asyncio.sleep(POLL_S)
 
     def _reaches(self, id: str) -> bool:
         return any(link.id == id and link.state == "up" for link in self.transport.links)
 
     async def stop(self) -> None:
-        """End in order: nothing that was acknowledged is lost, nor would be without this."""
+        """Close everything. Acknowledged writes are durable with or without this call."""
         await self._opened.aclose()
 
     def _link(self, id: str, up: bool) -> None:
@@ -378,11 +388,14 @@ class Server:
         server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
         if server is not None:
             server._read_locally(source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
-        else:  # of a node that was told of a new group before this one was
+        else:  # the sender was configured with a new group before this node
             self.transport.counters["dropped: no such group"] += 1
 
     def _read_locally(self, source: str, asked: Message) -> None:
-        """Between two turns, when everything that is executed here is durable here."""
+        """Answer a local read or a node-discovery request, bypassing the protocol.
+
+        This runs between turns, when everything that the replica has executed is durable.
+        """
         if type(asked) is WhoIsThere:
             self._answer_locally(source, Nodes(tuple(self.config.nodes.items())))
         elif type(asked) is LocalRead and not self.host.failed.done():
@@ -400,20 +413,22 @@ class Server:
 
     @property
     def failures(self) -> "list[asyncio.Future[None]]":
-        """One of each group, done when it has stopped for good. What one of them met, such as a
-        disk that fails, the others share."""
+        """One future per group, which completes when that group fail-stops.
+
+        The process then stops all groups, since they share causes such as a failing disk.
+        """
         return [server.host.failed for server in self.groups.values()]
 
-    # --- asked by the doors -----------------------------------------------------------------------
+    # --- used by the gateway and the admin endpoint -----------------------------------------------
 
     @property
     def client(self) -> str:
-        """The client node through which this node's doors ask."""
+        """The id of the client node through which the gateway and the readiness probe submit."""
         return next(id for id, role in self.roles if role.name == "client")
 
     @property
     def members(self) -> tuple[str, ...]:
-        """Who votes, as far as this node knows. Where that never changes, all do."""
+        """The voting replicas, as far as this node knows."""
         return self.replica_status().members
 
     def replica_status(self) -> ReplicaStatus:
@@ -421,25 +436,25 @@ class Server:
         return self.host.places[self.config.node].node.replica_status()
 
     def handles(self, kind: type[Message]) -> bool:
-        """Whether this node's replica knows what to do with such a message."""
+        """Return whether this node's replica has a handler for messages of type `kind`."""
         return self.host.places[self.config.node].node.has_handler(kind)
 
     def order(self, order: Order) -> "asyncio.Future[Outcome]":
-        """Have the operator of this node give an order. Raises BadInput if there is none."""
+        """Submit an admin command through the operator node. Raises BadInput if there is none."""
         operator = next((id for id, role in self.roles if role.name == "operator"), None)
         if operator is None:
             raise BadInput(f"protocol {self.protocol.label}: takes no orders from operators")
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
         def tell(outcome: Outcome) -> None:
-            if not done.done():  # whoever asked may have gone
+            if not done.done():  # the caller may have cancelled it
                 done.set_result(outcome)
 
         self.host.invoke(operator, encode(order), tell)
         return done
 
     def status(self) -> dict[str, Any]:
-        """What this node knows of itself, for people and scripts."""
+        """Return this node's status, as served at `/status`."""
         place = self.host.places[self.config.node]
         return {
             "cluster": self.config.cluster,

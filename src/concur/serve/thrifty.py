@@ -1,14 +1,15 @@
-"""Thrifty leaders: a proposal leaves at once for a majority, and for the others a moment later.
+"""Thrifty sending: a leader sends each proposal to a majority at once, and to the rest later.
 
     Moraru, Andersen, Kaminsky: There is more consensus in egalitarian parliaments, SOSP 2013
 
-A majority is all that a command waits for. The other followers get several proposals together, and
-take them with one wake-up and one sync. That pays where nodes share cores or a disk. It does not
-where some are much further away than others, for the same are asked first as long as they answer
-within a fifth of that moment. One who does not, being slow or down, goes to the end of the line.
+A command waits only for a majority. The other followers receive several proposals together and
+handle them with one wake-up and one sync. This helps when nodes share cores or a disk. It hurts
+when some followers are much further away than others, because a follower stays preferred as long as
+it replies within a fifth of the delay. A follower that is slower, or down, becomes the least
+preferred.
 
-No protocol knows of it, nor needs to: messages are late, in order, as on any network. If those who
-were asked first are no quorum after all (learners, flexible quorums), it costs that moment.
+Protocols are unaware of this: they see messages that are delayed but in order, as on any network.
+If the preferred followers are not a quorum (learners, flexible quorums), commits take the delay.
 """
 
 import asyncio
@@ -19,8 +20,10 @@ from concur.effects import Effect, Persist, Send
 
 
 class Thrift:
-    """Holds proposals of one replica back for `wait_s` at the most. `send` lets one go to a peer,
-    `flush` writes what was let go."""
+    """Defers one replica's proposals to followers beyond a majority, for at most `wait_s`.
+
+    `send` queues a deferred message for its peer, and `flush` writes the queued messages.
+    """
 
     def __init__(
         self,
@@ -32,10 +35,11 @@ class Thrift:
         self.waiting: dict[str, list[Send]] = {}
         self._wait_s, self._send, self._flush = wait_s, send, flush
         self._line = list(peers)
-        self._due_s: dict[str, float] = {}  # of those who were asked first, and not heard since
+        self._due_s: dict[str, float] = {}  # reply deadlines of the preferred followers
         self._timer: asyncio.TimerHandle | None = None
 
     def hear(self, source: str) -> None:
+        """Note a message from `source`, which counts as its reply."""
         if source in self._due_s:
             self._pass_over_if_late(source)
             del self._due_s[source]
@@ -46,10 +50,13 @@ class Thrift:
             self._line.append(peer)
 
     def spare(self, effects: list[Effect]) -> list[Effect]:
-        """The effects of a step without what can wait. A proposal is what it sends to peers ahead
-        of its own record (`Node.release`); nothing earlier may be waiting for the disk."""
+        """Return the effects of a step without the sends that were deferred.
+
+        A proposal is what the step sends to peers ahead of its own `Persist` (`Node.release`). The
+        caller must ensure that no earlier effect is waiting for a sync.
+        """
         receivers = set()
-        for ahead, effect in enumerate(effects):  # noqa: B007 - where the record stands
+        for ahead, effect in enumerate(effects):  # noqa: B007 - the index of the Persist
             if type(effect) is Persist:
                 break
             if type(effect) is Send:
@@ -74,8 +81,10 @@ class Thrift:
         return urgent + effects[ahead:]
 
     def catch_up(self, peer: str) -> None:
-        """Let go what waits for a peer: nothing may overtake it. Once nothing waits any more, the
-        next proposal may wait as long again."""
+        """Send the deferred messages of `peer`, so that no later message overtakes them.
+
+        Once nothing is deferred, the next proposal starts a new delay.
+        """
         for effect in self.waiting.pop(peer):
             self._send(effect)
         if not self.waiting:

@@ -1,22 +1,22 @@
-"""The door for those who look after a node: is it well, what does it do, and what it shall do.
+"""A node's admin HTTP endpoint: health checks, status, metrics and operator commands.
 
-| request | answer |
+| request | response |
 | --- | --- |
-| `GET /health` | 200 while the loop turns and nothing has failed: else start the process again |
-| `GET /ready` | 200 once the node has caught up and knows a leader; else 503, and why |
-| `GET /metrics` | Prometheus' text format |
+| `GET /health` | 200 while the event loop runs and nothing has failed; otherwise restart the node |
+| `GET /ready` | 200 once the node has caught up and knows a leader; otherwise 503 with the reason |
+| `GET /metrics` | Prometheus text format |
 | `GET /status` | JSON |
-| `POST /snapshot` | save a snapshot of this node now; 200 once it is on the disk |
-| `POST /leader?to=r2` | let r2 lead; 200 once it does |
-| `POST /members?to=r1,r2,r4` | let these vote, and no others; 200 once it is so |
+| `POST /snapshot` | save a snapshot of this node now; 200 once it is on disk |
+| `POST /leader?to=r2` | transfer leadership to r2; 200 once it leads |
+| `POST /members?to=r1,r2,r4` | make exactly these nodes the voters; 200 once they are |
 
-**Who may.** A `POST` needs the token, `Authorization: Bearer TOKEN`, even on loopback, where every
-program and every web page of this machine can knock; beyond loopback so do `/metrics` and
-`/status`. And every request needs a `Host` that names this door: a web page whose name was made to
-lead here (DNS rebinding) cannot send that. What changes something is logged.
+**Authorisation.** A `POST` needs the header `Authorization: Bearer TOKEN` even on loopback, which
+every local program and web page can reach. Beyond loopback, `/metrics` and `/status` need it too.
+Every request must have a `Host` header that names this endpoint, which defeats DNS rebinding. Every
+`POST` is logged.
 
-**What became of it.** 200: done. 409: refused, it did not and will not happen. 503: not now. 504:
-nobody knows; ask `/status`. 501: not with this protocol.
+**Status codes.** 200: done. 409: rejected; it did not and will not happen. 503: not possible now.
+504: the outcome is unknown; see `/status`. 501: the protocol does not support it.
 """
 
 import asyncio
@@ -49,16 +49,16 @@ if TYPE_CHECKING:
 log = logging.getLogger("concur.serve.admin")
 
 TOKEN_FILE = layout.TOKEN
-"""In the directory of a node, if no other file was configured."""
+"""Written to the node's storage directory if no `token_file` is configured."""
 SNAPSHOT_S_MAX = 60.0
 LOOK_S = 0.02
-"""How often it is looked whether a snapshot is on the disk."""
+"""Interval at which `POST /snapshot` checks whether the snapshot is on disk."""
 
 Handler = Callable[[Request], Awaitable[Response]]
 
 
 class Admin:
-    """The door of one node. `start` opens it and says where it is."""
+    """The admin endpoint of one node."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class Admin:
         *,
         limits: Limits = Limits(),  # noqa: B008  # frozen
     ) -> None:
-        """Speaks TLS if a certificate is configured. Raises BadInput."""
+        """Configure the endpoint, with TLS if the node has a certificate. Raises BadInput."""
         self.server = server
         config = server.config
         tls = tls_of(config)
@@ -84,7 +84,7 @@ class Admin:
         self._token = configured
         self._registry = metrics.registry_of(server)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
-            # path: (method, whether it needs the token, what answers)
+            # path: (method, whether it needs the token, handler)
             "/health": ("GET", False, self.health),
             "/ready": ("GET", False, self.ready),
             "/metrics": ("GET", self.exposed, self.metrics),
@@ -94,10 +94,10 @@ class Admin:
             "/members": ("POST", True, self.members),
         }
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- start and stop ---------------------------------------------------------------------------
 
     async def start(self) -> str:
-        """The address. Makes a token if there is none. Raises BadInput."""
+        """Listen, and return the address. Generates a token if none is set. Raises BadInput."""
         config = self.server.config
         if not self._token:
             self._token = make_token(config.path(config.directory) / TOKEN_FILE)
@@ -106,7 +106,7 @@ class Admin:
     async def stop(self) -> None:
         await self.http.close()
 
-    # --- who may ----------------------------------------------------------------------------------
+    # --- routing and authorisation ----------------------------------------------------------------
 
     async def answer(self, request: Request) -> Response:
         if not self._is_here(request):
@@ -129,6 +129,7 @@ class Admin:
         return response
 
     def _is_here(self, request: Request) -> bool:
+        """Return whether the request's `Host` header names this endpoint."""
         given = request.headers.get("host", "")
         host = given if given.endswith("]") or ":" not in given else given.rpartition(":")[0]
         host = host.removeprefix("[").removesuffix("]").lower()
@@ -143,7 +144,7 @@ class Admin:
         known = self._token.encode("utf-8", "surrogateescape")
         return scheme.lower() == "bearer" and hmac.compare_digest(given, known)
 
-    # --- looking ----------------------------------------------------------------------------------
+    # --- GET --------------------------------------------------------------------------------------
 
     async def health(self, request: Request) -> Response:
         if self.server.host.failed.done():
@@ -181,10 +182,13 @@ class Admin:
             "links": [link._asdict() for link in server.transport.links],
         }
 
-    # --- acting -----------------------------------------------------------------------------------
+    # --- POST -------------------------------------------------------------------------------------
 
     async def snapshot(self, request: Request) -> Response:
-        """A replica takes one when its own process tells it to (`concur.parts.transfer`)."""
+        """Ask the local replica for a snapshot, and wait until it is saved.
+
+        A replica accepts `TakeSnapshot` only from its own process (`concur.parts.transfer`).
+        """
         host, id = self.server.host, self.server.config.node
         place = host.places.get(id)
         node: Any = place.node if place is not None else None
@@ -223,7 +227,9 @@ class Admin:
         return await self._order(Order(leader=to), {"leader": to})
 
     async def members(self, request: Request) -> Response:
-        """A newcomer catches up first. What is asked for may be asked for again, at any node."""
+        """Change the voters. New ones catch up first. Any node accepts this, and a retry is
+        safe.
+        """
         server, known = self.server, self.server.everyone.universe
         members, learners = (
             tuple(filter(None, request.query.get(name, "").split(",")))
@@ -243,13 +249,13 @@ class Admin:
         return await self._order(Order(members, learners), {"members": members})
 
     async def _order(self, order: Order, so: dict[str, Any]) -> Response:
-        """Have it done, and say what became of it: that it is `so`, or not."""
+        """Submit `order` and translate its outcome into a response, with `so` on success."""
         server = self.server
         try:
             asked = server.order(order)
         except BadInput as error:
             return Response.error(501, str(error))
-        # If whoever asked hangs up, the order goes on, and its end finds its future.
+        # Unlike `await`, `wait` does not cancel the futures if the client disconnects.
         either: list[asyncio.Future[Any]] = [asked, server.host.failed]
         await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         if not asked.done():
@@ -276,7 +282,7 @@ def _indefinite(why: str) -> Response:
 
 
 def make_token(path: Path) -> str:
-    """A new secret, in a file that nobody else may read. Raises BadInput."""
+    """Generate a token and write it to a file that only its owner can read. Raises BadInput."""
     token = secrets.token_urlsafe(32)
     scratch = path.with_name(f".{path.name}.part")
     try:

@@ -1,11 +1,11 @@
-"""Durations that are counted all the time: a histogram whose buckets double."""
+"""A histogram of durations with power-of-two buckets, cheap enough to be always on."""
 
 BUCKETS = 28
-"""From below a microsecond to over a minute."""
+"""Covers durations from under a microsecond to over a minute."""
 
 
 class Durations:
-    """How often what took how long. To note one costs a fraction of a microsecond."""
+    """Counts durations in fixed buckets, and keeps their sum."""
 
     __slots__ = ("counts", "total_ns")
 
@@ -14,7 +14,7 @@ class Durations:
         self.total_ns = 0
 
     def note(self, duration_ns: int) -> None:
-        # Bucket k is for those below 2**k microseconds that no bucket before it is for.
+        # Bucket k holds durations from 2**(k-1) up to, but not including, 2**k microseconds.
         self.counts[min((duration_ns // 1000).bit_length(), BUCKETS - 1)] += 1
         self.total_ns += duration_ns
 
@@ -23,7 +23,7 @@ class Durations:
         return sum(self.counts)
 
     def buckets(self) -> list[tuple[float, int]]:
-        """Upper bounds in seconds, the last one infinite, and how many were below each."""
+        """Return (upper bound in seconds, cumulative count) pairs. The last bound is infinite."""
         found, below = [], 0
         for k, count in enumerate(self.counts):
             below += count
@@ -31,7 +31,7 @@ class Durations:
         return found
 
     def quantile_s(self, share: float) -> float | None:
-        """The duration that `share` of all stay below, to within its bucket; None without any."""
+        """Return the `share` quantile, interpolated within its bucket, or None if empty."""
         wanted = share * self.count
         below = 0
         for k, count in enumerate(self.counts):

@@ -1,8 +1,8 @@
-"""HTTP/1.1 for the few who look after a node: one request for each connection, all of it bounded.
+"""A minimal HTTP/1.1 server for the admin endpoint: one request per connection, all bounded.
 
-h11 reads what comes in. Whoever sends garbage, too much, too slowly or nothing at all gets one
-answer at the most, and is cut off. At the limit of connections the oldest that is owed no answer
-gives way, so that idle ones cannot shut the door.
+h11 parses the input. A client whose request is malformed, too large or too slow gets at most one
+response and is disconnected. At the connection limit, the oldest connection that is not waiting for
+a response is closed, so idle connections cannot lock operators out.
 """
 
 import asyncio
@@ -22,15 +22,17 @@ from concur.serve.net.addresses import cannot_listen, join_address, split_addres
 log = logging.getLogger("concur.serve.admin")
 
 HEAD_BYTES_MAX = 16 << 10
-"""The request's first line and its headers, together."""
+"""Size limit of the request line and the headers together."""
 BODY_BYTES_MAX = 4 << 10
-"""No request here needs a body."""
+"""No admin request needs a body."""
 FIELDS_MAX = 16
-"""Names in a query."""
+"""Limit on the number of query parameters."""
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """`request_s`: for a whole request to arrive; `response_s`: for its answer to be read."""
+    """Connection limits. A request must arrive within `request_s`, and the client must read the
+    response and disconnect within `response_s`.
+    """
 
     connections_max: int = 100
     request_s: float = 10.0
@@ -38,9 +40,9 @@ class Limits(msgspec.Struct, frozen=True):
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What was asked. Header names are in lower case; one that came twice is not among them.
+    """A parsed request. Header names are in lower case, and repeated headers are omitted.
 
-    `here` is the address of this machine that the client has reached.
+    `here` is the local IP address of the connection, and `peer` is the remote one.
     """
 
     method: str
@@ -68,7 +70,7 @@ class Response(msgspec.Struct, frozen=True):
 
 
 class HttpServer:
-    """Listens, and asks `answer` for the response to each request."""
+    """Accepts connections, and calls `answer` for the response to each request."""
 
     def __init__(
         self,
@@ -85,7 +87,7 @@ class HttpServer:
         self._server: asyncio.Server | None = None
 
     async def listen(self, address: str) -> str:
-        """The real address, if its port was 0. Raises BadInput."""
+        """Listen, and return the bound address, with port 0 resolved. Raises BadInput."""
         host, port = split_address(address, "admin")
         try:
             self._server = await asyncio.get_running_loop().create_server(
@@ -97,7 +99,7 @@ class HttpServer:
         return join_address(*self._server.sockets[0].getsockname()[:2])
 
     async def close(self) -> None:
-        """Cut everybody off."""
+        """Stop listening and abort all connections."""
         if self._server is not None:
             self._server.close()
         for connection in list(self.connections):
@@ -107,7 +109,7 @@ class HttpServer:
 
 
 class Connection(asyncio.Protocol):
-    """A client: it asks once, is answered, and goes."""
+    """One client connection, which carries a single request and its response."""
 
     def __init__(self, server: HttpServer) -> None:
         self.server = server
@@ -116,8 +118,8 @@ class Connection(asyncio.Protocol):
         self._deadline: asyncio.TimerHandle | None = None
         self._head: h11.Request | None = None
         self._body_bytes = 0
-        self._heard = False  # the request is complete, or is refused: nothing more is read
-        self._said_all = False  # their half of the connection is closed
+        self._heard = False  # the request is complete or rejected: ignore further input
+        self._said_all = False  # the client has half-closed the connection
         self._answered = False
         self._answering: asyncio.Task[None] | None = None
 
@@ -153,7 +155,7 @@ class Connection(asyncio.Protocol):
     def _hear(self, event: Any) -> None:
         if type(event) is h11.Request:
             self._head = event
-            # h11 bounds what is incomplete; this came whole.
+            # h11 limits only incomplete heads, and this one arrived in one piece.
             if len(event.target) + sum(len(n) + len(v) for n, v in event.headers) > HEAD_BYTES_MAX:
                 self._refuse(431, f"expected a head of at most {HEAD_BYTES_MAX} bytes")
         elif type(event) is h11.Data:
@@ -162,12 +164,12 @@ class Connection(asyncio.Protocol):
                 self._refuse(413, f"expected a body of at most {BODY_BYTES_MAX} bytes")
         elif type(event) is h11.EndOfMessage:
             self._ask()
-        else:  # they closed before they asked
+        else:  # the client closed the connection without a request
             self._heard = True
             self._transport.close()
 
     def eof_received(self) -> bool:
-        """They say no more; what they asked for they still want, where TCP can be half closed."""
+        """Keep a half-closed connection open while a response is pending. TLS cannot do that."""
         self._said_all = True
         return self.server.tls is None and self._heard and not self._answered
 
@@ -180,7 +182,7 @@ class Connection(asyncio.Protocol):
     def abort(self) -> None:
         self._transport.abort()
 
-    # --- answering --------------------------------------------------------------------------------
+    # --- responding -------------------------------------------------------------------------------
 
     def _ask(self) -> None:
         self._heard = True
@@ -253,8 +255,8 @@ class Connection(asyncio.Protocol):
         self._send(h11.EndOfMessage())
         self._cut_off_after(self.server.limits.response_s)
         if self._transport.can_write_eof() and not self._said_all:
-            # They close when they have read it. Closing here, while they still send, would make the
-            # system throw away what they have not read yet.
+            # Let the client close. Closing here while it is still sending would reset the
+            # connection and discard the unread response.
             self._transport.write_eof()
         else:
             self._transport.close()
@@ -264,7 +266,7 @@ class Connection(asyncio.Protocol):
         if data:
             self._transport.write(data)
 
-    # --- patience ---------------------------------------------------------------------------------
+    # --- timeouts ---------------------------------------------------------------------------------
 
     def _cut_off_after(self, seconds: float) -> None:
         self._deadline = asyncio.get_running_loop().call_later(seconds, self._late)

@@ -1,4 +1,4 @@
-"""What a node counts, for Prometheus. Values are read when somebody asks: running costs little."""
+"""Export a node's Prometheus metrics. Values are read at scrape time, so they cost little."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 DROPPED = "dropped: "
-"""How counters of what was dropped begin; the rest is the reason."""
+"""Prefix of the counters of dropped messages; the rest of the name is the reason."""
 
 COUNTED = {
     "turns": ("turns", "Turns of the loop in which nodes took steps."),
@@ -34,11 +34,11 @@ COUNTED = {
     "clock jumps": ("clock_jumps", "How often the wall clock jumped."),
     "stalls": ("stalls", "How often nothing ran here for half a second or longer."),
 }
-"""Counters of a host that have a metric of their own; nodes observe the others."""
+"""Host counters that have their own metric, with its help text. The others are observations."""
 
 
 def registry_of(server: "Server") -> CollectorRegistry:
-    """All that can be said of a node, of its process and of its garbage collector."""
+    """Return a registry with the metrics of the node, its process and the garbage collector."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(server))
     ProcessCollector(registry=registry)
@@ -47,12 +47,12 @@ def registry_of(server: "Server") -> CollectorRegistry:
 
 
 def exposition(registry: CollectorRegistry) -> bytes:
-    """Prometheus' text format."""
+    """Render `registry` in the Prometheus text format."""
     return generate_latest(registry)
 
 
 class NodeCollector(Collector):
-    """Reads a server."""
+    """Collects the metrics of one server."""
 
     def __init__(self, server: "Server") -> None:
         self.server = server
@@ -131,7 +131,7 @@ class NodeCollector(Collector):
             for name, count in counters.items()
             if name.startswith(DROPPED)
         }
-        # A host counts, as one, what the transport tells apart.
+        # The transport counts the same drops, with a separate reason for each.
         dropped.pop("no link, or it is full", None)
         yield _counters("messages_dropped", "Messages that were dropped.", "reason", dropped)
         rest = {n: count for n, count in transport.counters.items() if not n.startswith(DROPPED)}
@@ -145,7 +145,7 @@ class NodeCollector(Collector):
         )
         for link in transport.links:
             if link.id not in self.server.config.nodes:
-                continue  # who else lives there has the same link, and clients come and go
+                continue  # other roles share their replica's link, and clients are transient
             up.add_metric((link.id,), link.state == "up")
             queued.add_metric((link.id,), link.queued_bytes)
             if link.rtt_s is not None:

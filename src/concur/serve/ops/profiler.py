@@ -1,9 +1,8 @@
-"""Where a node's CPU time goes, by layer.
+"""An always-on sampling profiler that attributes a node's CPU time to layers.
 
-After every `EVERY_S` of CPU time that this process has used, a signal looks at what runs, and the
-time since the last look counts for that layer. It is the layer of the innermost module that has
-one: what helps everybody, such as values or the codec, counts for whoever called it. That costs
-some microseconds each time, under a thousandth, so it is always on.
+After every `EVERY_S` of CPU time, a signal handler inspects the stack and charges the time since
+the last sample to the innermost module that has a layer. Shared helpers, such as the value types
+and the codec, are thus charged to their callers.
 """
 
 import signal
@@ -31,26 +30,28 @@ LAYERS = {
     "concur.serve.storage.journal": "journal",
     "concur.serve.storage.disk": "journal",
     "concur.serve.storage.snapshots": "snapshots",
-    "concur.serve.server": "transport",  # it decodes what comes in
+    "concur.serve.server": "transport",  # decodes incoming messages
     "concur.serve.net.links": "transport",
     "concur.serve.net.transport": "transport",
     "concur.serve.ops.admin": "admin",
     "concur.serve.ops.http": "admin",
 }
-"""By module, or the package that it is in."""
+"""The layer of each module or package."""
 LOOP = "event loop"
-"""The loop itself, what the kernel does for it, and all that has no layer."""
+"""The event loop, its system calls, and all code without a layer."""
 
 cpu_s: defaultdict[str, float] = defaultdict(float)
-"""Seconds of CPU time of this process while it was `watched`."""
+"""CPU seconds per layer, accumulated inside `watched`."""
 _looked_s = 0.0
 
 
 @contextmanager
 def watched() -> Iterator[None]:
-    """Count. In the main thread, where signals are handled; the handler stays, for a signal that is
-    still on its way. An interpreter that ends takes all handlers away first, and a timer that went
-    on would kill it then."""
+    """Sample the process while the block runs. Call this in the main thread.
+
+    On exit the handler stays installed, because a signal may still be pending. The timer must stop:
+    the interpreter removes all handlers when it shuts down, and a later SIGPROF would kill it.
+    """
     global _looked_s
     _looked_s = time.process_time()
     signal.signal(signal.SIGPROF, _look)
@@ -62,8 +63,10 @@ def watched() -> Iterator[None]:
 
 
 def framed(function: Callable[..., None], module: str) -> Callable[..., None]:
-    """`function`, whose time counts for `module` even where that is translated to C, and so has no
-    frames (`concur.compiled`)."""
+    """Wrap `function` in a Python frame of `module`, so that samples are charged to that module.
+
+    Compiled modules (`concur.compiled`) have no frames of their own.
+    """
 
     def call(*arguments: Any) -> None:
         function(*arguments)
@@ -79,7 +82,7 @@ def _look(number: int, frame: FrameType | None) -> None:
 
 
 def layer_of(frame: FrameType | None) -> str:
-    """The layer that runs in `frame`."""
+    """Return the layer to which a sample in `frame` is charged."""
     if frame is not None and _begins(frame):
         frame = frame.f_back
     while frame is not None:
@@ -93,7 +96,10 @@ def layer_of(frame: FrameType | None) -> str:
 
 
 def _begins(frame: FrameType) -> bool:
-    """Whether a function has only just been called. Python handles signals between instructions, so
-    the time until then was its caller's: the event loop's, if that was waiting in the kernel."""
+    """Return whether the function in `frame` has only just been entered.
+
+    Python handles signals between instructions, so the sampled time then belongs to the caller:
+    typically the event loop, returning from a system call.
+    """
     code = frame.f_code
     return frame.f_lasti <= 2 * (1 + len(code.co_cellvars) + bool(code.co_freevars))

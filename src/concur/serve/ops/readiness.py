@@ -1,15 +1,16 @@
-"""Whether a node is ready: whoever goes round and restarts nodes waits for it before the next one.
+"""Decide whether a node is ready, so that a rolling restart can move on to the next node.
 
-A node is ready when it has caught up and knows a leader; one without a vote, a spare, when it runs,
-for nobody waits for it. That it has caught up is shown once in its
-life, through the log, and whatever the protocol: its client asks for a command in a session that it
-opens now. Nodes execute the log in order; so when that session stands in the table of this node's
-own replica, the replica has executed all that was decided before this node began.
+A voting node is ready when it has caught up, reaches a majority and knows a leader. A spare is
+ready as soon as it runs, because no quorum depends on it.
 
-The command is none that any machine understands: every replica refuses it, and nothing changes.
+Catching up is proved once per process, in the same way for every protocol with a log. The node's
+client submits a *probe* command in a session opened since the process started. Replicas execute the
+log in order, so once that session appears in the local replica's table, the replica has executed
+everything that was decided before it started. The probe is not a valid command of any machine:
+every replica rejects it, and the state does not change.
 
-Where single values are decided there is no log to catch up with, and a question would not be none:
-it would be what is decided, once and for all. Such a node has caught up when it runs.
+A protocol without a total order has no log to catch up with, and sends no probe (docs/contract.md,
+rule 24). In a single-value protocol, the probe would even become the decided value.
 """
 
 import asyncio
@@ -25,13 +26,15 @@ if TYPE_CHECKING:
 NO_COMMAND = b"\xc1"
 """The one byte that MessagePack never uses."""
 ANSWER_S_MAX = 1.0
-"""How long a question waits for a first answer; later ones find it."""
+"""How long one readiness check waits for the probe. Later checks pick up its result."""
 LOOK_S = 0.01
 ASK_AGAIN_S = 5.0
-"""After an answer that did not arrive at the replica: its session may have expired meanwhile."""
+"""Probe again if the replica has not executed the probe by then: its session may have expired."""
 
 
 class Readiness:
+    """The readiness check of one server."""
+
     def __init__(self, server: "Server") -> None:
         self.server = server
         self.caught_up = not server.protocol.tags.log
@@ -46,14 +49,14 @@ class Readiness:
         node = server.host.places[server.config.node].node
         if (
             server.replica_status().recovering
-        ):  # before the next test: it may not know the members yet
+        ):  # first, since a recovering replica may not know the members yet
             why = "it recovers from the others"
             if node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
             return "; ".join(filter(None, (why, self._why_no_majority())))
         if node.id not in server.members:
             return ""
-        # With quorums of other sizes, or without any, a minority may be enough to serve.
+        # With flexible quorums, or with none, a minority may be enough to serve.
         protocol = server.protocol
         flexible = protocol.tags.ordering == "none" or protocol.get_params().get("phase2_quorum")
         why = ""
@@ -101,6 +104,7 @@ class Readiness:
             await asyncio.sleep(LOOK_S)
 
     async def _catch_up(self) -> str:
+        """Probe the log. Return why the replica has not caught up, or "" if it has."""
         host = self.server.host
         asked = self._asked
         if asked is None or (asked.done() and time.monotonic() - self._asked_s > ASK_AGAIN_S):
@@ -118,7 +122,7 @@ class Readiness:
         while session and place is not None and session not in place.node.sessions.table:
             if time.monotonic() > self._asked_s + ANSWER_S_MAX:
                 return "it has not executed yet all that there was when it began"
-            await asyncio.sleep(LOOK_S)  # a follower hears of it with the next heartbeat
+            await asyncio.sleep(LOOK_S)  # a follower learns of the commit with the next heartbeat
         self.caught_up = True
         return ""
 
@@ -126,10 +130,10 @@ class Readiness:
         self._asked_s = time.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         tell: Done = done.set_result
-        if self.server.redis is not None:  # they share a session, in which few may pass a late one
+        if self.server.redis is not None:  # the probe shares the gateway's session and its window
             pacer = self.server.redis.gateway.writes.pacer
             tell = pacer.track(tell)
-            pacer.request_batch()  # none of those who wait leave with it
+            pacer.request_batch()  # waiting writes are not sent with the probe
             done.add_done_callback(lambda _: pacer.request_batch())
         self.server.host.invoke(self.server.client, NO_COMMAND, tell)
         return done

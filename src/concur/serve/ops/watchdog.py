@@ -1,4 +1,4 @@
-"""What a log must say that no node knows of: slow syncs, clocks that jump, a loop that stalled."""
+"""Log host-level warnings: slow syncs, wall-clock jumps and event-loop stalls."""
 
 import logging
 import math
@@ -8,15 +8,15 @@ from collections import Counter
 from concur.serve.ops.histogram import Durations
 
 SLOW_SYNC_NS = 100_000_000
-"""A sync that takes longer is logged: a leader with such a disk is about to lose its place."""
+"""Syncs this slow are logged: a leader with such a disk is close to losing its leadership."""
 SLOW_SYNCS_EVERY_S = 10.0
-"""No more often than this."""
+"""Minimum interval between two warnings about slow syncs."""
 JUMP_S = 0.5
-"""A wall clock that jumps further, or a loop that stands still for longer, is logged."""
+"""Wall-clock jumps and event-loop stalls above this size are logged."""
 
 
 class Lookout:
-    """Watches the disk and the clocks of a host, and counts in its `counters`."""
+    """Monitors a host's disk and clocks, and counts incidents in the host's `counters`."""
 
     def __init__(self, log: logging.Logger, counters: "Counter[str]") -> None:
         self.sync_times = Durations()
@@ -43,7 +43,7 @@ class Lookout:
         self._slow_logged_s, self._slow = now_s, 0
 
     def compare_clocks(self, expected_s: float) -> None:
-        """To be called after `expected_s` of a loop's time, again and again."""
+        """Detect clock jumps and stalls. Call this every `expected_s` of event-loop time."""
         wall_s, uptime_s = time.time(), time.monotonic()
         passed_s = uptime_s - self._uptime_s
         jump_s = wall_s - self._wall_s - passed_s
