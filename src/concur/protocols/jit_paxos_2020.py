@@ -384,11 +384,9 @@ class JITPaxos2020(Protocol):
         tolerates=("reordering",),
     )
 
-    repaired: tuple[str, ...] = parameter(
-        default=(), doc="which of the defects (J1 ...) are taken back"
-    )
+    repaired: tuple[str, ...] = parameter(default=(), doc="the defects to fix (J1 to J5, J8)")
     view_change_s: tuple[float, float] = parameter(
-        default=(0.5, 5.0), above=0, ascending=True, doc="after which a replica asks for a view"
+        default=(0.5, 5.0), above=0, ascending=True, doc="interval between view change requests"
     )
 
     def problems(self, replicas: int) -> Iterable[str]:

@@ -166,7 +166,7 @@ class Nezha(JITPaxos):
     hold_s: float = parameter(
         default=0.0002,
         at_least=0,
-        doc="how far ahead deadlines are: a little longer than the way from client to replica",
+        doc="time from sending to the deadline: slightly above the client-to-replica delay",
     )
 
     replica = NezhaReplica
@@ -174,7 +174,10 @@ class Nezha(JITPaxos):
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.hold_s > self.ahead_s:
-            yield f"hold_s {self.hold_s}, expected at most ahead_s, {self.ahead_s}: all are refused"
+            yield (
+                f"hold_s {self.hold_s}, expected at most ahead_s ({self.ahead_s}): "
+                "replicas would reject every deadline"
+            )
         yield from super().problems(replicas)
 
     def quorum(self, view: int, members: tuple[str, ...]) -> tuple[str, ...]:

@@ -225,7 +225,7 @@ def test_what_cannot_be_is_refused_with_a_reason() -> None:
     table = group(spares=1)
     order(table, "r1", "r2", "r3", learners=("r4",))
     table.deliver(to="r1")
-    assert refused(table) == ["there are no learners in Viewstamped Replication"]
+    assert refused(table) == ["Viewstamped Replication does not support learners"]
     table.take()
     order(table, "r1", "r2", "r9")
     table.deliver(to="r1")

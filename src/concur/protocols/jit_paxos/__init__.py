@@ -125,23 +125,23 @@ class JITPaxos(ViewstampedReplication):
     """
 
     name = "jit-paxos"
-    summary = "Clients' clocks order commands; if a quorum agrees, one round trip and no messages."
+    summary = "Client timestamps order commands; one round trip to commit if a quorum agrees."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     tags = Tags(leader=True, needs=("synchronized_clock",))
 
     sync_s: float = parameter(
-        default=0.001, above=0, doc="after which a primary says how far its log reaches"
+        default=0.001, above=0, doc="delay until the primary announces the end of its log"
     )
     ahead_s: float = parameter(
-        default=0.05, at_least=0, doc="how far ahead of a replica's clock a command's time may be"
+        default=0.05, at_least=0, doc="how far a timestamp may be ahead of a replica's clock"
     )
     patience_s: float = parameter(
         default=0.05,
         above=0,
-        doc="how long a client waits for a first quorum to agree; later 4 times what is usual",
+        doc="a client's initial fast-path timeout; later 4 times the average latency",
     )
     guesses_max: int = parameter(
-        default=4096, at_least=1, doc="commands that a replica takes before they are confirmed"
+        default=4096, at_least=1, doc="maximum unconfirmed commands at a replica"
     )
     # Mutants replace only these two classes.
     replica: ClassVar[type[Node[ViewstampedReplication]]] = Replica

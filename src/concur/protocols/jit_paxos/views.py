@@ -6,6 +6,7 @@ the views cycle through every set of f backups, so any f crashes leave some view
 """
 
 from functools import lru_cache
+from math import comb
 
 MEMBERS_MAX = 21
 """With more members, a few years of view changes could take the view number to COUNT_MAX."""
@@ -22,12 +23,12 @@ def quorum_of(view: int, members: tuple[str, ...]) -> tuple[str, ...]:
     first = view % n
     others = (*members[first + 1 :], *members[:first])
     needed = quorum_size(n) - 1
-    chosen, number = [], view // n % choices(n - 1, needed)
+    chosen, number = [], view // n % comb(n - 1, needed)
     for at, other in enumerate(others):
         # `with_it` counts the remaining sets that begin with `other`.
         if needed == 0:
             break
-        with_it = choices(n - 2 - at, needed - 1)
+        with_it = comb(n - 2 - at, needed - 1)
         if number < with_it:
             chosen.append(other)
             needed -= 1
@@ -42,23 +43,15 @@ def next_view(after: int, quorum: tuple[str, ...], members: tuple[str, ...]) -> 
     first = members.index(quorum[0])
     others = (*members[first + 1 :], *members[:first])
     needed = quorum_size(n) - 1
-    sets, number = choices(n - 1, needed), 0
+    sets, number = comb(n - 1, needed), 0
     for at, other in enumerate(others):
         if needed == 0:
             break
         if other in quorum:
             needed -= 1
         else:
-            number += choices(n - 2 - at, needed - 1)
+            number += comb(n - 2 - at, needed - 1)
     view = number * n + first
     if view <= after:
         view += -(-(after + 1 - view) // (sets * n)) * sets * n
     return view
-
-
-def choices(among: int, count: int) -> int:
-    """How many sets of `count` there are."""
-    found = 1
-    for i in range(count):
-        found = found * (among - i) // (i + 1)
-    return found

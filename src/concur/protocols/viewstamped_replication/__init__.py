@@ -162,7 +162,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     """
 
     name = "viewstamped-replication"
-    summary = "A primary orders, a quorum holds; views replace it; no disk, so recovery by peers."
+    summary = "Primary-backup with view changes; no disk, so a replica recovers from its peers."
     paper = "Liskov and Cowling, Viewstamped Replication Revisited, 2012"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, membership=True)
 

@@ -8,6 +8,7 @@ Each section begins with its safety argument. Section numbers refer to "Viewstam
 Revisited". The package docstring has an overview and maps the paper's names to the code.
 """
 
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -189,10 +190,6 @@ class BaseReplica(
 
     def is_quorum(self, replicas: tuple[str, ...]) -> bool:
         return self.configuration.quorums.is_phase1(replicas)
-
-    def entries_after(self, after: int, last: int) -> tuple[Entry, ...]:
-        """Return the entries after `after` and up to `last`, or as many as fit into a message."""
-        return entries_for_message(self.log, after, last)
 
     # --- startup ----------------------------------------------------------------------------------
 
@@ -605,7 +602,7 @@ class BaseReplica(
             self.last_normal_view,
             self.op_number,
             committed,
-            self.entries_after(committed, self.op_number),
+            entries_for_message(self.log, committed, self.op_number),
             self.born,
             self.reborn,
         )
@@ -660,7 +657,7 @@ class BaseReplica(
         self.extend_chosen_log()
         self.last_normal_view, self.status = self.view, NORMAL
         after = max(min(self.common_commit, self.op_number), self.log.base.index, self.installed)
-        entries = self.entries_after(after, self.op_number)
+        entries = entries_for_message(self.log, after, self.op_number)
         self.broadcast(
             self.others,
             StartView(self.epoch, self.view, after, entries, self.op_number, self.committed),
@@ -820,7 +817,7 @@ class BaseReplica(
         if m.after < max(self.log.base.index, self.installed):
             self.offer_snapshot(source)
             return
-        entries = self.entries_after(m.after, last) if m.after < last else ()
+        entries = entries_for_message(self.log, m.after, last) if m.after < last else ()
         if same or entries:
             self.send(
                 source,
@@ -955,7 +952,7 @@ class BaseReplica(
         found = configuration_in(snapshot)
         decode(encode(found), Configuration)
         if found.start > snapshot.mark[0] or not found.members or snapshot.mark[1]:
-            raise BadInput(f"snapshot at {snapshot.mark}: {found} cannot be")
+            raise BadInput(f"snapshot at {snapshot.mark}: invalid mark or configuration {found}")
 
     def executed_mark(self) -> Mark | None:
         # A snapshot must record the configuration of the epoch in which its state was executed.
@@ -1125,7 +1122,9 @@ class BaseReplica(
         self.note_incarnation(source, m.born, m.reborn)
         self.responses = self.responses.put(source, m)
         counted = self.without_lost(self.responses)
-        newest = max((c.configuration for c in counted.values()), key=_epoch, default=None)
+        newest = max(
+            (c.configuration for c in counted.values()), key=attrgetter("epoch"), default=None
+        )
         if newest is None:
             return
         here = {
@@ -1274,18 +1273,18 @@ class Replica(BaseReplica, OrderReplies["ViewstampedReplication"]):
         if not self.leads():
             self.reject_order(source, m.number, "it does not lead")
         elif m.learners:
-            self.reject_order(source, m.number, "there are no learners in Viewstamped Replication")
+            self.reject_order(source, m.number, "Viewstamped Replication does not support learners")
         elif not members or set(members) - set(known):
             self.reject_order(source, m.number, f"members must be among {', '.join(known)}")
         elif self.ending:
-            self.reject_order(source, m.number, "another change is under way")
+            self.reject_order(source, m.number, "another change is in progress")
         elif set(members) == set(self.configuration.members):
             self.abort_change("a newer order took its place")
             self.acknowledge_order(source, m.number)
         elif self.change is not None and set(self.change.members) == set(members):
             self.change = msgspec.structs.replace(self.change, operator=source, number=m.number)
         elif self.change is not None and self.change.operator != source:
-            self.reject_order(source, m.number, "another operator's change is under way")
+            self.reject_order(source, m.number, "another operator's change is in progress")
         else:
             self.abort_change("a newer order took its place")
             self.changes += 1
@@ -1548,7 +1547,3 @@ class ReplicaOnDisk(Replica):
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
         Node.save_snapshot(self, snapshot)
-
-
-def _epoch(configuration: Configuration) -> int:
-    return configuration.epoch
