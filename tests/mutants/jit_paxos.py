@@ -1,9 +1,9 @@
-"""Just-In-Time Paxos, broken on purpose: each mutant takes back one repair.
+"""Mutants of Just-In-Time Paxos and Nezha, each of which reverts one fix.
 
-The numbers are those of the defects of the published specification, as the file of the protocol
-lists them. J6 costs the fast path and nothing else, which a test of the paper shows. J2, J4 and J5
-are rules of the specification that have no counterpart here: their mutants are `JITPaxos2020` with
-other defects `repaired`, and tests/protocols/jit_paxos_2020 catches them.
+The numbers are those of the defects that `concur.protocols.jit_paxos` lists. J6 only disables the
+fast path, which tests/protocols/jit_paxos shows. J2, J4 and J5 concern rules of the specification
+that have no counterpart here. Their mutants are `JITPaxos2020` with the other defects `repaired`,
+and tests/protocols/jit_paxos_2020 catches them.
 """
 
 from typing import Any
@@ -18,7 +18,7 @@ from concur.protocols.nezha import Nezha, NezhaReplica
 from tests.mutants.base import SAFETY, Mutant
 
 LAZY: dict[str, Any] = {"sync_s": 0.2}
-"""Much is committed that only the quorum has."""
+"""Rare Sync messages, so that many committed commands exist only as guesses."""
 
 
 class TreatsTiesAsDuplicates(Replica):
@@ -43,7 +43,7 @@ class TreatsTiesAsDuplicates(Replica):
 
 
 class TicksInMilliseconds(JITClient):
-    """A clock that many share, so that commands often have the same time."""
+    """A client with a coarse clock, so that timestamps often tie."""
 
     @property
     def now(self) -> int:
@@ -58,7 +58,7 @@ class Coarse(JITPaxos):
 
 
 class J1(Coarse):
-    """A command with the time of the last one is taken for its double, and answered as that was."""
+    """A command with the previous timestamp counts as a duplicate, and gets the previous reply."""
 
     name = "mutant-j1"
     replica = TreatsTiesAsDuplicates
@@ -74,14 +74,14 @@ class ConfirmsAllGuesses(Replica):
 
 
 class J3(JITPaxos):
-    """When the primary says where it is, all that a backup has guessed counts as compared."""
+    """On a Sync, a backup confirms all its guesses without comparing checksums."""
 
     name = "mutant-j3"
     replica = ConfirmsAllGuesses
 
 
 class J6(JITPaxos):
-    """Quorums are the N windows of neighbours."""
+    """The only quorums are the N sets of adjacent replicas."""
 
     name = "mutant-j6"
 
@@ -97,7 +97,7 @@ class WaitsForAll(JITClient):
 
 
 class J7(JITPaxos):
-    """Clients wait until all of the quorum have answered, and ask nobody else."""
+    """Clients wait for the whole quorum and never take the slow path."""
 
     name = "mutant-j7"
     client = WaitsForAll
@@ -109,7 +109,7 @@ class DropsGuesses(Replica):
 
 
 class J8(JITPaxos):
-    """A view begins with the log that was chosen, and without what the quorum had guessed."""
+    """A view starts with the chosen log alone, without the guesses of the quorum."""
 
     name = "mutant-j8"
     replica = DropsGuesses
@@ -123,7 +123,7 @@ class UndoesNothing(Replica):
 
 
 class J8Undo(JITPaxos):
-    """A primary that is deposed keeps what it has executed ahead, and may execute it again."""
+    """A deposed primary keeps its speculative state, and may execute those commands again."""
 
     name = "mutant-j8-undo"
     replica = UndoesNothing
@@ -135,7 +135,7 @@ class TrustsOneVote(NezhaReplica):
 
 
 class NezhaBelievesOne(Nezha):
-    """A new leader takes over what one replica has guessed, as if the quorum had been named."""
+    """A new leader adopts one voter's guesses, as if the fast quorum were fixed in advance."""
 
     name = "mutant-nezha-believes-one"
     replica = TrustsOneVote

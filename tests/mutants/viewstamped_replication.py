@@ -1,7 +1,7 @@
-"""Viewstamped Replication, broken on purpose: each mutant changes one thing that matters.
+"""Mutants of Viewstamped Replication, each of which breaks one safety rule.
 
-The numbers are those of the known-bug corpus that the project keeps: V1 state transfer, V2 recovery
-without a disk, V3 the choice of a log.
+V1 is the known bug in state transfer, V2 the one in diskless recovery, and V3 a wrong choice of
+log.
 """
 
 from typing import Any
@@ -24,7 +24,7 @@ from tests.mutants.base import HASTY, SAFETY, Mutant
 
 
 class NormalTooEarly(Replica):
-    # The rule that it breaks is a local property, which would tell at once.
+    # Disable the local invariant, which would catch the mutant immediately.
     a_normal_replica_has_the_log_of_its_view = None  # type: ignore[assignment]
 
     def on_view_started(self) -> None:
@@ -38,15 +38,16 @@ class TruncatesOnHigherView(NormalTooEarly):
 
 
 class V1(ViewstampedReplication):
-    """On hearing of a higher view, a replica cuts its log to its commit-number, and from then on
-    counts as one that has been normal in that view (VRR 5.2, read literally)."""
+    """On learning of a higher view, a replica truncates its log to its commit-number and counts as
+    having been normal in that view (section 5.2 of the paper, read literally).
+    """
 
     name = "mutant-v1"
     replica = TruncatesOnHigherView
 
 
 class V1View(ViewstampedReplication):
-    """Half of it: its log stays, but counts as one of the higher view."""
+    """Half of V1: the log stays, but counts as a log of the higher view."""
 
     name = "mutant-v1-normal-too-early"
     replica = NormalTooEarly
@@ -61,7 +62,7 @@ class IgnoresCrashVectors(Replica):
 
 
 class V2(ViewstampedReplication):
-    """What a memory said that was lost since is counted: no crash vectors (VRR 4.3)."""
+    """There are no crash vectors, so messages of lost incarnations count (section 4.3)."""
 
     name = "mutant-v2"
     replica = IgnoresCrashVectors
@@ -74,7 +75,7 @@ class RecoversAtOnce(Replica):
 
 
 class NoRecovery(ViewstampedReplication):
-    """A replica that lost its memory goes on as a new one, in view 0 with an empty log."""
+    """A replica that lost its state continues as a new one, in view 0 with an empty log."""
 
     name = "mutant-no-recovery"
     replica = RecoversAtOnce
@@ -86,7 +87,7 @@ class EntersAnyEpoch(Replica):
 
 
 class EpochsForget(ViewstampedReplication):
-    """A replica that lost its memory enters an epoch that it had been in, as if it had not."""
+    """A replica that lost its state re-enters an epoch without recovery."""
 
     name = "mutant-epochs-forget"
     replica = EntersAnyEpoch
@@ -116,7 +117,7 @@ class RepliesBeforeSync(ReplicaOnDisk):
 
 
 class SendsBeforeSync(ViewstampedReplicationOnDisk):
-    """Acknowledgements leave while the disk is still writing what they promise."""
+    """Acknowledgements are sent before the state that they promise is durable."""
 
     name = "mutant-vr-sends-before-sync"
     replica = RepliesBeforeSync
@@ -134,38 +135,40 @@ class ProposesAhead(ReplicaOnDisk):
 
 
 class PrimaryForgets(ViewstampedReplicationOnDisk):
-    """Operations go to the backups ahead of the primary's own record, as leaders of Raft and
-    Multi-Paxos may send them. But a primary that restarts goes on in its view."""
+    """The primary sends an operation before it is durable, as leaders in Raft and Multi-Paxos may.
+    That is unsafe here, because a restarted primary continues in its view.
+    """
 
     name = "mutant-vr-proposes-ahead"
     replica = ProposesAhead
 
 
 SCHEDULES = "tests/mutants/schedules"
-"""Schedules of faults that set a stage. What then comes about is drawn from the seed.
+"""Fault schedules that set up each bug. The seed determines the rest of the run.
 
-* `v1.json`: r2 does not hear r1, and begins view 1 with r3's log, while messages get lost. r3 may
-  hear a Commit of view 1 and not its StartView; then r2 is cut off, and r3 and r1 go on in view 2.
-* `v1_early.json`: here it is r3 that lacks what r1 and r2 have committed.
-* `v2.json`: r2 does not hear r1 and leaves view 0, but loses its memory before anybody hears of it.
-  Its word comes late, to r3 alone, which leaves too, says so to r2, primary of view 1, and loses
-  its memory before that is heard. Both recover into view 0, where nobody else knows of view 1. r1
-  and r3 go on without r2; then what r3 had said arrives. Less will not do: a DoViewChange is sent
-  when a quorum has left, so that a single lost memory cannot recover into the view that it left.
-* `epochs.json`: r4 takes the place of r3. It lags, and waits for view 1 of epoch 1; r2 loses its
-  memory, and fetches what is committed from r1, which is slow.
-* `v3.json`: r1, primary of view 0, is cut off with eight clients, whose commands nobody else has.
-  r2 and r3 commit a few commands of the other two in view 1. Then r2 is cut off, and r1 comes back:
-  r3 is to begin view 2 with its own log, which is shorter than r1's, and later.
+* `v1.json`: r2 is cut off from r1 and starts view 1 with r3's log, while messages are lost. r3 may
+  receive a Commit of view 1 but not its StartView. Then r2 is isolated, and r3 and r1 start view 2.
+* `v1_early.json`: similar, but r3 lacks entries that r1 and r2 have committed.
+* `v2.json`: r2 is cut off from r1, leaves view 0, and loses its state before its message arrives.
+  The message reaches only r3, which also leaves, votes for view 1 at its primary r2, and loses its
+  state before the vote arrives. Both recover into view 0, where no replica knows of view 1. r1 and
+  r3 continue without r2, and then r3's old vote arrives. Two losses are needed: a DoViewChange is
+  sent only after a quorum has left, so after a single loss the replica cannot recover into the old
+  view.
+* `epochs.json`: r4 replaces r3, lags, and waits for view 1 of epoch 1. r2 loses its state and
+  fetches the committed entries from r1, which is slow.
+* `v3.json`: r1, the primary of view 0, is isolated with eight clients, whose commands only it has.
+  r2 and r3 commit a few commands of the other two clients in view 1. Then r2 is isolated and r1
+  returns. r3 must start view 2 with its own log, which is shorter than r1's but from a later view.
 """
 PATIENT: dict[str, Any] = {"election_timeout_s": (0.15, 0.2)}
 EAGER: dict[str, Any] = {"retry_s": 0.05, **PATIENT}
-"""Clients that find the new primary while it leads."""
+"""Clients retry quickly enough to find the new primary while it leads."""
 
 WHOLE, UNBROKEN_PATIENT = ViewstampedReplication(), ViewstampedReplication(**PATIENT)
 DISK = ViewstampedReplicationOnDisk(**HASTY)
 UNBROKEN = tuple(range(100))
-"""Seeds with which the unbroken protocol lives through the same stories."""
+"""Seeds with which the correct protocol must survive the same schedules."""
 
 
 def scheduled(
@@ -175,7 +178,7 @@ def scheduled(
     unbroken: ViewstampedReplication = UNBROKEN_PATIENT,
     spares: int = 0,
 ) -> Mutant:
-    """A mutant that is caught by one of the stories."""
+    """Return a mutant that the named fault schedule catches."""
     faults = f"{SCHEDULES}/{schedule}.json"
     return Mutant(protocol, 3, SAFETY, seed, unbroken, faults, spares, unbroken_seeds=UNBROKEN)
 

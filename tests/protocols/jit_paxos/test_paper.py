@@ -29,8 +29,8 @@ from tests.mutants.jit_paxos import J6
 from tests.protocols.harness import Inputs, Table, apart
 
 
-class Wrong(Inputs):
-    """Clocks that are wrong by `off_ns`, each for itself; uptime is not."""
+class Skewed(Inputs):
+    """A wall clock that is off by `off_ns`. Uptime is unaffected."""
 
     off_ns = 0
 
@@ -46,7 +46,7 @@ class Clocks(Table):
         super().__init__(*args, **kwargs)
 
     def step(self, id: str, event: Event) -> None:
-        inputs = Wrong(self)
+        inputs = Skewed(self)
         inputs.off_ns = round(self.off_s.get(id, 0) * SECOND)
         self.inputs = inputs
         super().step(id, event)
@@ -67,7 +67,7 @@ def state(table: Table, node: str) -> Any:
     return table.nodes[node]
 
 
-def test_a_command_takes_one_round_trip_and_no_word_between_replicas() -> None:
+def test_a_command_takes_one_round_trip_and_no_message_between_replicas() -> None:
     table = group(5)
     op = table.ask(Put("x", 2))
     counts = []
@@ -101,7 +101,7 @@ def test_commands_of_the_same_time_are_two_commands() -> None:
 
 
 @pytest.mark.parametrize("replicas", [3, 4, 5, 7])
-def test_whoever_crashes_some_view_has_a_quorum_that_lives(replicas: int) -> None:
+def test_any_f_crashes_leave_some_view_with_a_live_quorum(replicas: int) -> None:
     members = tuple(f"r{i + 1}" for i in range(replicas))
     faults = (replicas - 1) // 2
     for down in combinations(members, faults):
@@ -135,7 +135,7 @@ def test_while_one_of_the_quorum_is_silent_a_majority_will_do_and_then_another_q
     table.run(2.5)
     view = state(table, "r1").view
     assert quorum_of(view, table.config.members) == ("r1", "r3")
-    for number in range(20):  # the client is wary for a while, and learns of the view
+    for number in range(20):  # the client skips the fast path for a while, and learns of the view
         table.write(f"number {number}")
     table.run(0.3)
     op = table.ask(Put("x", "last"))
@@ -160,7 +160,7 @@ def test_a_slow_clock_is_late_once() -> None:
     table.result(op)
 
 
-def test_a_fast_clock_harms_nobody() -> None:
+def test_a_fast_clock_does_not_delay_other_clients() -> None:
     table = group()
     table.off_s["c1"] = 3600.0
     table.write("from the future")
@@ -227,14 +227,14 @@ def test_a_command_sent_twice_is_executed_once() -> None:
     copies = table.find(ClientRequest)
     table.deliver(ClientRequest)
     table.take(ClientReply)
-    table.run(1.5)  # it asks in the other way
+    table.run(1.5)  # the client takes the slow path
     for copy in copies:
         table.hand(copy)
     table.run(0.5)
     assert table.read() == "first+"
 
 
-def test_who_is_told_that_the_view_is_another_asks_its_primary() -> None:
+def test_a_client_in_an_old_view_falls_back_to_the_new_primary() -> None:
     table = group()
     table.ring("r2", "view")
     table.settle()
@@ -248,7 +248,7 @@ def test_who_is_told_that_the_view_is_another_asks_its_primary() -> None:
     assert state(table, "c1").view == state(table, "r2").view
 
 
-def test_what_a_lost_memory_has_stated_does_not_count() -> None:
+def test_acks_of_a_lost_incarnation_do_not_count() -> None:
     table = group()
     op = table.ask(Put("x", "fresh"))
     table.deliver(ClientRequest, to="r2")
@@ -307,7 +307,7 @@ def test_what_is_committed_outlives_a_sync_from_before_the_restart_of_the_primar
     assert table.read() == "newer"
 
 
-def test_what_was_ordered_in_the_other_way_keeps_its_place_however_old_it_is() -> None:
+def test_a_slow_path_command_keeps_its_place_however_old_it_is() -> None:
     """c2's clock is slow. r1 has refused its command and then ordered it as its client asked, so a
     Sync that speaks of later times is no reason for r2 to forget it: c1's command rests on it."""
     table = group()
@@ -362,13 +362,19 @@ def test_a_wrong_guess_that_the_log_was_cut_over_does_not_spoil_those_behind_it(
     table.result(op)
 
 
+def test_the_first_orders_of_one_command_show_no_violation() -> None:
+    found = verify(JITPaxos(), clients=1, commands=1, timeouts_max=0, clock_max=1, states_max=2000)
+    assert found.verdict == "unknown"
+
+
+@pytest.mark.long
 def test_every_order_of_one_command_and_every_reading_of_the_clocks_is_right() -> None:
     found = verify(JITPaxos(), clients=1, commands=1, timeouts_max=0, clock_max=1, budget_s=None)
     assert (found.verdict, found.exhausted) == ("holds", True)
 
 
 class Total:
-    """An object that cannot go back."""
+    """An object that cannot be rolled back."""
 
     def __init__(self) -> None:
         self.value = 0
@@ -384,14 +390,14 @@ class Total:
         self.value = int(data)
 
 
-def test_a_machine_that_cannot_go_back_is_not_guessed_with() -> None:
+def test_a_machine_without_rollback_takes_the_slow_path() -> None:
     total = Adaptor(Total, {"add": (int,)})
     simulation = Simulation(JITPaxos(), clients=1, machine=total)
     assert [simulation.propose(("add", 5)) for _ in range(3)] == [5, 10, 15]
     assert not simulation.live.count["agreed"]
 
 
-def test_agreement_that_took_a_repair_is_told_from_one_round_trip() -> None:
+def test_agreement_that_took_a_repair_is_counted_apart_from_one_round_trip() -> None:
     table = group()
     table.observed.clear()
     for client in ("c1", "c2"):

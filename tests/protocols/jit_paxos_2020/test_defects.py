@@ -1,7 +1,7 @@
-"""The published Just-In-Time Paxos breaks, as docs/jit-paxos.md says, each defect alone.
+"""Reproduce each defect of the published Just-In-Time Paxos alone, as in docs/jit-paxos.md.
 
-Safety is for the model checker, liveness for the simulator: the same run ends well where the defect
-is taken back too.
+The model checker finds the safety violations and the simulator the liveness violations. The same
+simulated run succeeds once the defect is repaired.
 """
 
 from typing import Any
@@ -17,6 +17,7 @@ from concur.score.compare import prepare
 from concur.serve.config import runs_on_tcp
 from concur.simulate.case import Case, failures
 from concur.verify import verify
+from tests.scale import scaled
 
 PUTS = ((Put("x", "a"),), (Put("x", "b"),))
 SEARCHED: dict[str, Any] = {"commands": PUTS, "clock_max": 1, "budget_s": None}
@@ -51,13 +52,18 @@ def test_j3_to_j5_commands_wait_for_ever(
     def run(*repaired: str) -> list[str]:
         made = JITPaxos2020(repaired=repaired, view_change_s=view_change_s)
         case = Case(
-            protocol=made, clients=clients, network="datacenter", seconds=seconds, seed=seed
+            protocol=made,
+            clients=clients,
+            network="datacenter",
+            seconds=seconds,
+            seed=seed,
+            liveness_s=scaled(1.0, 15.0),
         )
         return [property for property, _ in failures(case.run())]
 
-    without = ("J1", "J2", "J3", "J4", "J5")
-    assert run(*without) == []
-    assert run(*(d for d in without if d != defect)) == ["every_command_completes_after_healing"]
+    repaired = ("J1", "J2", "J3", "J4", "J5")
+    assert run(*repaired) == []
+    assert run(*(d for d in repaired if d != defect)) == ["every_command_completes_after_healing"]
 
 
 def test_views_and_quorums_are_those_of_the_specification() -> None:
@@ -73,7 +79,7 @@ def test_views_and_quorums_are_those_of_the_specification() -> None:
     assert quorum_of(5, members) == ("r3", "r1")
 
 
-# --- an exhibit is none of the protocols ----------------------------------------------------------
+# --- a known-incorrect protocol is opt-in----------------------------------------------------------
 
 
 def test_it_is_found_by_name_and_not_among_all() -> None:

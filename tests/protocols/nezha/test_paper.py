@@ -1,4 +1,4 @@
-"""What Nezha does otherwise than Just-In-Time Paxos; what they share is tested there."""
+"""Test where Nezha differs from Just-In-Time Paxos, whose tests cover what they share."""
 
 from typing import Any
 
@@ -144,12 +144,12 @@ def test_what_is_committed_outlives_a_leader_although_another_command_was_ordere
     assert table.read() == "committed"
 
 
-def test_deadlines_that_replicas_refuse_make_no_sense() -> None:
+def test_hold_s_above_ahead_s_is_rejected() -> None:
     with pytest.raises(BadInput, match=r"hold_s 0\.1, expected at most ahead_s"):
         Nezha(hold_s=0.1).validate(3)
 
 
-def test_a_command_that_was_held_up_teaches_nothing_of_the_clock() -> None:
+def test_a_command_that_was_delayed_leaves_the_clock_offset_unchanged() -> None:
     table = group()
     table.ask(Put("x", 2))
     late = table.take(ClientRequest)

@@ -1,4 +1,4 @@
-"""A group of Viewstamped Replication on a table, and words for what tests do with it."""
+"""Set up and inspect a manually driven Viewstamped Replication group."""
 
 from typing import Any
 
@@ -36,7 +36,7 @@ def entry(text: str) -> Entry:
 
 
 def primary(table: Table) -> str:
-    """Whoever leads the highest view of the highest epoch."""
+    """Return the primary of the highest view of the highest epoch."""
     leading = [
         (n.epoch, n.view, i)
         for i, n in table.nodes.items()
@@ -46,7 +46,7 @@ def primary(table: Table) -> str:
 
 
 def order(table: Table, *members: str, learners: tuple[str, ...] = (), lead: str = "") -> int:
-    """Let the operator ask; nothing is delivered yet."""
+    """Submit an admin command, without delivering any message."""
     table.ops += 1
     table.step("o1", Invoke(table.ops, order_body(members, learners, lead)))
     return table.ops

@@ -131,7 +131,7 @@ def test_only_the_primary_of_a_view_is_listened_to() -> None:
 # --- 4.2 view changes -----------------------------------------------------------------------------
 
 
-def test_a_quorum_must_have_left_before_anything_is_told() -> None:
+def test_a_replica_votes_only_after_a_quorum_has_left() -> None:
     table = group(5)
     table.ring("r3", "view")
     table.deliver(StartViewChange, to="r4")
@@ -343,7 +343,7 @@ def test_an_entry_gives_way_to_one_that_is_committed_in_its_place() -> None:
     assert (node.op_number, node.committed) == (last + 1, last + 1)
 
 
-def test_a_primary_learns_from_nobody() -> None:
+def test_a_primary_ignores_new_state() -> None:
     table = group()
     before = state(table, "r1").log
     table.put("r2", "r1", NewState(0, -1, 0, len(before), (entry("no"),), 99, 99, 0))
@@ -387,7 +387,7 @@ def test_a_primary_that_was_replaced_answers_no_read() -> None:
     assert not table.find(Reply, to="c2")
 
 
-def test_rounds_of_an_earlier_life_confirm_nothing() -> None:
+def test_rounds_from_before_a_restart_confirm_nothing() -> None:
     table = group(on="disk")
     table.ring("r1", "heartbeat")
     table.deliver(Commit)
@@ -514,6 +514,6 @@ def test_a_command_that_is_sent_to_two_primaries_is_executed_once() -> None:
         {"reads": "lease"},
     ],
 )
-def test_parameters_that_cannot_be_are_refused(params: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected(params: dict[str, Any]) -> None:
     with pytest.raises(BadInput):
         ViewstampedReplication(**params).validate(3)

@@ -1,4 +1,4 @@
-"""Other members, by epochs (section 7), and another primary."""
+"""Test reconfiguration (section 7) and leadership transfer."""
 
 import pytest
 
@@ -193,7 +193,7 @@ def test_a_newcomer_that_does_not_answer_stops_the_change() -> None:
     table.write("goes on")
 
 
-def test_a_newcomer_that_lost_its_memory_is_warmed_up_again() -> None:
+def test_a_newcomer_that_lost_its_state_is_warmed_up_again() -> None:
     table = group(spares=1)
     order(table, "r1", "r2", "r4")
     table.deliver(to="r1")
@@ -221,7 +221,7 @@ def refused(table: Table) -> list[str]:
     return [m.why for _, _, m in table.find(Refused) if isinstance(m, Refused)]
 
 
-def test_what_cannot_be_is_refused_with_a_reason() -> None:
+def test_invalid_admin_commands_are_rejected_with_a_reason() -> None:
     table = group(spares=1)
     order(table, "r1", "r2", "r3", learners=("r4",))
     table.deliver(to="r1")
@@ -236,7 +236,7 @@ def test_what_cannot_be_is_refused_with_a_reason() -> None:
     assert refused(table) == ["r4 is no member"]
 
 
-def test_members_that_are_so_already_are_confirmed_by_a_round() -> None:
+def test_an_unchanged_membership_is_confirmed_by_a_round() -> None:
     table = group()
     order(table, "r3", "r2", "r1")
     table.deliver(to="r1")

@@ -1,4 +1,4 @@
-"""A replica that lost its memory comes back under the rules of `recovery.py`, and no sooner."""
+"""Test that a replica which lost its state rejoins only when the recovery rules allow it."""
 
 import pytest
 
@@ -159,7 +159,7 @@ def test_in_a_view_change_nobody_answers() -> None:
     assert not table.find(RecoveryResponse, source="r2")
 
 
-def test_answers_to_an_earlier_memory_are_ignored() -> None:
+def test_answers_to_an_earlier_incarnation_are_ignored() -> None:
     table = group()
     table.wipe("r3")
     table.deliver(Recovery)
@@ -172,7 +172,7 @@ def test_answers_to_an_earlier_memory_are_ignored() -> None:
     assert not state(table, "r3").responses
 
 
-def test_an_answer_of_a_memory_that_was_lost_since_does_not_count() -> None:
+def test_an_answer_of_an_incarnation_that_was_lost_since_does_not_count() -> None:
     table = group(5)
     table.wipe("r5")
     table.deliver(Recovery)
@@ -194,7 +194,7 @@ def _with(answer: RecoveryResponse, **changes: object) -> RecoveryResponse:
 
 
 def test_a_stray_do_view_change_begins_no_view() -> None:  # mutant V2
-    """The story of the transcript, with the end that the published protocol gives it."""
+    """Replay the transcript whose schedule loses an operation in the published protocol."""
     table = group()
     table.ring("r2", "view")
     left = table.take(StartViewChange, to="r3")
@@ -220,7 +220,7 @@ def test_a_stray_do_view_change_begins_no_view() -> None:  # mutant V2
     assert table.read() == "committed"
 
 
-def test_rebirths_are_heard_of_and_passed_on() -> None:
+def test_crash_vectors_are_merged_and_passed_on() -> None:
     table = group(5)
     table.wipe("r5")
     table.settle()
@@ -310,7 +310,7 @@ def test_a_wiped_spare_is_a_spare_again() -> None:
     assert state(table, "r4").leader == "r1"
 
 
-def test_a_memory_that_a_change_does_not_name_must_recover_into_the_epoch() -> None:
+def test_an_incarnation_that_a_change_does_not_name_must_recover_into_the_epoch() -> None:
     table = group()
     node = state(table, "r3")
     change = Configuration(1, node.op_number, ("r1", "r2", "r3"), (0, 0, 5))
@@ -322,7 +322,7 @@ def test_a_memory_that_a_change_does_not_name_must_recover_into_the_epoch() -> N
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-def test_a_group_of_one_or_two_cannot_spare_a_memory(replicas: int) -> None:
+def test_a_group_of_one_or_two_cannot_recover_lost_state(replicas: int) -> None:
     assert ViewstampedReplication().crash_tolerance(replicas) == 0
     table = Table(ViewstampedReplicationOnDisk(deadline_s=2.0), replicas)
     table.write("kept")
@@ -330,7 +330,7 @@ def test_a_group_of_one_or_two_cannot_spare_a_memory(replicas: int) -> None:
     assert table.read() == "kept"
 
 
-def test_a_later_memory_of_the_primary_is_not_taken_for_it() -> None:
+def test_a_later_incarnation_of_the_primary_is_not_taken_for_it() -> None:
     table = group()
     assert primary(table) == "r1"
     table.restart("r1")
@@ -392,11 +392,11 @@ def test_no_epoch_is_entered_that_rests_on_a_snapshot_which_a_crash_would_forget
     assert state(table, "r1").machine_state == state(table, "r2").machine_state
 
 
-# --- strangers (CORE.md, 18) ----------------------------------------------------------------------
+# --- unknown peers (docs/contract.md, rule 18) ----------------------------------------------------
 
 
 @BOTH
-def test_a_stranger_is_believed_no_rebirth(on: str) -> None:
+def test_the_incarnation_of_an_unknown_peer_is_ignored(on: str) -> None:
     table = group(on=on)
     lies = Map({f"r{number}": 1 << 40 for number in (1, 2, 3)})
     for replica in ("r1", "r2", "r3"):
@@ -407,14 +407,14 @@ def test_a_stranger_is_believed_no_rebirth(on: str) -> None:
     assert primary(table) in ("r2", "r3")
 
 
-def test_rebirths_of_replicas_that_do_not_exist_are_not_kept() -> None:
+def test_crash_vectors_omit_unknown_replicas() -> None:
     table = group()
     junk = Map({f"junk{number}": 1 for number in range(1000)})
     table.step("r2", Deliver("r3", DoViewChange(0, 0, 0, 0, 0, (), 0, junk)))
     assert not len(state(table, "r2").reborn)
 
 
-def test_a_stranger_ends_no_recovery() -> None:
+def test_an_unknown_peer_cannot_complete_a_recovery() -> None:
     table = group()
     table.wipe("r3")
     table.wires.clear()
@@ -427,7 +427,7 @@ def test_a_stranger_ends_no_recovery() -> None:
     assert state(table, "r3").status == "normal"
 
 
-def test_what_comes_early_is_bounded_in_bytes() -> None:
+def test_the_reorder_buffer_is_bounded_in_bytes() -> None:
     table = group()
     big = Entry((Command("elsewhere", 1, bytes(1 << 20)),))
     last = state(table, "r2").op_number
