@@ -13,7 +13,7 @@ import argparse
 from benchmarks import calibration
 from concur import MultiPaxos, Simulation, Unreplicated
 from concur.base import Protocol
-from concur.protocols.multi_paxos.recovery import Replica
+from concur.protocols.multi_paxos.replica import Replica
 from concur.simulate.costs import Costs, Cpu, Disk
 
 COSTS = Costs(server=Cpu(receive_ns=2_000, send_ns=2_000, byte_ps=0), disk=Disk(20_000, 0))

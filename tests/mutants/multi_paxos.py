@@ -7,7 +7,7 @@ from typing import Any
 
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.multi_paxos.messages import NO_BALLOT, Ballot, Vote
-from concur.protocols.multi_paxos.recovery import Replica
+from concur.protocols.multi_paxos.replica import Replica
 from concur.testing.unsafe import release_out_of_order, send_before_durable
 from tests.mutants.base import HASTY, SAFETY, Mutant
 

@@ -11,16 +11,10 @@ import msgspec
 
 from concur.node import on
 from concur.protocols.raft import Raft
-from concur.protocols.raft.log import LEADER
-from concur.protocols.raft.messages import (
-    Appended,
-    AppendEntries,
-    Configuration,
-    Name,
-    server_of,
-)
-from concur.protocols.raft.recovery import Replica
-from concur.protocols.raft.replication import Progress
+from concur.protocols.raft.configuration import Configuration, Name, server_of
+from concur.protocols.raft.messages import Appended, AppendEntries
+from concur.protocols.raft.progress import Progress
+from concur.protocols.raft.replica import LEADER, Replica
 from concur.testing.unsafe import send_before_durable
 from tests.mutants.base import HASTY, SAFETY, Mutant
 

@@ -8,7 +8,7 @@ from concur.node import on
 from concur.protocols.raft import Raft
 from concur.protocols.raft.log import place
 from concur.protocols.raft.messages import PreVote
-from concur.protocols.raft.recovery import Replica
+from concur.protocols.raft.replica import Replica
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.protocols.viewstamped_replication.replica import ReplicaOnDisk
 from tests.mutants.base import SAFETY, SwarmMutant

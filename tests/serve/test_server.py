@@ -14,7 +14,7 @@ from concur.machines import redis
 from concur.machines.kv import Get, Put
 from concur.node import on
 from concur.protocols.raft import Raft
-from concur.protocols.raft.recovery import Replica
+from concur.protocols.raft.replica import Replica
 from concur.serve.client import AsyncClient
 from concur.serve.system import fd_limits as files
 from tests.serve.memory import GENEROUS_S

@@ -14,7 +14,7 @@ from concur.machines.kv import Append, Cas, Get, Put
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
-from concur.protocols.raft.messages import Configuration
+from concur.protocols.raft.configuration import Configuration
 from concur.protocols.unreplicated import Server, Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.values import Map, Set

@@ -8,7 +8,8 @@ from concur.machines.kv import Put
 from concur.messages import Command
 from concur.parts.membership import order_body
 from concur.protocols.raft import Raft
-from concur.protocols.raft.messages import AppendEntries, Configuration, Entry
+from concur.protocols.raft.configuration import Configuration
+from concur.protocols.raft.messages import AppendEntries, Entry
 from tests.protocols.harness import KV, Table
 
 

@@ -7,10 +7,10 @@ import pytest
 from concur.machines.kv import Put
 from concur.parts.client import Reply, Request
 from concur.parts.membership import ChangeMembers, Done, Refused, TransferLeadership
+from concur.protocols.raft.configuration import Configuration
 from concur.protocols.raft.messages import (
     Appended,
     AppendEntries,
-    Configuration,
     Entry,
     Rejoin,
     RequestVote,

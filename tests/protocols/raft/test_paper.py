@@ -16,7 +16,6 @@ from concur.messages import Command, Message, size
 from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
 from concur.parts.transfer import FetchSnapshot, SnapshotChunk
 from concur.protocols.raft import Raft
-from concur.protocols.raft.following import EARLY_BYTES_MAX, EARLY_MAX
 from concur.protocols.raft.messages import (
     Appended,
     AppendEntries,
@@ -30,6 +29,7 @@ from concur.protocols.raft.messages import (
     TimeoutNow,
     Vote,
 )
+from concur.protocols.raft.replica import EARLY_BYTES_MAX, EARLY_MAX
 from tests.protocols.harness import KV, Table, apart
 from tests.protocols.raft.helpers import (
     append,

@@ -5,17 +5,14 @@ import pytest
 from concur.machines.kv import Put
 from concur.parts.client import Request
 from concur.protocols.raft import Raft
+from concur.protocols.raft.configuration import Configuration, born_of, name_of, server_of
 from concur.protocols.raft.messages import (
     Appended,
     AppendEntries,
-    Configuration,
     NotNeeded,
     Rejoin,
     RequestVote,
     Vote,
-    born_of,
-    name_of,
-    server_of,
 )
 from tests.protocols.harness import Table, apart
 from tests.protocols.raft.helpers import cluster, leader, obeyed, order, state, voters

@@ -59,7 +59,7 @@ from concur.errors import BadInput
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
-from concur.protocols.multi_paxos.recovery import Replica
+from concur.protocols.multi_paxos.replica import Replica
 from concur.quorums import QuorumSystem, flexible
 
 

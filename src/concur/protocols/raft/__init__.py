@@ -108,7 +108,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
-from concur.protocols.raft.recovery import Replica
+from concur.protocols.raft.replica import Replica
 
 
 class RaftClient(Client["Raft"]):
