@@ -13,7 +13,7 @@ from tests.mutants.base import HASTY, SAFETY, Mutant
 
 
 class ForgetsToPromiseOnAccept(Replica):
-    def keep_promise(self, ballot: Ballot) -> None:
+    def raise_promise(self, ballot: Ballot) -> None:
         pass
 
 
@@ -25,7 +25,7 @@ class P1(MultiPaxos):
 
 
 class TakesAnyVote(Replica):
-    def highest(self, known: Vote, found: Vote) -> Vote:
+    def highest_vote(self, known: Vote, found: Vote) -> Vote:
         return known
 
 
@@ -37,10 +37,10 @@ class P2(MultiPaxos):
 
 
 class HalfIsEnough(Replica):
-    def wins(self, acceptors: tuple[str, ...]) -> bool:
+    def is_phase1_quorum(self, acceptors: tuple[str, ...]) -> bool:
         return 2 * len(acceptors) >= len(self.config.members)
 
-    def chooses(self, acceptors: tuple[str, ...]) -> bool:
+    def is_phase2_quorum(self, acceptors: tuple[str, ...]) -> bool:
         return 2 * len(acceptors) >= len(self.config.members)
 
 

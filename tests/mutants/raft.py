@@ -26,16 +26,16 @@ class OneByOne(Replica):
     first publication was found: the leader first commits an entry of its own term. That is safe,
     since two majorities of sets that differ by one server meet."""
 
-    def next_configuration(self, wanted: Configuration) -> Configuration:
+    def next_configuration(self, target: Configuration) -> Configuration:
         now = self.configuration
-        for name in wanted.voters:
+        for name in target.voters:
             if name not in now.voters and self.is_new(name):
-                return Configuration((*now.voters, name), (), wanted.learners)
+                return Configuration((*now.voters, name), (), target.learners)
         for name in now.voters:
-            if name not in wanted.voters:
+            if name not in target.voters:
                 left = tuple(other for other in now.voters if other != name)
-                return Configuration(left, (), wanted.learners)
-        return Configuration(now.voters, (), wanted.learners)
+                return Configuration(left, (), target.learners)
+        return Configuration(now.voters, (), target.learners)
 
     def is_new(self, name: Name) -> bool:
         """One memory of a server at a time: the old one goes before the new one comes."""
@@ -62,8 +62,8 @@ class R1(Raft):
 
 
 class NoOverlap(Replica):
-    def next_configuration(self, wanted: Configuration) -> Configuration:
-        return Configuration(wanted.voters, (), wanted.learners)
+    def next_configuration(self, target: Configuration) -> Configuration:
+        return Configuration(target.voters, (), target.learners)
 
 
 class DirectChange(Raft):
@@ -143,12 +143,12 @@ class WipedKeepsItsName(Raft):
 
 
 class CountsAnybody(Replica):
-    def count(self, voter: Name) -> None:
+    def record_vote(self, voter: Name) -> None:
         self.votes = tuple(dict.fromkeys((*self.votes, voter)))
 
-    def lead_if_elected(self) -> None:
+    def tally_votes(self) -> None:
         if 2 * len(self.votes) > len(self.configuration.voters):
-            self.lead()
+            self.become_leader()
 
 
 class CountsStrangers(Raft):
@@ -164,11 +164,11 @@ class CountsStrangers(Raft):
 
 class CountsAnyAnswer(Replica):
     @on(Appended)
-    def take_answer(self, source: str, m: Appended) -> None:
+    def handle_appended(self, source: str, m: Appended) -> None:
         if self.role == LEADER and source in self.servers and m.term > self.term:
             self.record_round_ack(m.name, self.round)
         else:
-            super().take_answer(source, m)
+            super().handle_appended(source, m)
 
 
 class PhantomContact(Raft):
@@ -184,7 +184,7 @@ class PhantomContact(Raft):
 
 class LeasesForEver(Replica):
     def holds_lease(self) -> bool:
-        return self.committed >= self.first
+        return self.committed >= self.term_start
 
 
 class UnboundedLease(Raft):
@@ -207,9 +207,9 @@ class LongLease(Raft):
 
 
 class InvitesAndReads(Replica):
-    def hand_over(self, p: Progress) -> None:
-        super().hand_over(p)
-        self.invited_another = False
+    def invite_if_caught_up(self, p: Progress) -> None:
+        super().invite_if_caught_up(p)
+        self.sent_timeout_now = False
 
 
 class LeaseAndTransfer(Raft):

@@ -6,7 +6,7 @@ None has a schedule or parameters of its own: the default swarm has to catch eac
 from concur.effects import Start
 from concur.node import on
 from concur.protocols.raft import Raft
-from concur.protocols.raft.log import place
+from concur.protocols.raft.log import snapshot_position
 from concur.protocols.raft.messages import PreVote
 from concur.protocols.raft.replica import Replica
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
@@ -29,7 +29,7 @@ class ConflictSurvivesSnapshot(Raft):
 
 class TruncatesAtSnapshot(Replica):
     def take_over(self, snapshot):
-        last, _ = place(snapshot.mark)
+        last, _ = snapshot_position(snapshot.mark)
         if self.log.base.index <= last < self.log.last_index:
             self.log, self.matched = self.log.truncate(last), min(last, self.matched)
         super().take_over(snapshot)
@@ -45,10 +45,10 @@ class SnapshotDropsSuffix(Raft):
 
 class IgnoresNewerPreVotes(Replica):
     @on(PreVote)
-    def count_pre_vote(self, source, m):
+    def handle_pre_vote(self, source, m):
         if m.term > self.term:
             return
-        super().count_pre_vote(source, m)
+        super().handle_pre_vote(source, m)
 
 
 class PreVoteKeepsTerm(Raft):
@@ -76,7 +76,7 @@ class RestartBreaksLease(Raft):
 class SkipsJointCommit(Replica):
     def may_change_members(self):
         index, configuration = self.configurations[-1]
-        if configuration.old and index < self.first:
+        if configuration.old and index < self.term_start:
             return True
         return super().may_change_members()
 

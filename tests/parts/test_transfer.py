@@ -191,7 +191,7 @@ def test_a_snapshot_that_is_due_while_another_is_saved_follows_it() -> None:
     node.executed = 91
     node.take_snapshot((91, ""))  # type: ignore[attr-defined]
     assert node.saving == (first,)  # type: ignore[attr-defined]
-    node.committed = node.known = 91  # type: ignore[attr-defined]
+    node.committed = node.known_chosen = 91  # type: ignore[attr-defined]
     node.snapshot_is_durable(90)  # type: ignore[attr-defined]
     assert [s.index for s in node.saving] == [91]  # type: ignore[attr-defined]
     node.snapshot_is_durable(91)  # type: ignore[attr-defined]

@@ -12,8 +12,8 @@ from concur.protocols.viewstamped_replication.replica import Replica as ViewRepl
 
 
 class BeginsWithANoOp(PaxosReplica):
-    def lead(self) -> None:
-        super().lead()
+    def become_leader(self) -> None:
+        super().become_leader()
         if self.has_room():
             self.propose((), ())
 

@@ -57,7 +57,7 @@ class ReplyIsNotRepeated(Unreplicated):
 
 class ResendsNothing(Replica):
     @on(Timer("resend"))
-    def resend(self) -> None:
+    def on_resend_timeout(self) -> None:
         self.resend_mark = self.next_slot - 1
         self.propose_inherited()
         self.set_timer("resend", seconds(self.params.resend_s))
@@ -72,9 +72,9 @@ class LeaderNeverResends(MultiPaxos):
 
 
 class PromisesForLife(Replica):
-    def wait_for_leader(self) -> None:
+    def reset_election_timer(self) -> None:
         if self.promised == NO_BALLOT:
-            super().wait_for_leader()
+            super().reset_election_timer()
         else:
             self.cancel_timer("election")
 

@@ -98,7 +98,7 @@ def elect(table: Table, candidate: str, promises: dict[str, dict[int, Vote]]) ->
     ballot: tuple[int, str] = state(table, candidate).ballot
     table.take()
     for acceptor, votes in promises.items():
-        asked = state(table, candidate).asked_from
+        asked = state(table, candidate).prepare_from
         table.put(
             acceptor,
             candidate,
@@ -127,7 +127,7 @@ def test_what_is_known_to_be_chosen_beats_every_vote() -> None:
     table = Table(MultiPaxos(), 3)
     node = state(table, "r1")
     chosen, vote = Vote((0, ""), value("chosen"), True), Vote((7, "r2"), value("vote"))
-    assert node.highest(chosen, vote) == node.highest(vote, chosen) == chosen
+    assert node.highest_vote(chosen, vote) == node.highest_vote(vote, chosen) == chosen
 
 
 def test_votes_of_outsiders_do_not_count() -> None:  # mutant P6

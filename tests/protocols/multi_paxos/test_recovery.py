@@ -105,7 +105,7 @@ def test_a_stray_promise_from_before_the_wipe_elects_nobody() -> None:
     candidate = state(table, "r5")
     candidate.ballot, candidate.phase, candidate.promises = high, "campaigning", Map()
     candidate.promised = high
-    candidate.asked_from = 1
+    candidate.prepare_from = 1
     (old,) = stray
     table.put("r5", "r5", Promise(high, 1, (), 0, 0, 0, Map()))
     table.put("r2", "r5", Promise(high, 1, (), 0, 0, old[2].born, Map()))  # type: ignore[attr-defined]

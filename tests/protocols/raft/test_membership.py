@@ -151,7 +151,7 @@ def test_no_change_before_an_entry_of_the_leaders_term_is_committed() -> None:  
     table.wires.clear()
     table.run(1.2, cut=lambda source, to: False)
     new = leader(table)
-    state(table, new).committed = state(table, new).first - 1
+    state(table, new).committed = state(table, new).term_start - 1
     last = state(table, new).log.last_index
     table.put("o1", new, ChangeMembers(1, ("r2", "r3"), ()))
     table.deliver(ChangeMembers)
@@ -266,7 +266,7 @@ def test_d_4_2_2_a_leader_that_leaves_does_not_count_itself() -> None:
     table.settle(cut=lambda source, to: to == "r1" and source in ("r2", "r3"))
     node = state(table, "r1")
     assert node.configuration.old, "r1 and r4 are no majority of {r2, r3, r4}"
-    assert node.agreed() == node.committed
+    assert node.quorum_index() == node.committed
 
 
 def test_d_4_2_3_a_removed_server_that_does_not_know_disturbs_nobody() -> None:
@@ -336,9 +336,9 @@ def test_learners_alone_change_in_one_entry() -> None:
 def test_everybody_says_which_members_are_final() -> None:
     table = cluster(3, spares=1)
     changed(table, "r1", "r2", "r4")
-    said = {node: table.saw("members", node)[-1] for node in ("r1", "r2", "r3", "r4")}
-    assert len(set(said.values())) == 1
-    assert said["r4"][1] == ("r1", "r2", "r4")
+    located = {node: table.saw("members", node)[-1] for node in ("r1", "r2", "r3", "r4")}
+    assert len(set(located.values())) == 1
+    assert located["r4"][1] == ("r1", "r2", "r4")
 
 
 @pytest.mark.parametrize("crash_after", range(0, 24, 2))
@@ -414,7 +414,7 @@ def test_d_3_10_a_wiped_server_that_is_silent_does_not_keep_the_lead_where_it_is
     table.deliver(Rejoin)
     away = apart("r3")
     table.run(0.5, cut=away)
-    assert state(table, "r1").unsettled, "r3#2 has not caught up"
+    assert state(table, "r1").change_pending, "r3#2 has not caught up"
     assert voters(table, "r1") == ("r1", "r2", "r3")
     op = table.ask(Put("x", "goes on"))
     table.run(0.2, cut=away)

@@ -29,7 +29,7 @@ from concur.protocols.raft.messages import (
     TimeoutNow,
     Vote,
 )
-from concur.protocols.raft.replica import EARLY_BYTES_MAX, EARLY_MAX
+from concur.protocols.raft.replica import BUFFERED_BYTES_MAX, BUFFERED_MAX
 from tests.protocols.harness import KV, Table, apart
 from tests.protocols.raft.helpers import (
     append,
@@ -501,7 +501,7 @@ def test_what_comes_early_waits_for_what_is_before_it() -> None:
     append(table, "r1", "r2", 1, (1, 1), 1)
     assert terms_of(table, "r2") == [1, 1, 1, 1]
     assert [m.index for _, _, m in table.take(Appended)] == [4]
-    assert not len(state(table, "r2").early.held)
+    assert not len(state(table, "r2").buffered.held)
 
 
 def test_what_came_early_is_forgotten_with_its_term() -> None:
@@ -517,22 +517,22 @@ def test_what_comes_early_is_bounded_in_messages_and_in_bytes() -> None:
     table = Table(Raft(), 3)
     append(table, "r1", "r2", 1, (0, 0), 1)
     table.take()
-    large = Entry(1, (Command("elsewhere", 1, b"x" * (EARLY_BYTES_MAX // 4)),))
+    large = Entry(1, (Command("elsewhere", 1, b"x" * (BUFFERED_BYTES_MAX // 4)),))
     node = state(table, "r2")
     for at in range(2, 10):
         for _ in range(2):  # doubled by the network: held once
             table.put("r1", "r2", AppendEntries(1, at, 1, (large,), 0, 0))
         table.deliver(AppendEntries)
-    assert list(node.early.held) == [2, 3, 4]
-    assert node.early.size_bytes == 3 * size(AppendEntries(1, 9, 1, (large,), 0, 0))
+    assert list(node.buffered.held) == [2, 3, 4]
+    assert node.buffered.size_bytes == 3 * size(AppendEntries(1, 9, 1, (large,), 0, 0))
     assert {m.success for _, _, m in table.take(Appended)} == {False}
     append(table, "r1", "r2", 1, (1, 1), 1)
-    assert (node.log.last_index, node.early.size_bytes) == (5, 0)
-    for at in range(EARLY_MAX + 10):
+    assert (node.log.last_index, node.buffered.size_bytes) == (5, 0)
+    for at in range(BUFFERED_MAX + 10):
         append(table, "r1", "r2", 1, (at + 6, 1), 1)
-    assert len(node.early.held) == EARLY_MAX
+    assert len(node.buffered.held) == BUFFERED_MAX
     append(table, "r3", "r2", 2, (1, 1), 2)
-    assert (len(node.early.held), node.early.size_bytes) == (0, 0)
+    assert (len(node.buffered.held), node.buffered.size_bytes) == (0, 0)
 
 
 def test_lost_entries_are_sent_again_after_two_heartbeats() -> None:
@@ -904,7 +904,7 @@ def test_d_6_4_1_no_lease_before_the_first_entry_is_committed() -> None:
 
 def test_a_leader_that_invited_another_holds_no_lease_in_its_term() -> None:
     table = leased()
-    state(table, "r1").invited_another = True
+    state(table, "r1").sent_timeout_now = True
     assert asks_others(table)
 
 

@@ -233,7 +233,10 @@ def test_a_server_that_asks_again_and_again_sets_off_no_heartbeats() -> None:
     table.deliver(Rejoin)
     assert not table.wires
     assert state(table, "r1").round == before
-    assert state(table, "r1").asked == (("r4", "r4#2", before + 1), ("r5", "r5#2", before + 1))
+    assert state(table, "r1").pending_rejoins == (
+        ("r4", "r4#2", before + 1),
+        ("r5", "r5#2", before + 1),
+    )
     table.ring("r1", "heartbeat")
     table.deliver(AppendEntries)
     table.deliver(Appended, source="r2")

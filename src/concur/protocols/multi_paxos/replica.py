@@ -94,24 +94,24 @@ class Replica(
     compacted: int = 0  # votes up to this slot may be gone
     top_vote: int = 0  # the highest slot with a vote
 
-    known: int = 0  # slots up to it are chosen, though maybe not executed here yet
-    failures: int = 0  # elections lost since a leader was last heard
+    known_chosen: int = 0  # slots up to it are chosen, though maybe not executed here yet
+    campaigns: int = 0  # elections lost since a leader was last heard
     catching_up: bool = False
 
     ballot: Ballot = NO_BALLOT
-    seen: Ballot = NO_BALLOT  # the highest ballot heard of, so that the next one is higher
-    asked_from: int = 0
-    vouched: Map[str, int] = Map()  # rebirths known to all who promised this ballot
+    highest_seen: Ballot = NO_BALLOT  # the highest ballot heard of, so that the next one is higher
+    prepare_from: int = 0
+    prepare_reborn: Map[str, int] = Map()  # rebirths known to all who promised this ballot
     promises: Map[str, Promised] = Map()
     inherited: Map[int, Vote] = Map()
-    top: int = 0  # the last slot that phase 1 found a vote in
+    last_inherited: int = 0  # the last slot that phase 1 found a vote in
 
     next_slot: int = 1
     proposals: Map[int, Proposal] = Map()
     resend_mark: int = 0
 
-    heard: Set[str] = Set()
-    heard_before: Set[str] = Set()
+    responded: Set[str] = Set()
+    responded_before: Set[str] = Set()
 
     welcome: Ballot = NO_BALLOT  # where a recovering replica may vote again,
     welcome_slot: int = 0  # once it has executed up to here
@@ -122,11 +122,11 @@ class Replica(
     def start(self, event: Start) -> None:
         self.load_saved(event.snapshot)
         if event.snapshot is not None:
-            self.committed = self.compacted = self.known = event.snapshot.mark[0]
+            self.committed = self.compacted = self.known_chosen = event.snapshot.mark[0]
             # Nobody is shown these any more, so they must not fill a log at its limit.
             self.votes = self.votes.without([s for s in self.votes if s <= self.compacted])
         self.top_vote = self.votes.keys()[-1] if len(self.votes) else 0
-        self.seen = self.promised
+        self.highest_seen = self.promised
         self.load_incarnation(event)
         if self.recovering:
             self.observe("recovering", self.born)
@@ -134,7 +134,7 @@ class Replica(
         elif event.kind == "new" and self.id == self.config.members[0]:
             self.set_timer("election", 0)  # somebody has to be the first
         else:
-            self.wait_for_leader()
+            self.reset_election_timer()
 
     @cached_property
     def quorums(self) -> QuorumSystem:
@@ -146,47 +146,47 @@ class Replica(
 
     # --- roles ------------------------------------------------------------------------------------
 
-    def wait_for_leader(self) -> None:
+    def reset_election_timer(self) -> None:
         """(Re)start the election timer, longer after failures, so that duels end (PMS 2.4)."""
         if self.recovering:
             return
         low_s, high_s = self.params.election_timeout_s
-        patience = 1 + self.failures if self.failures < BACK_OFF_MAX else BACK_OFF_MAX
-        self.set_timer("election", self.jitter(low_s * patience, high_s * patience))
+        factor = 1 + self.campaigns if self.campaigns < BACK_OFF_MAX else BACK_OFF_MAX
+        self.set_timer("election", self.jitter(low_s * factor, high_s * factor))
 
     @on(Timer("election"), paper="PMS 2.2 1(a)")
-    def campaign(self) -> None:
+    def become_candidate(self) -> None:
         """No leader was heard for a while, or the last attempt failed."""
         if self.recovering:
             return
         if self.phase == LEADING:
-            self._stop_leading()
-        self.failures += 1
+            self.stop_leading()
+        self.campaigns += 1
         self.phase, self.leader = CAMPAIGNING, ""
         self.ballot = self.next_ballot()
-        self.asked_from = self.commit_index + 1
-        self.vouched = self.reborn
+        self.prepare_from = self.commit_index + 1
+        self.prepare_reborn = self.reborn
         self.promises, self.inherited = Map(), Map()
         self.observe("campaign", self.ballot)
-        prepare = Prepare(self.ballot, self.asked_from, self.vouched)
+        prepare = Prepare(self.ballot, self.prepare_from, self.prepare_reborn)
         self.broadcast(self.others, prepare)
         self.set_timer("prepare", seconds(self.params.resend_s))
-        self.wait_for_leader()
+        self.reset_election_timer()
         self.send(self.id, prepare)
 
     def next_ballot(self) -> Ballot:
         """A ballot never used before: the self-promise made in the step that first says it is
         durable before it leaves, so that a restart begins above it (mutant P7)."""
-        return max(self.promised, self.seen)[0] + 1, self.id
+        return max(self.promised, self.highest_seen)[0] + 1, self.id
 
-    def lead(self) -> None:
+    def become_leader(self) -> None:
         self.phase, self.leader, self.following = LEADING, self.id, self.ballot
-        self.failures = 0
+        self.campaigns = 0
         self.cancel_timer("election")
         self.cancel_timer("prepare")
         self.observe("leader", self.ballot)
         slots = self.inherited.keys()
-        self.top = max(slots[-1] if slots else 0, self.commit_index)
+        self.last_inherited = max(slots[-1] if slots else 0, self.commit_index)
         self.next_slot = self.commit_index + 1
         self.proposals = Map()
         self.resend_mark = 0
@@ -194,46 +194,46 @@ class Replica(
         self.set_timer("resend", seconds(self.params.resend_s))
         self.begin_quorum_period()
         # The acceptors that promised are alive.
-        self.heard = self.heard_before = Set(self.promisers())
+        self.responded = self.responded_before = Set(self.promisers())
         self.tick_heartbeat()
         self.propose_inherited()
 
-    def follow(self, ballot: Ballot) -> None:
+    def follow_leader(self, ballot: Ballot) -> None:
         """The proposer of `ballot` leads, as far as anybody here knows."""
         if ballot > self.following:
             self.following = ballot
             self.leader = ballot[1]
-            self.failures = 0
-            self.step_aside(ballot)
+            self.campaigns = 0
+            self.note_ballot(ballot)
 
     @on(Nack)
-    def step_aside_if_refused(self, source: str, m: Nack) -> None:
+    def handle_nack(self, source: str, m: Nack) -> None:
         if source in self.config.members:
-            self.step_aside(m.ballot)
+            self.note_ballot(m.ballot)
 
-    def step_aside(self, ballot: Ballot) -> None:
+    def note_ballot(self, ballot: Ballot) -> None:
         """Somebody uses `ballot`: leave the field to it if it is higher than ours."""
-        if ballot > self.seen:
-            self.seen = ballot
+        if ballot > self.highest_seen:
+            self.highest_seen = ballot
         if ballot > self.ballot and self.phase != FOLLOWING:
-            self.step_down()
+            self.become_follower()
         elif self.phase == FOLLOWING:
-            self.wait_for_leader()
+            self.reset_election_timer()
 
-    def step_down(self) -> None:
+    def become_follower(self) -> None:
         """Follow whoever leads. What was under way may or may not be chosen: clients ask again."""
         if self.phase == LEADING:
             self.observe("stepped_down", self.ballot)
-            self._stop_leading()
+            self.stop_leading()
         self.phase = FOLLOWING
-        self.promises, self.inherited, self.asked_from = Map(), Map(), 0
+        self.promises, self.inherited, self.prepare_from = Map(), Map(), 0
         self.leader = self.following[1] if self.following > self.ballot else ""
         self.cancel_timer("prepare")
         self.redirect_queued()
         self.reject_reads()
-        self.wait_for_leader()
+        self.reset_election_timer()
 
-    def _stop_leading(self) -> None:
+    def stop_leading(self) -> None:
         for name in ("heartbeat", "resend", "quorum"):
             self.cancel_timer(name)
         for proposal in self.proposals.values():
@@ -241,7 +241,12 @@ class Replica(
                 self.send(client, NotLeader(command.session, command.seq, ""))
         self.proposals, self.in_flight_bytes = Map(), 0
         # Nothing is left of how it led: equal situations are equal states.
-        self.top, self.next_slot, self.heard, self.heard_before = 0, 1, Set(), Set()
+        self.last_inherited, self.next_slot, self.responded, self.responded_before = (
+            0,
+            1,
+            Set(),
+            Set(),
+        )
 
     def leads(self) -> bool:
         return self.phase == LEADING
@@ -249,22 +254,22 @@ class Replica(
     # --- phase 1: prepare and promise -------------------------------------------------------------
 
     @on(Timer("prepare"))
-    def prepare_again(self) -> None:
+    def on_prepare_timeout(self) -> None:
         """Ask those who have not promised, from where their answers stopped."""
         if self.phase != CAMPAIGNING:
             return
         for acceptor in self.others:
-            self.ask_promise(acceptor)
+            self.send_prepare(acceptor)
         self.set_timer("prepare", seconds(self.params.resend_s))
 
-    def ask_promise(self, acceptor: str) -> None:
-        got = self.promises.get(acceptor)
-        if got is None or not got.done:
-            first = self.asked_from if got is None else got.next
-            self.send(acceptor, Prepare(self.ballot, first, self.vouched))
+    def send_prepare(self, acceptor: str) -> None:
+        progress = self.promises.get(acceptor)
+        if progress is None or not progress.done:
+            first = self.prepare_from if progress is None else progress.next
+            self.send(acceptor, Prepare(self.ballot, first, self.prepare_reborn))
 
     @on(Prepare, paper="PMS 2.2 1(b); 3, for all slots at once")
-    def promise(self, source: str, m: Prepare) -> None:
+    def handle_prepare(self, source: str, m: Prepare) -> None:
         if self.recovering or source not in self.config.members:
             return
         if m.ballot < self.promised:
@@ -272,17 +277,21 @@ class Replica(
             return
         self.promised = m.ballot
         self.merge_crash_vector(m.reborn)
-        self.step_aside(m.ballot)
+        self.note_ballot(m.ballot)
         # In parts, if there is much. The votes below m.ballot cannot change between two parts, for
         # the promise is given before the first: parts add up to one honest answer.
-        slot, size, length = max(m.slot, self.compacted + 1), 0, 0
+        slot, commands, size_bytes = max(m.slot, self.compacted + 1), 0, 0
         found = []
-        while slot <= self.top_vote and size < MESSAGE_COMMANDS_MAX and length < MESSAGE_BYTES_MAX:
+        while (
+            slot <= self.top_vote
+            and commands < MESSAGE_COMMANDS_MAX
+            and size_bytes < MESSAGE_BYTES_MAX
+        ):
             vote = self.votes.get(slot)
             if vote is not None:
                 found.append((slot, vote))
-                size += 1 + len(vote.value)
-                length += sum([command.weight for command in vote.value])
+                commands += 1 + len(vote.value)
+                size_bytes += sum([command.weight for command in vote.value])
             slot += 1
         rest = slot if slot <= self.top_vote else 0
         self.send(
@@ -293,38 +302,38 @@ class Replica(
         )  # fmt: skip
 
     @on(Promise, paper="PMS 2.2 2(a)")
-    def count_promise(self, source: str, m: Promise) -> None:
+    def handle_promise(self, source: str, m: Promise) -> None:
         if source not in self.config.members:
             return
         self.note_incarnation(source, m.born, m.reborn)
         if m.ballot != self.ballot or self.phase == FOLLOWING:
             return
-        if any(born > m.reborn.get(replica, 0) for replica, born in self.vouched.items()):
+        if any(born > m.reborn.get(replica, 0) for replica, born in self.prepare_reborn.items()):
             return  # given to the memory that this replica lost, which used this ballot too
         if self.phase == LEADING:  # too late to elect, but good to know: recovery.py
             self.promises = self.promises.put(source, Promised(m.born, 0, True))
             return
-        got = self.promises.get(source)
-        if got is None or got.born < m.born:
-            got = Promised(m.born, self.asked_from, False)
-        if got.done or m.slot != got.next or m.born < got.born:
+        progress = self.promises.get(source)
+        if progress is None or progress.born < m.born:
+            progress = Promised(m.born, self.prepare_from, False)
+        if progress.done or m.slot != progress.next or m.born < progress.born:
             return  # doubled, late, or of an earlier campaign
         if m.compacted >= m.slot:
             # Chosen slots that we lack and that nobody may remember as votes: catch up first.
-            self.step_down()
+            self.become_follower()
             self.fetch_snapshot(source)
             return
         for slot, vote in m.votes:
             known = self.inherited.get(slot)
-            vote = vote if known is None else self.highest(known, vote)
+            vote = vote if known is None else self.highest_vote(known, vote)
             self.inherited = self.inherited.put(slot, vote)
         self.promises = self.promises.put(source, Promised(m.born, m.next, m.next == 0))
         if m.next:
-            self.ask_promise(source)
-        elif self.wins(self.promisers()):
-            self.lead()
+            self.send_prepare(source)
+        elif self.is_phase1_quorum(self.promisers()):
+            self.become_leader()
 
-    def highest(self, known: Vote, found: Vote) -> Vote:
+    def highest_vote(self, known: Vote, found: Vote) -> Vote:
         """The vote of the highest ballot binds a proposer, and nothing else does (mutant P2)."""
         if known.chosen or found.chosen:
             return known if known.chosen else found
@@ -334,20 +343,20 @@ class Replica(
         """Those whose promise counts: whole, and not of a memory since lost (recovery.py)."""
         return tuple(
             acceptor
-            for acceptor, got in self.promises.items()
-            if got.done and got.born >= self.reborn.get(acceptor, 0)
+            for acceptor, progress in self.promises.items()
+            if progress.done and progress.born >= self.reborn.get(acceptor, 0)
         )
 
-    def wins(self, acceptors: tuple[str, ...]) -> bool:
+    def is_phase1_quorum(self, acceptors: tuple[str, ...]) -> bool:
         """Whether these have elected: a phase-1 quorum meets every phase-2 quorum (mutant P3)."""
         return self.quorums.is_phase1(acceptors)
 
     # --- phase 2: accept and accepted -------------------------------------------------------------
 
     def has_room(self) -> bool:
-        return self.next_slot > self.top and self._may_propose(self.params.pipeline_max)
+        return self.next_slot > self.last_inherited and self.may_propose(self.params.pipeline_max)
 
-    def _may_propose(self, window: int) -> bool:
+    def may_propose(self, window: int) -> bool:
         return (
             self.phase == LEADING
             and self.next_slot - self.committed <= window
@@ -360,10 +369,10 @@ class Replica(
 
     def propose_inherited(self) -> None:
         """Finish what earlier ballots may have chosen; fill the gaps with no-ops (PMS 3)."""
-        while self.next_slot <= self.top and self._may_propose(INHERITED_MAX):
+        while self.next_slot <= self.last_inherited and self.may_propose(INHERITED_MAX):
             vote = self.inherited.get(self.next_slot)
             self.propose((), vote.value if vote is not None else ())
-        if self.next_slot > self.top:
+        if self.next_slot > self.last_inherited:
             self.inherited = Map()
 
     def propose(self, clients: tuple[str, ...], batch: Value) -> None:
@@ -377,40 +386,40 @@ class Replica(
         self.next_slot = slot + 1
         self.broadcast(self.others, Accept(self.ballot, slot, batch, self.committed))
         self.release()
-        self.vote(self.ballot, slot, batch)
+        self.record_vote(self.ballot, slot, batch)
         alone = self.quorums.phase2_size == 1
         self.proposals = self.proposals.put(slot, Proposal(batch, clients, (self.id,), alone))
         if alone:
-            self.advance()
+            self.advance_commit()
 
     @on(Accept, paper="PMS 2.2 2(b)")
-    def accept(self, source: str, m: Accept) -> None:
+    def handle_accept(self, source: str, m: Accept) -> None:
         if source not in self.config.members:
             return
         if m.slot - m.committed > self.params.log_entries_max + self.params.pipeline_max:
             return  # no leader works so far ahead, and the next one would have to fill the gap
         if self.recovering:
-            self.follow(m.ballot)
+            self.follow_leader(m.ballot)
         elif m.ballot < self.promised:
             self.send(source, Nack(self.promised))
             return
         else:
             if m.ballot != self.following:
-                self.follow(m.ballot)
-            self.keep_promise(m.ballot)
-            if not self.vote(m.ballot, m.slot, m.value):
+                self.follow_leader(m.ballot)
+            self.raise_promise(m.ballot)
+            if not self.record_vote(m.ballot, m.slot, m.value):
                 return
             self.send(source, Accepted(m.ballot, m.slot))
         if m.committed > self.committed:
-            self.hear(m.ballot, m.committed)
+            self.learn_commit_index(m.ballot, m.committed)
 
-    def keep_promise(self, ballot: Ballot) -> None:
+    def raise_promise(self, ballot: Ballot) -> None:
         """Voting in a ballot promises it: else a lower one could still be voted for afterwards,
         behind the back of a proposer that saw this vote (mutant P1)."""
         if ballot != self.promised:
             self.promised = ballot
 
-    def vote(self, ballot: Ballot, slot: int, value: Value) -> bool:
+    def record_vote(self, ballot: Ballot, slot: int, value: Value) -> bool:
         """Remember a vote; False if there is no room for it."""
         known = self.votes.get(slot)
         if slot <= self.committed or (known is not None and known.chosen):
@@ -430,27 +439,27 @@ class Replica(
         return True
 
     @on(Accepted, paper="PMS 2.3")
-    def count_vote(self, source: str, m: Accepted) -> None:
+    def handle_accepted(self, source: str, m: Accepted) -> None:
         if m.ballot != self.ballot or self.phase != LEADING:
             return
         proposal = self.proposals.get(m.slot)
         if proposal is None or proposal.chosen or source in proposal.acks:
             return
         acks = (*proposal.acks, source)
-        chosen = self.chooses(acks)
+        chosen = self.is_phase2_quorum(acks)
         self.proposals = self.proposals.put(
             m.slot, Proposal(proposal.value, proposal.clients, acks, chosen)
         )
         if chosen and m.slot == self.commit_index + 1:
-            self.advance()
+            self.advance_commit()
             self.on_slice_executed()
 
-    def chooses(self, acceptors: tuple[str, ...]) -> bool:
+    def is_phase2_quorum(self, acceptors: tuple[str, ...]) -> bool:
         """Whether the votes of these choose. Votes from non-members do not count (mutant P6)."""
         return self.quorums.is_phase2(acceptors)
 
     @on(Timer("resend"))
-    def resend(self) -> None:
+    def on_resend_timeout(self) -> None:
         """Ask again those who have not voted for slots that were under way at the last look."""
         last = min(self.resend_mark, self.committed + RESEND_MAX)
         for slot in range(self.committed + 1, last + 1):
@@ -465,16 +474,16 @@ class Replica(
 
     # --- learning and execution -------------------------------------------------------------------
 
-    def advance(self) -> None:
+    def advance_commit(self) -> None:
         """Execute what is chosen, up to the first slot that is not."""
         last = self.commit_index
         while (proposal := self.proposals.get(last + 1)) and proposal.chosen:
             last += 1
-        if last > self.known:
-            self.known = last
+        if last > self.known_chosen:
+            self.known_chosen = last
         self.execute_to(last)
 
-    def hear(self, ballot: Ballot, committed: int) -> None:
+    def learn_commit_index(self, ballot: Ballot, committed: int) -> None:
         """The leader of `ballot` says that slots up to `committed` are chosen.
 
         A vote of this replica is executed only if it was cast in that same `ballot`. Such a vote
@@ -491,23 +500,23 @@ class Replica(
             if vote is None or not (vote.ballot == ballot or vote.chosen):
                 break
             last += 1
-        if committed > self.known:
-            self.known = committed
+        if committed > self.known_chosen:
+            self.known_chosen = committed
         self.execute_to(last)
         if last < committed and not self.catching_up:
             # Perhaps it is only late, on a network that reorders: wait a moment.
             self.catching_up = True
             self.set_timer("catch-up", seconds(self.params.heartbeat_s))
         if self.recovering:
-            self.progressed()
+            self.recover_if_caught_up()
 
     def execute_next(self) -> int:
         slot = self.committed + 1
         value = self.votes[slot].value
-        self.in_flight_bytes -= self.execute_batch(value, self.who_asked(slot))
+        self.in_flight_bytes -= self.execute_batch(value, self.pop_clients(slot))
         return self.end_batch(value)
 
-    def who_asked(self, slot: int) -> tuple[str, ...]:
+    def pop_clients(self, slot: int) -> tuple[str, ...]:
         """The clients of a slot that was proposed here, and is done with."""
         proposal = self.proposals.get(slot)
         if proposal is None:
@@ -518,10 +527,10 @@ class Replica(
     def on_slice_executed(self) -> None:
         if self.phase != LEADING:
             if self.catching_up and not self.execute_target:
-                self.catch_up()
-            self.progressed()
+                self.request_missing()
+            self.recover_if_caught_up()
             return
-        if self.next_slot <= self.top:
+        if self.next_slot <= self.last_inherited:
             self.propose_inherited()
         if self.reads:
             self.serve_reads()
@@ -532,7 +541,7 @@ class Replica(
         self.broadcast(self.others, Heartbeat(self.ballot, self.committed, self.round))
 
     @on(Heartbeat)
-    def hear_heartbeat(self, source: str, m: Heartbeat) -> None:
+    def handle_heartbeat(self, source: str, m: Heartbeat) -> None:
         if source not in self.config.members:
             return
         if not self.recovering:
@@ -540,27 +549,27 @@ class Replica(
                 self.send(source, Nack(max(self.promised, self.following)))
                 return
             self.send(source, HeartbeatAck(m.ballot, m.round))
-        self.follow(m.ballot)
-        self.wait_for_leader()
+        self.follow_leader(m.ballot)
+        self.reset_election_timer()
         if m.committed > self.committed:
-            self.hear(m.ballot, m.committed)
+            self.learn_commit_index(m.ballot, m.committed)
 
     @on(HeartbeatAck)
-    def hear_ack(self, source: str, m: HeartbeatAck) -> None:
+    def handle_heartbeat_ack(self, source: str, m: HeartbeatAck) -> None:
         if m.ballot != self.ballot or self.phase != LEADING or source not in self.config.members:
             return
-        self.heard = self.heard.add(source)
+        self.responded = self.responded.add(source)
         self.record_round_ack(source, m.round)
 
     def responsive_peers(self) -> tuple[str, ...]:
         """Return the peers in `heard`, where a promise counts as a response too."""
-        return tuple(self.heard.discard(self.id))
+        return tuple(self.responded.discard(self.id))
 
     def reset_responsive_peers(self) -> None:
-        self.heard_before, self.heard = self.heard, Set()
+        self.responded_before, self.responded = self.responded, Set()
 
     def on_quorum_lost(self) -> None:
-        self.step_down()
+        self.become_follower()
 
     # --- reads (concur.parts.reads) ---------------------------------------------------------------
 
@@ -574,7 +583,7 @@ class Replica(
         at a time when it had promised nothing above b. The two quorums share a member (Q1 + Q2 > N,
         all that flexible quorums ask for), and promises only grow: a contradiction.
         """
-        return max(self.top, self.committed)
+        return max(self.last_inherited, self.committed)
 
     def executed_index(self) -> int:
         return self.committed
@@ -585,9 +594,9 @@ class Replica(
     # --- catching up ------------------------------------------------------------------------------
 
     @on(Timer("catch-up"))
-    def catch_up(self) -> None:
+    def request_missing(self) -> None:
         """Ask the leader for what is missing, again and again while something is."""
-        if self.commit_index >= self.known or self.phase != FOLLOWING:
+        if self.commit_index >= self.known_chosen or self.phase != FOLLOWING:
             self.catching_up = False
             return
         source = self.leader if self.leader in self.others else self.choose(self.others)
@@ -595,26 +604,30 @@ class Replica(
         self.set_timer("catch-up", seconds(self.params.resend_s))
 
     @on(LearnRequest)
-    def teach(self, source: str, m: LearnRequest) -> None:
+    def handle_learn_request(self, source: str, m: LearnRequest) -> None:
         """Whoever has executed a slot may say what was chosen there."""
-        slot, size, length = m.slot, 0, 0
+        slot, commands, size_bytes = m.slot, 0, 0
         if slot <= self.compacted:
             self.offer_snapshot(source)
             return
         values = []
-        while slot <= self.committed and size < MESSAGE_COMMANDS_MAX and length < MESSAGE_BYTES_MAX:
+        while (
+            slot <= self.committed
+            and commands < MESSAGE_COMMANDS_MAX
+            and size_bytes < MESSAGE_BYTES_MAX
+        ):
             # A vote in a slot that was executed here is for the value that was executed: learned
             # values overwrite votes (below), and no vote overwrites what is executed (acceptor.py).
             value = self.votes[slot].value
             values.append(value)
-            size += 1 + len(value)
-            length += sum([command.weight for command in value])
+            commands += 1 + len(value)
+            size_bytes += sum([command.weight for command in value])
             slot += 1
         if values:
             self.send(source, Learn(m.slot, tuple(values), self.committed))
 
     @on(Learn, paper="PMS 2.3")
-    def learn(self, source: str, m: Learn) -> None:
+    def handle_learn(self, source: str, m: Learn) -> None:
         first = self.commit_index + 1
         skip = first - m.slot
         if self.phase != FOLLOWING or source not in self.config.members:
@@ -629,15 +642,15 @@ class Replica(
         )
         last = first + len(values) - 1
         self.top_vote = max(self.top_vote, last)
-        self.known = max(self.known, last, m.committed)
+        self.known_chosen = max(self.known_chosen, last, m.committed)
         self.execute_to(last)
         self.observe("caught_up", len(values))
-        if last < self.known:
+        if last < self.known_chosen:
             self.catching_up = True
             if not self.execute_target:  # else more is asked for when this is executed
                 self.send(source, LearnRequest(last + 1))
             self.set_timer("catch-up", seconds(self.params.resend_s))
-        self.progressed()
+        self.recover_if_caught_up()
 
     # --- snapshots (PML 5.4) ----------------------------------------------------------------------
 
@@ -652,8 +665,8 @@ class Replica(
 
     def take_over(self, snapshot: Snapshot) -> None:
         self.committed = self.compacted = snapshot.mark[0]
-        self.known = max(self.known, self.committed)
-        if self.committed < self.known:
+        self.known_chosen = max(self.known_chosen, self.committed)
+        if self.committed < self.known_chosen:
             self.catching_up = True
             self.set_timer("catch-up", 0)
 
@@ -665,7 +678,7 @@ class Replica(
         self.votes = self.votes.without([slot for slot in self.votes if slot <= upto])
         self.compacted = max(self.compacted, upto)
         self.observe("log_cut", upto)
-        self.progressed()
+        self.recover_if_caught_up()
 
     # --- rejoining after a lost disk --------------------------------------------------------------
 
@@ -736,7 +749,7 @@ class Replica(
         return self.params.resend_s
 
     @on(Rejoin)
-    def readmit(self, source: str, m: Rejoin) -> None:
+    def handle_rejoin(self, source: str, m: Rejoin) -> None:
         if source not in self.config.members or self.recovering:
             return
         self.note_incarnation(source, m.born)
@@ -746,30 +759,30 @@ class Replica(
         needed = max(quorums.phase1_size, n - quorums.phase1_size + 1)
         if not (2 <= quorums.phase1_size < n and quorums.phase2_size < n):
             self.observe("unrecoverable", source)
-        elif self.vouched.get(source, 0) != m.born:
+        elif self.prepare_reborn.get(source, 0) != m.born:
             # A new ballot costs a round trip, in which nothing is chosen. It is not worth beginning
             # one that cannot be won: a small Q2 lets a leader live on without a phase-1 quorum.
-            alive = {self.id, *self.heard, *self.heard_before} - {source}
+            alive = {self.id, *self.responded, *self.responded_before} - {source}
             if len(alive) >= needed:
-                self.campaign()
-        elif self.committed >= self.top:
+                self.become_candidate()
+        elif self.committed >= self.last_inherited:
             promisers = [p for p in self.promisers() if p != source]
             if len(promisers) >= needed:
-                self.send(source, Welcome(m.born, self.ballot, self.top, self.reborn))
+                self.send(source, Welcome(m.born, self.ballot, self.last_inherited, self.reborn))
             else:
                 for acceptor in self.others:
-                    self.ask_promise(acceptor)
+                    self.send_prepare(acceptor)
 
     @on(Welcome)
-    def be_welcomed(self, source: str, m: Welcome) -> None:
+    def handle_welcome(self, source: str, m: Welcome) -> None:
         if self.recovering and m.born == self.born and source in self.config.members:
             self.merge_crash_vector(m.reborn)
             if m.ballot > self.welcome:
                 self.welcome, self.welcome_slot = m.ballot, m.slot
-            self.known = max(self.known, m.slot)
-            self.progressed()
+            self.known_chosen = max(self.known_chosen, m.slot)
+            self.recover_if_caught_up()
 
-    def progressed(self) -> None:
+    def recover_if_caught_up(self) -> None:
         """Vote again once all that must be known is known, and durable: an installed snapshot
         counts when it is saved, since a crash would forget it and not that we recovered."""
         if (
@@ -780,7 +793,7 @@ class Replica(
         ):
             self.promised = max(self.promised, self.welcome)
             self.finish_rejoin()
-            self.wait_for_leader()
+            self.reset_election_timer()
 
     # --- invariants -------------------------------------------------------------------------------
 
@@ -798,7 +811,7 @@ class Replica(
 
     @invariant
     def nothing_is_executed_beyond_the_commit_point(self) -> bool:
-        return self.compacted <= self.committed <= self.known
+        return self.compacted <= self.committed <= self.known_chosen
 
     @invariant
     def logs_stay_under_their_limit(self) -> bool:

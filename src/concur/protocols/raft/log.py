@@ -46,6 +46,6 @@ def fit(entries: tuple[Entry, ...], room: int) -> tuple[Entry, ...]:
     return entries[:kept][: max(room + EMPTY_MAX, 0)]
 
 
-def place(mark: Mark) -> tuple[int, int]:
+def snapshot_position(mark: Mark) -> tuple[int, int]:
     """Index and term of the last entry in a snapshot. (Its own `index` counts commands.)"""
     return mark[0], int(mark[1])

@@ -45,11 +45,11 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, gc=False):
         match = max(self.match, index)
         if index < self.floor:  # a late answer, or one from before its log ended where it does now
             return self if match == self.match else msgspec.structs.replace(self, match=match)
-        following = max(self.next, match + 1)
+        next_index = max(self.next, match + 1)
         if self.state == SNAPSHOT:
-            following = match + 1
+            next_index = match + 1
         return Progress(
-            self.name, REPLICATE, match, match, following, self.sent, self.due, self.beat
+            self.name, REPLICATE, match, match, next_index, self.sent, self.due, self.beat
         )
 
 

@@ -31,7 +31,13 @@ from concur.protocols.raft.configuration import (
     name_of,
     server_of,
 )
-from concur.protocols.raft.log import EMPTY_MAX, entries_after, fit, last_not_above, place
+from concur.protocols.raft.log import (
+    EMPTY_MAX,
+    entries_after,
+    fit,
+    last_not_above,
+    snapshot_position,
+)
 from concur.protocols.raft.messages import (
     Appended,
     AppendEntries,
@@ -53,10 +59,10 @@ if TYPE_CHECKING:
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candidate", "leader"
 
-EARLY_MAX = 256
+BUFFERED_MAX = 256
 """Messages that a follower keeps because they overtook others."""
 
-EARLY_BYTES_MAX = 1 << 24
+BUFFERED_BYTES_MAX = 1 << 24
 """Bytes of them together: what has no room is refused, and comes again."""
 
 
@@ -64,7 +70,7 @@ def _by_name(p: Progress) -> Name:
     return p.name
 
 
-class Sent(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class SentRound(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """When a heartbeat round left, of uptime."""
 
     round: int
@@ -108,31 +114,35 @@ class Replica(
     matched: int = 0  # up to here the log is that of the leader of `term`
     installing: int = 0  # the last index of a snapshot that runs here and is not durable yet
     configurations: tuple[tuple[int, Configuration], ...] = ()  # from the last committed one on
-    waiting: Map[int, tuple[str, ...]] = Map()  # who asked this leader for what is at an index
+    waiting_clients: Map[int, tuple[str, ...]] = (
+        Map()
+    )  # who asked this leader for what is at an index
 
     votes: tuple[Name, ...] = ()
     invited: bool = False  # the leader asked for this campaign
     quiet_until: int = 0  # of uptime: until then a leader counts as alive
     blocks_candidate: bool = False  # not a voter, but a candidate with an older log needs its vote
 
-    early: ReorderBuffer[int, AppendEntries] = ReorderBuffer()  # by the index that they follow
+    buffered: ReorderBuffer[int, AppendEntries] = ReorderBuffer()  # by the index that they follow
     streaming: bool = False  # entries of this leader have been appended
 
     progress: tuple[Progress, ...] = ()
-    first: int = 0  # the index of its first entry: what precedes it was inherited
+    term_start: int = 0  # the index of its first entry: what precedes it was inherited
 
     unordered_: ClassVar[tuple[str, ...]] = ("progress",)
 
-    rounds: tuple[Sent, ...] = ()  # not yet confirmed; kept for leases only
+    lease_rounds: tuple[SentRound, ...] = ()  # not yet confirmed; kept for leases only
     leased_until: int = 0  # of uptime
-    invited_another: bool = False  # sent TimeoutNow in this term
+    sent_timeout_now: bool = False  # sent TimeoutNow in this term
 
     change: Change | None = None
     catching_up: tuple[CatchUp, ...] = ()
-    unsettled: bool = False  # there is, or may be, a change to drive on
+    change_pending: bool = False  # there is, or may be, a change to drive on
     transfer: Transfer | None = None
 
-    asked: tuple[tuple[str, Name, int], ...] = ()  # who must hear that it is not needed, and when
+    pending_rejoins: tuple[
+        tuple[str, Name, int], ...
+    ] = ()  # who must hear that it is not needed, and when
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -143,7 +153,7 @@ class Replica(
         self.name = name_of(self.id, self.born)
         self.configurations = self.configurations_after(event.snapshot)
         if event.snapshot is not None:
-            self.committed = self.installing = place(event.snapshot.mark)[0]
+            self.committed = self.installing = snapshot_position(event.snapshot.mark)[0]
             self.cut_log(event.snapshot)  # a crash may have come between saving it and this
         self.matched = self.committed
         if event.kind == "restart" and self.params.reads == "lease":
@@ -155,7 +165,7 @@ class Replica(
         elif event.kind == "new" and self.id == self.config.members[0]:
             self.set_timer("election", 0)  # somebody has to be the first
         else:
-            self.wait_for_leader()
+            self.reset_election_timer()
 
     @cached_property
     def servers(self) -> tuple[str, ...]:
@@ -188,9 +198,9 @@ class Replica(
         self.leader = ""
         committed = max(self.committed, self.execute_target)
         self.matched = self.log.base.index if self.installing else committed
-        self.forget_early()
+        self.clear_buffered()
 
-    def step_down(self, term: int) -> None:
+    def become_follower(self, term: int) -> None:
         """Follow, in `term`: nobody yet, unless AppendEntries tells."""
         led = self.role == LEADER
         if led:
@@ -202,40 +212,40 @@ class Replica(
         self.cancel_timer("ask")
         if led:
             self.leader = ""
-            self.turn_away()
-            self.wait_for_leader()
+            self.redirect_clients()
+            self.reset_election_timer()
 
-    def recognise(self, leader: str, term: int) -> None:
+    def follow_leader(self, leader: str, term: int) -> None:
         """`leader` was elected in `term`, which is not below ours."""
         assert term > self.term or self.role != LEADER, f"two leaders in term {term}"
-        self.step_down(term)
+        self.become_follower(term)
         self.leader, self.blocks_candidate = leader, False
-        self.wait_for_leader()
+        self.reset_election_timer()
 
-    def campaign(self, *, invited: bool = False) -> None:
+    def become_candidate(self, *, invited: bool = False) -> None:
         """Raise the term, and vote for itself: durable before anybody is asked, so that a restart
         neither uses the term again nor votes for another in it."""
         self.enter_term(self.term + 1)
         self.role, self.votes, self.invited = CANDIDATE, (self.name,), invited
         self.voted_for = self.name
         self.observe("campaign", self.term)
-        self.wait_for_leader()
-        self.ask_for_votes()
-        self.lead_if_elected()
+        self.reset_election_timer()
+        self.send_vote_requests()
+        self.tally_votes()
 
-    def lead(self) -> None:
+    def become_leader(self) -> None:
         self.change, self.catching_up, self.transfer = None, (), None
-        self.unsettled = True
-        self.invited_another = False
+        self.change_pending = True
+        self.sent_timeout_now = False
         self.end_lease()
         self.role, self.leader, self.votes = LEADER, self.id, ()
         self.cancel_timer("election")
         self.cancel_timer("ask")
         self.observe("leader", self.term)
         last = self.log.last_index
-        self.first = last + 1
+        self.term_start = last + 1
         self.progress = ()
-        self.meet(self.configuration)
+        self.track_members(self.configuration)
         self.renew_reads()
         self.append_first_entry()
         if self.params.check_quorum:
@@ -246,7 +256,7 @@ class Replica(
         self.end_lease()
         self.stop_heartbeats()
         self.progress = ()
-        self.unsettled = False
+        self.change_pending = False
         self.cancel_timer("change")
         self.cancel_timer("transfer-leadership")
         change, transfer = self.change, self.transfer
@@ -258,14 +268,14 @@ class Replica(
                 transfer.operator, Refused(transfer.number, hint, "it does not lead any more")
             )
         self.change, self.catching_up, self.transfer = None, (), None
-        self.asked = ()
+        self.pending_rejoins = ()
 
-    def turn_away(self) -> None:
+    def redirect_clients(self) -> None:
         """Nobody here will answer those who wait; what they asked for may be committed or not."""
-        for index, clients in self.waiting.items():
+        for index, clients in self.waiting_clients.items():
             for client, command in zip(clients, self.log[index].commands, strict=True):
                 self.send(client, NotLeader(command.session, command.seq, self.leader))
-        self.waiting = Map()
+        self.waiting_clients = Map()
         self.redirect_queued()
         self.reject_reads()
 
@@ -305,32 +315,32 @@ class Replica(
     # Who is no server of this system, member or spare, is believed no term and no vote (CORE.md,
     # 18).
 
-    def wait_for_leader(self) -> None:
+    def reset_election_timer(self) -> None:
         """(Re)start the election timer, with a new random length, so that votes rarely split."""
         self.set_timer("election", self.jitter(*self.params.election_timeout_s))
 
     @on(Timer("election"), paper="5.2; dissertation 9.6")
-    def miss_leader(self) -> None:
+    def on_election_timeout(self) -> None:
         if self.role == LEADER:
             return
-        left = self.quiet_until - self.uptime if self.is_bound_by_leader() else 0
+        left = self.quiet_until - self.uptime if self.has_quiet_period() else 0
         if left > 0:  # a promise that a lease may rest on: this server must not break it either
             self.set_timer("election", left)
             return
         self.leader = ""  # one who was removed, too: clients must not be sent there for ever
         if not self.is_eligible():
-            self.step_down(self.term)  # ends a campaign that `blocks_candidate` started
+            self.become_follower(self.term)  # ends a campaign that `blocks_candidate` started
             return
-        self.wait_for_leader()
+        self.reset_election_timer()
         may_campaign, self.blocks_candidate = self.may_campaign(), False
         if not may_campaign:
             return
         if not self.params.pre_vote:
-            self.campaign()
+            self.become_candidate()
             return
         self.role, self.votes = PRE_CANDIDATE, (self.name,)
-        self.ask_for_votes()
-        self.campaign_if_it_would_win()
+        self.send_vote_requests()
+        self.tally_pre_votes()
 
     def may_campaign(self) -> bool:
         full = len(self.log) >= self.params.log_entries_max + EMPTY_MAX
@@ -358,7 +368,7 @@ class Replica(
         return self.blocks_candidate or any(c.votes(self.name) for _, c in recent)
 
     @on(Timer("ask"))
-    def ask_for_votes(self) -> None:
+    def send_vote_requests(self) -> None:
         """Ask those whose vote is missing, again and again: requests get lost."""
         if self.role not in (PRE_CANDIDATE, CANDIDATE):
             return
@@ -375,21 +385,23 @@ class Replica(
         self.set_timer("ask", seconds(self.params.heartbeat_s))
 
     @on(RequestPreVote, paper="dissertation 9.6")
-    def consider(self, source: str, m: RequestPreVote) -> None:
+    def handle_request_pre_vote(self, source: str, m: RequestPreVote) -> None:
         free = m.term > self.term or (m.term == self.term and self.voted_for in ("", m.name))
-        granted = free and not self.hears_leader() and self.is_up_to_date(m.last_index, m.last_term)
+        granted = (
+            free and not self.leader_is_alive() and self.is_up_to_date(m.last_index, m.last_term)
+        )
         self.send(source, PreVote(self.term, m.term, granted, self.name))
         if source in self.servers:
             self.note_stale_candidate(m)
 
     @on(RequestVote, paper="5.2, 5.4.1; dissertation 4.2.3")
-    def vote(self, source: str, m: RequestVote) -> None:
+    def handle_request_vote(self, source: str, m: RequestVote) -> None:
         if source not in self.servers:
             return
-        if self.params.check_quorum and not m.transfer and self.hears_leader():
+        if self.params.check_quorum and not m.transfer and self.leader_is_alive():
             return
         if m.term > self.term:
-            self.step_down(m.term)
+            self.become_follower(m.term)
         # The candidate need not be in the configuration that is known here (section 6).
         granted = (
             m.term == self.term
@@ -398,8 +410,8 @@ class Replica(
         )
         if granted:
             self.voted_for = m.name
-            self.step_down(m.term)  # as a pre-candidate it would only disturb
-            self.wait_for_leader()
+            self.become_follower(m.term)  # as a pre-candidate it would only disturb
+            self.reset_election_timer()
         self.send(source, Vote(self.term, m.name, granted, self.name))
         self.note_stale_candidate(m)
 
@@ -409,11 +421,11 @@ class Replica(
         own = self.log.last_index
         return (last_term, last_index) >= (self.term_at(own), own)
 
-    def is_bound_by_leader(self) -> bool:
+    def has_quiet_period(self) -> bool:
         """Whether to have heard a leader keeps this server from voting and campaigning."""
         return self.params.pre_vote or self.params.check_quorum
 
-    def hears_leader(self) -> bool:
+    def leader_is_alive(self) -> bool:
         return self.role == LEADER or self.uptime < self.quiet_until
 
     def note_stale_candidate(self, m: RequestPreVote | RequestVote) -> None:
@@ -423,66 +435,66 @@ class Replica(
         later leader without that configuration. If that leader is gone, only this server may be
         able to win.
         """
-        if self.is_eligible() or self.recovering or self.hears_leader():
+        if self.is_eligible() or self.recovering or self.leader_is_alive():
             return
         if not self.is_up_to_date(m.last_index, m.last_term):
             self.blocks_candidate = True
-            self.wait_for_leader()
+            self.reset_election_timer()
 
     @on(PreVote, paper="dissertation 9.6")
-    def count_pre_vote(self, source: str, m: PreVote) -> None:
+    def handle_pre_vote(self, source: str, m: PreVote) -> None:
         if source not in self.servers:
             return
         if m.term > self.term:
-            self.step_down(m.term)
+            self.become_follower(m.term)
         elif self.role == PRE_CANDIDATE and m.granted and m.asked == self.term + 1:
-            self.count(m.name)
-            self.campaign_if_it_would_win()
+            self.record_vote(m.name)
+            self.tally_pre_votes()
 
     @on(Vote, paper="5.2")
-    def count_vote(self, source: str, m: Vote) -> None:
+    def handle_vote(self, source: str, m: Vote) -> None:
         if source not in self.servers:
             return
         if m.term > self.term:
-            self.step_down(m.term)
+            self.become_follower(m.term)
         elif (
             self.role == CANDIDATE and m.granted and (m.term, m.candidate) == (self.term, self.name)
         ):
             # The candidate is this one, and not an earlier bearer of its address.
-            self.count(m.name)
-            self.lead_if_elected()
+            self.record_vote(m.name)
+            self.tally_votes()
 
-    def count(self, voter: Name) -> None:
+    def record_vote(self, voter: Name) -> None:
         if voter not in self.votes and self.configuration.votes(voter):
             self.votes = (*self.votes, voter)
 
-    def campaign_if_it_would_win(self) -> None:
+    def tally_pre_votes(self) -> None:
         if self.configuration.quorums.is_phase1(self.votes):
-            self.campaign()
+            self.become_candidate()
 
-    def lead_if_elected(self) -> None:
+    def tally_votes(self) -> None:
         """A majority of votes; with C_old,new a majority of both. Each server votes once in a term,
         so there is one leader in a term at most (mutant R3)."""
         if self.configuration.quorums.is_phase1(self.votes):
-            self.lead()
+            self.become_leader()
 
     # --- leader: append and send entries ----------------------------------------------------------
 
     def has_room(self) -> bool:
-        under_way = self.log.last_index - max(self.committed, self.first)
+        in_flight = self.log.last_index - max(self.committed, self.term_start)
         return (
             self.transfer is None
             and self.role == LEADER
-            and under_way < self.params.pipeline_max
+            and in_flight < self.params.pipeline_max
             and len(self.log) < self.params.log_entries_max
             and self.keeps_up()
         )
 
     def is_under_way(self, command: Command) -> bool:
-        return any(command in self.log[index].commands for index in self.waiting)
+        return any(command in self.log[index].commands for index in self.waiting_clients)
 
     def propose(self, clients: tuple[str, ...], batch: tuple[Command, ...]) -> None:
-        self.waiting = self.waiting.put(self.log.last_index + 1, clients)
+        self.waiting_clients = self.waiting_clients.put(self.log.last_index + 1, clients)
         self.append(Entry(self.term, batch))
 
     def append_first_entry(self) -> None:
@@ -520,18 +532,18 @@ class Replica(
         self.log = self.log.append(entry)
         if entry.configuration is not None:
             self.adopt_configurations(index, (entry,))
-            self.meet(entry.configuration)
+            self.track_members(entry.configuration)
         if len(self.configuration.voters) == 1:
-            self.commit_what_is_agreed()
+            self.advance_commit()
 
-    def feed(self, p: Progress) -> Progress:
+    def send_appends(self, p: Progress) -> Progress:
         """Send what follows `p.next`, as far as its state allows."""
         log = self.log
         last = log.last_index
         while p.state != SNAPSHOT and p.next <= last:
             before = p.next - 1
             if before < log.base.index:
-                return self.offer(p)
+                return self.send_install_snapshot(p)
             if p.state == PROBE and before > p.floor:
                 break
             if before - p.match >= self.params.window_max and p.state == REPLICATE:
@@ -546,12 +558,12 @@ class Replica(
             p = msgspec.structs.replace(p, next=p.next + len(entries))
         return p
 
-    def offer(self, p: Progress) -> Progress:
+    def send_install_snapshot(self, p: Progress) -> Progress:
         base = self.log.base.index
         self.send(server_of(p.name), InstallSnapshot(self.term, base))
         return Progress(p.name, SNAPSHOT, p.match, base, base + 1)
 
-    def meet(self, configuration: Configuration) -> None:
+    def track_members(self, configuration: Configuration) -> None:
         """Replicate to all that `configuration` names, and to whom it was done before."""
         self.end_lease()
         last = self.log.last_index
@@ -577,44 +589,44 @@ class Replica(
     # answers say up to where it agrees, so that one answer is as good as all those before it.
 
     @on(AppendEntries, paper="5.2, 5.3")
-    def append_entries(self, source: str, m: AppendEntries) -> None:
+    def handle_append_entries(self, source: str, m: AppendEntries) -> None:
         if self.leader != source and source not in self.servers:
             return
         if m.term < self.term:
-            answer = Appended(self.term, False, 0, 0, m.prev_index, 0, self.name)
-            self.send(source, answer)
+            response = Appended(self.term, False, 0, 0, m.prev_index, 0, self.name)
+            self.send(source, response)
             return
         if m.term > self.term or self.leader != source:
-            self.recognise(source, m.term)
+            self.follow_leader(source, m.term)
         if not m.entries:
-            if self.is_bound_by_leader():
+            if self.has_quiet_period():
                 self.quiet_until = self.uptime + seconds(self.params.election_timeout_s[0])
-            self.wait_for_leader()
+            self.reset_election_timer()
         if self.installing:
             if m.round:  # a heartbeat was heard, and nothing more
-                answer = Appended(self.term, True, self.matched, 0, 0, m.round, self.name)
-                self.send(source, answer)
+                response = Appended(self.term, True, self.matched, 0, 0, m.round, self.name)
+                self.send(source, response)
             return
         before = m.prev_index
         if before > self.matched:
             last = self.log.last_index
-            if before > last and m.entries and self.streaming and self.keep_early(m):
+            if before > last and m.entries and self.streaming and self.buffer_message(m):
                 return
             if before > last or self.term_at(before) != m.prev_term:
                 index = last_not_above(self.log, before, m.prev_term)
                 term = self.term_at(index)
-                answer = Appended(self.term, False, index, term, before, m.round, self.name)
-                self.send(source, answer)
+                response = Appended(self.term, False, index, term, before, m.round, self.name)
+                self.send(source, response)
                 return
-        self.take(m)
-        if self.early.held:
-            self.take_early()
+        self.append_from_leader(m)
+        if self.buffered.held:
+            self.drain_buffered()
         self.send(source, Appended(self.term, True, self.matched, 0, 0, m.round, self.name))
         committed = self.commit_limit(m)
         if committed > self.committed:
             self.execute_to(committed, later=self.params.acknowledge_first)
 
-    def take(self, m: AppendEntries) -> None:
+    def append_from_leader(self, m: AppendEntries) -> None:
         """Append what is new. `m.prev_index` is in both logs, so what precedes it is too (5.3)."""
         index = max(m.prev_index, self.matched)
         entries = m.entries[index - m.prev_index :]
@@ -625,7 +637,7 @@ class Replica(
             same = 0
             while same < len(entries) and index + same < last:
                 if self.log[index + same + 1].term != entries[same].term:
-                    self.cut_suffix(index + same)
+                    self.truncate_log(index + same)
                     break
                 same += 1
             index, entries = index + same, entries[same:]
@@ -639,7 +651,7 @@ class Replica(
             self.adopt_configurations(index + 1, entries)
         self.matched = max(self.matched, index + len(entries))
 
-    def cut_suffix(self, last: int) -> None:
+    def truncate_log(self, last: int) -> None:
         """Forget entries after `last`, and the configurations that were among them."""
         assert last >= self.commit_index, f"truncating below commit index {self.commit_index}"
         self.log = self.log.truncate(last)
@@ -658,35 +670,35 @@ class Replica(
         leader's log too. The rest of its own may be about to be overwritten."""
         return min(m.committed, self.matched)
 
-    def keep_early(self, m: AppendEntries) -> bool:
+    def buffer_message(self, m: AppendEntries) -> bool:
         """Keep it until what it overtook has come, if there is room; one for each place is enough.
 
         The limits are those of memory, so they count what came, not what a leader would send.
         """
-        if m.prev_index not in self.early.held:
+        if m.prev_index not in self.buffered.held:
             size_bytes = size(m)
-            if not self.early.fits(size_bytes, EARLY_MAX, EARLY_BYTES_MAX):
+            if not self.buffered.fits(size_bytes, BUFFERED_MAX, BUFFERED_BYTES_MAX):
                 return False
-            self.early = self.early.put(m.prev_index, m, size_bytes)
+            self.buffered = self.buffered.put(m.prev_index, m, size_bytes)
         return True
 
-    def take_early(self) -> None:
-        while (m := self.early.get(self.matched)) is not None:
-            self.early = self.early.without([self.matched])
-            self.take(m)
-        self.early = self.early.without([i for i in self.early.held if i < self.matched])
+    def drain_buffered(self) -> None:
+        while (m := self.buffered.get(self.matched)) is not None:
+            self.buffered = self.buffered.without([self.matched])
+            self.append_from_leader(m)
+        self.buffered = self.buffered.without([i for i in self.buffered.held if i < self.matched])
 
-    def forget_early(self) -> None:
-        self.early, self.streaming = ReorderBuffer(), False
+    def clear_buffered(self) -> None:
+        self.buffered, self.streaming = ReorderBuffer(), False
 
     # --- leader: count responses and commit -------------------------------------------------------
 
     @on(Appended, paper="5.3")
-    def take_answer(self, source: str, m: Appended) -> None:
+    def handle_appended(self, source: str, m: Appended) -> None:
         if source not in self.servers:
             return
         if m.term > self.term:
-            self.step_down(m.term)
+            self.become_follower(m.term)
             return
         if m.term < self.term or self.role != LEADER:
             return  # an answer to an earlier leader proves nothing about now (R6)
@@ -694,49 +706,49 @@ class Replica(
             return  # nobody can agree with more than there is
         p = next((p for p in self.progress if p.name == m.name), None)
         if p is None:
-            self.meet_stranger(source, m.name)
+            self.track_new_name(source, m.name)
             return
         if m.round:
             self.record_round_ack(m.name, m.round)
         old = p
-        p = p.advance(m.index) if m.success else self.retreat(p, m)
+        p = p.advance(m.index) if m.success else self.back_off(p, m)
         if 0 < p.beat <= m.round and p.match < p.due and p.state != SNAPSHOT:
             # Lost: sent a heartbeat before the one that is answered here, and not there.
             p = Progress(p.name, PROBE, p.match, p.floor, p.floor + 1)
         if p.next <= self.log.last_index:
-            p = self.feed(p)
+            p = self.send_appends(p)
         if p is not old:
             self.progress = tuple([p if q is old else q for q in self.progress])
             if p.match > self.committed and p.match > old.match:
-                self.commit_what_is_agreed()
-            self.has_answered(p)
+                self.advance_commit()
+            self.on_follower_progress(p)
 
-    def retreat(self, p: Progress, m: Appended) -> Progress:
+    def back_off(self, p: Progress, m: Appended) -> Progress:
         """5.3: the logs disagree at `m.rejected`. Go back by whole terms: to the last entry of ours
         whose term is not above that of the follower's, and none in between can agree."""
         if p.state == SNAPSHOT:
-            return self.offer(p) if m.rejected == p.floor else p
+            return self.send_install_snapshot(p) if m.rejected == p.floor else p
         if m.rejected <= p.match or (p.state == PROBE and m.rejected != p.floor):
             return p  # the answer to an earlier question
         if m.index < self.log.base.index:
-            return self.offer(p)
+            return self.send_install_snapshot(p)
         floor = min(last_not_above(self.log, m.index, m.index_term), m.rejected - 1)
         floor = max(floor, p.match)
         return Progress(p.name, PROBE, p.match, floor, floor + 1)
 
-    def has_answered(self, p: Progress) -> None:
-        if self.unsettled and self.role == LEADER:
-            self.drive_on()
+    def on_follower_progress(self, p: Progress) -> None:
+        if self.change_pending and self.role == LEADER:
+            self.advance_change()
         if self.transfer is not None and self.transfer.name == p.name:
-            self.hand_over(p)
+            self.invite_if_caught_up(p)
 
-    def commit_what_is_agreed(self) -> None:
-        index = self.agreed()
+    def advance_commit(self) -> None:
+        index = self.quorum_index()
         if index > self.committed and self.may_commit(index):
             self.execute_to(index)
             self.on_slice_executed()
 
-    def agreed(self) -> int:
+    def quorum_index(self) -> int:
         """The last index that a quorum holds; if the members change, a quorum of both (6). A leader
         that is no member counts the others only."""
         held = [(p.match, p.name) for p in self.progress]
@@ -762,21 +774,21 @@ class Replica(
     def execute_next(self) -> int:
         """Execute an entry, and answer those who wait for it."""
         index = self.committed + 1
-        entry, waiting = self.log[index], self.waiting
+        entry, waiting = self.log[index], self.waiting_clients
         clients = waiting.get(index, ()) if waiting else ()
         self.in_flight_bytes -= self.execute_batch(entry.commands, clients)
         if clients:
-            self.waiting = waiting.remove(index)
+            self.waiting_clients = waiting.remove(index)
         if entry.configuration is not None:
-            self.settle(index, entry.configuration)
+            self.commit_configuration(index, entry.configuration)
         return self.end_batch(entry.commands)
 
-    def settle(self, index: int, configuration: Configuration) -> None:
+    def commit_configuration(self, index: int, configuration: Configuration) -> None:
         """The configuration at `index` is committed: those before it are history."""
         self.configurations = tuple(c for c in self.configurations if c[0] >= index)
         if not configuration.old:
             self.observe("members", index, configuration.members)
-        self.learn_of_itself(configuration)
+        self.recover_if_member(configuration)
 
     def on_slice_executed(self) -> None:
         if self.role == LEADER:
@@ -785,8 +797,8 @@ class Replica(
             self.has_committed()
 
     def has_committed(self) -> None:
-        if self.unsettled:
-            self.drive_on()
+        if self.change_pending:
+            self.advance_change()
 
     # --- heartbeats -------------------------------------------------------------------------------
 
@@ -794,7 +806,7 @@ class Replica(
     def tick_heartbeat(self) -> None:
         base = self.log.base.index
         self.progress = tuple(
-            self.offer(p) if p.floor < base else p for p in self.progress
+            self.send_install_snapshot(p) if p.floor < base else p for p in self.progress
         )  # cut away meanwhile
         self.begin_round()
         acked = self.acked
@@ -807,11 +819,11 @@ class Replica(
         self.set_timer("heartbeat", seconds(self.params.heartbeat_s))
         p = self.progress_of(self.transfer.name) if self.transfer is not None else None
         if p is not None:
-            self.hand_over(p)  # again: TimeoutNow gets lost as other messages do
+            self.invite_if_caught_up(p)  # again: TimeoutNow gets lost as other messages do
 
     def send_round(self) -> None:
         if self.params.reads == "lease":
-            self.rounds = (*self.rounds, Sent(self.round, self.uptime))
+            self.lease_rounds = (*self.lease_rounds, SentRound(self.round, self.uptime))
         last: AppendEntries | None = None
         for p in self.progress:
             last = self.send_heartbeat(p, last)
@@ -828,7 +840,7 @@ class Replica(
         return last
 
     def on_quorum_lost(self) -> None:
-        self.step_down(self.term)
+        self.become_follower(self.term)
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -867,7 +879,7 @@ class Replica(
     def read_index(self) -> int:
         """The first entry of this term must be executed: before, the leader does not know what is
         committed (mutant R9: it reads at once)."""
-        return max(self.first, self.committed)
+        return max(self.term_start, self.committed)
 
     def executed_index(self) -> int:
         return self.committed
@@ -877,14 +889,14 @@ class Replica(
         return self.configuration.quorums.is_phase1((self.name, *replicas[1:]))
 
     def serve_reads(self) -> None:
-        if self.rounds and self.rounds[0].round <= self.confirmed:
-            confirmed = [sent for sent in self.rounds if sent.round <= self.confirmed]
-            self.rounds = self.rounds[len(confirmed) :]
+        if self.lease_rounds and self.lease_rounds[0].round <= self.confirmed:
+            confirmed = [sent for sent in self.lease_rounds if sent.round <= self.confirmed]
+            self.lease_rounds = self.lease_rounds[len(confirmed) :]
             self.leased_until = confirmed[-1].at_ns + self.lease_ns()
         super().serve_reads()
-        if self.asked and self.asked[0][2] <= self.confirmed:
-            ready = [a for a in self.asked if a[2] <= self.confirmed]
-            self.asked = self.asked[len(ready) :]
+        if self.pending_rejoins and self.pending_rejoins[0][2] <= self.confirmed:
+            ready = [a for a in self.pending_rejoins if a[2] <= self.confirmed]
+            self.pending_rejoins = self.pending_rejoins[len(ready) :]
             for server, name, _ in ready:
                 if not self.configuration.name_at(server):
                     self.send(server, NotNeeded(name))
@@ -892,8 +904,8 @@ class Replica(
     def holds_lease(self) -> bool:
         return (
             self.params.reads == "lease"
-            and not self.invited_another
-            and self.committed >= self.first
+            and not self.sent_timeout_now
+            and self.committed >= self.term_start
             and self.uptime < self.leased_until
         )
 
@@ -904,7 +916,7 @@ class Replica(
         return shortest * (1_000_000 - drift) // (1_000_000 + drift)
 
     def end_lease(self) -> None:
-        self.rounds, self.leased_until = (), 0
+        self.lease_rounds, self.leased_until = (), 0
 
     # --- snapshots (section 7) --------------------------------------------------------------------
 
@@ -920,11 +932,11 @@ class Replica(
         return (str(at), *(f"{kind} {name}" for kind, names in pairs for name in names))
 
     @on(InstallSnapshot, paper="7")
-    def be_offered(self, source: str, m: InstallSnapshot) -> None:
+    def handle_install_snapshot(self, source: str, m: InstallSnapshot) -> None:
         if m.term < self.term or source not in self.servers:
             return  # the next heartbeat is answered with our term
         if m.term > self.term or self.leader != source:
-            self.recognise(source, m.term)
+            self.follow_leader(source, m.term)
         if m.index > self.committed:
             self.fetch_snapshot(source)
 
@@ -935,19 +947,19 @@ class Replica(
         return self.role != LEADER and mark[0] > self.committed
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        index, term = place(snapshot.mark)
-        said = at, configuration = configuration_in(snapshot)
-        decode(encode((term, said)), tuple[Count, tuple[Count, Configuration]])
+        index, term = snapshot_position(snapshot.mark)
+        located = at, configuration = configuration_in(snapshot)
+        decode(encode((term, located)), tuple[Count, tuple[Count, Configuration]])
         if at > index or not configuration.voters:
             raise BadInput(f"snapshot at {index}: {configuration} from {at} on cannot be")
 
     def take_over(self, snapshot: Snapshot) -> None:
         """A fetched snapshot runs here. The log goes on from it only when it is durable: until then
         nothing is appended, so nothing is acknowledged that a crash would forget."""
-        index, term = place(snapshot.mark)
+        index, term = snapshot_position(snapshot.mark)
         if term > self.term or self.role != FOLLOWER:
             # A candidate too: what it lacks is no longer in a log that it could lead with.
-            self.step_down(max(term, self.term))
+            self.become_follower(max(term, self.term))
         self.committed = index
         if self.log.base.index < index <= self.log.last_index:
             same = self.term_at(index) == term
@@ -962,11 +974,11 @@ class Replica(
         if not configuration.old:
             self.observe("members", self.configurations[0][0], configuration.members)
         if not self.installing:
-            self.learn_of_itself(configuration)
+            self.recover_if_member(configuration)
 
     def cut_log(self, snapshot: Snapshot) -> None:
         """The snapshot is durable: keep of what it covers only some for followers that lag."""
-        index, term = place(snapshot.mark)
+        index, term = snapshot_position(snapshot.mark)
         log = self.log
         if self.holds(index, term):
             covered = (log[at].commands for at in range(index, log.base.index, -1))
@@ -988,7 +1000,7 @@ class Replica(
             self.matched = max(self.matched, index)  # what is committed is in the leader's log
         if index >= self.installing > 0:
             self.installing = 0
-            self.learn_of_itself(self.configurations[0][1])
+            self.recover_if_member(self.configurations[0][1])
             self.report_match()
 
     def configurations_after(
@@ -997,16 +1009,16 @@ class Replica(
         """That of the snapshot, and those in the log that follow it."""
         start, first = 0, (0, Configuration(self.config.members))
         if snapshot is not None:
-            start, term = place(snapshot.mark)
+            start, term = snapshot_position(snapshot.mark)
             first = configuration_in(snapshot)
             if not self.holds(start, term):
                 return (first,)
-        following = tuple(
+        later = tuple(
             (index, entry.configuration)
             for index, entry in self.log.items()
             if index > start and entry.configuration is not None
         )
-        return (first, *following)
+        return (first, *later)
 
     def report_match(self) -> None:
         """An installed snapshot is durable: say so, and do not wait to be asked."""
@@ -1063,32 +1075,32 @@ class Replica(
 
     @on(ChangeMembers, paper="6")
     @from_operators
-    def be_told_members(self, source: str, m: ChangeMembers) -> None:
+    def handle_change_members(self, source: str, m: ChangeMembers) -> None:
         known = self.config.universe
         if self.role != LEADER:
-            self.refuse(source, m.number, "it does not lead")
+            self.reject_order(source, m.number, "it does not lead")
         elif not m.members or {*m.members, *m.learners} - set(known):
-            self.refuse(source, m.number, f"members must be among {', '.join(known)}")
+            self.reject_order(source, m.number, f"members must be among {', '.join(known)}")
         elif self.change is not None and source != self.change.operator:
-            self.refuse(source, m.number, "another operator's change is under way")
+            self.reject_order(source, m.number, "another operator's change is under way")
         elif self.transfer is not None:
-            self.refuse(source, m.number, "leadership is being handed over")
+            self.reject_order(source, m.number, "leadership is being handed over")
         else:
             learners = tuple(sorted(set(m.learners) - set(m.members)))
             members = tuple(dict.fromkeys(m.members))
             before, change = self.change, Change(members, learners, source, m.number)
             self.change = change
-            self.enlist()
-            self.drive_on()
+            self.track_newcomers()
+            self.advance_change()
             repeated = before is not None and before.number == change.number
             if self.change is not None and not repeated:
                 self.set_timer("change", seconds(self.params.election_timeout_s[1]))
 
-    def refuse(self, operator: str, number: int, why: str) -> None:
+    def reject_order(self, operator: str, number: int, why: str) -> None:
         hint = self.leader if self.leader != self.id or self.role == LEADER else ""
         self.send(operator, Refused(number, hint, why))
 
-    def enlist(self) -> None:
+    def track_newcomers(self) -> None:
         """Begin to replicate to newcomers, under the names that their servers are known by."""
         change = self.change
         assert change is not None
@@ -1104,30 +1116,30 @@ class Replica(
             for p in new:
                 self.send_heartbeat(p)
 
-    def drive_on(self) -> None:
+    def advance_change(self) -> None:
         """Whatever a change waits for may have come: take its next step if so."""
         if self.role != LEADER or not self.may_change_members():
-            self.unsettled = True
+            self.change_pending = True
             return
-        now, wanted = self.configuration, self.wanted()
+        now, target = self.configuration, self.target_configuration()
         if not now.old:
-            newcomers = [name for name in wanted.voters if name not in now.voters]
-            self.follow_up(newcomers)
-            same_learners = set(wanted.learners) == set(now.learners)
-            if not newcomers and same_learners and set(wanted.voters) == set(now.voters):
+            newcomers = [name for name in target.voters if name not in now.voters]
+            self.advance_catch_up(newcomers)
+            same_learners = set(target.learners) == set(now.learners)
+            if not newcomers and same_learners and set(target.voters) == set(now.voters):
                 self.finish_change()
                 return
-            self.unsettled = True
+            self.change_pending = True
             if any(not c.done for c in self.catching_up):
                 return
-        self.unsettled = True
-        self.append(Entry(self.term, (), self.next_configuration(wanted)))
+        self.change_pending = True
+        self.append(Entry(self.term, (), self.next_configuration(target)))
 
     def may_change_members(self) -> bool:
         """One change at a time, and none before this term's first entry is committed (R1)."""
-        return self.committed >= max(self.first, self.configurations[-1][0])
+        return self.committed >= max(self.term_start, self.configurations[-1][0])
 
-    def wanted(self) -> Configuration:
+    def target_configuration(self) -> Configuration:
         """What the members shall be. A server goes by the newest name that it is known by: one that
         lost its disk is exchanged for its successor under the same address (recovery.py)."""
         now, change = self.configuration, self.change
@@ -1142,7 +1154,7 @@ class Replica(
             tuple(named.get(server, server) for server in learners),
         )
 
-    def follow_up(self, newcomers: list[Name]) -> None:
+    def advance_catch_up(self, newcomers: list[Name]) -> None:
         """Advance each newcomer's catch-up rounds, until one is short or it has the log (4.2.1)."""
         shortest = seconds(self.params.election_timeout_s[0])
         last, known = self.log.last_index, {c.name: c for c in self.catching_up}
@@ -1159,19 +1171,19 @@ class Replica(
             found.append(c)
         self.catching_up = tuple(found)
 
-    def next_configuration(self, wanted: Configuration) -> Configuration:
+    def next_configuration(self, target: Configuration) -> Configuration:
         """The step after the one that is used now: never from old voters to new ones at once."""
         now = self.configuration
         if now.old:
             return Configuration(now.voters, (), now.learners)
-        if set(now.voters) == set(wanted.voters):
-            return Configuration(now.voters, (), wanted.learners)
-        return Configuration(wanted.voters, now.voters, wanted.learners)
+        if set(now.voters) == set(target.voters):
+            return Configuration(now.voters, (), target.learners)
+        return Configuration(target.voters, now.voters, target.learners)
 
     def finish_change(self) -> None:
         """The configuration that is used is the one that is wanted, and it is committed."""
         now, change = self.configuration, self.change
-        self.unsettled, self.catching_up = False, ()
+        self.change_pending, self.catching_up = False, ()
         for p in self.progress:
             if p.name not in now.names:
                 self.send_heartbeat(p)  # it says that C_new is committed, if C_new got there
@@ -1187,81 +1199,83 @@ class Replica(
         if not stays:
             best = max(self.progress, key=lambda p: (now.votes(p.name), p.match))
             self.send(server_of(best.name), TimeoutNow(self.term))
-            self.step_down(self.term)
+            self.become_follower(self.term)
 
     @on(Timer("change"), paper="dissertation 4.2.1")
-    def look_after_newcomers(self) -> None:
+    def on_change_timeout(self) -> None:
         """Nothing else waits longer for newcomers that do not answer, or never catch up."""
         if self.role != LEADER or self.change is None:
             return
         for c in self.catching_up:
             p = self.progress_of(c.name)
-            heard = self.acked.get(c.name, 0)
-            silent = p is None or heard + self.rounds_in_a_timeout() < self.round
+            acked = self.acked.get(c.name, 0)
+            silent = p is None or acked + self.heartbeats_per_timeout() < self.round
             if not c.done and (silent or c.round > ROUNDS_MAX):
                 why = "does not answer" if silent else "does not keep up"
-                self.give_up_change(f"{server_of(c.name)} {why}")
+                self.abort_change(f"{server_of(c.name)} {why}")
                 return
         self.set_timer("change", seconds(self.params.election_timeout_s[1]))
 
-    def rounds_in_a_timeout(self) -> int:
+    def heartbeats_per_timeout(self) -> int:
         return 1 + int(self.params.election_timeout_s[1] / self.params.heartbeat_s)
 
-    def give_up_change(self, why: str) -> None:
+    def abort_change(self, why: str) -> None:
         change = self.change
         assert change is not None
         self.change = None
-        self.refuse(change.operator, change.number, why)
+        self.reject_order(change.operator, change.number, why)
         self.observe("change_given_up", why)
-        self.drive_on()
+        self.advance_change()
 
     # --- leadership transfer ----------------------------------------------------------------------
 
     @on(TransferLeadership, paper="dissertation 3.10")
     @from_operators
-    def be_told_leader(self, source: str, m: TransferLeadership) -> None:
+    def handle_transfer_leadership(self, source: str, m: TransferLeadership) -> None:
         """Bring `to` up to date, taking no more commands meanwhile, then let it campaign at once.
         If it does not lead within an election timeout, go on."""
         now = self.configuration
         name = now.name_at(m.to)
         if self.role != LEADER:
-            self.refuse(source, m.number, "it does not lead")
+            self.reject_order(source, m.number, "it does not lead")
         elif m.to == self.id:
-            if self.committed >= self.first:
+            if self.committed >= self.term_start:
                 self.acknowledge_order(source, m.number)
             else:
-                self.refuse(source, m.number, "it leads, but has committed nothing yet")
+                self.reject_order(source, m.number, "it leads, but has committed nothing yet")
         elif name not in now.voters or self.progress_of(name) is None:
-            self.refuse(source, m.number, f"{m.to} has no vote")
+            self.reject_order(source, m.number, f"{m.to} has no vote")
         elif self.change is not None or now.old or not self.may_change_members():
             # (A server that was wiped and is silent since does not keep the lead here.)
-            self.refuse(source, m.number, "members are changing")
+            self.reject_order(source, m.number, "members are changing")
         elif self.transfer is not None:
-            self.refuse(source, m.number, "other things are under way")
+            self.reject_order(source, m.number, "other things are under way")
         else:
             self.transfer = Transfer(name, source, m.number)
             self.set_timer("transfer-leadership", seconds(self.params.election_timeout_s[1]))
             p = self.progress_of(name)
             assert p is not None
-            self.hand_over(p)
+            self.invite_if_caught_up(p)
 
-    def hand_over(self, p: Progress) -> None:
+    def invite_if_caught_up(self, p: Progress) -> None:
         if p.match == self.log.last_index:
-            self.invited_another = True
+            self.sent_timeout_now = True
             self.send(server_of(p.name), TimeoutNow(self.term))
 
     @on(TimeoutNow, paper="dissertation 3.10")
-    def take_the_lead(self, source: str, m: TimeoutNow) -> None:
+    def handle_timeout_now(self, source: str, m: TimeoutNow) -> None:
         invited = m.term == self.term and source in self.servers
         if invited and self.role != LEADER and self.may_campaign():
-            self.campaign(invited=True)
+            self.become_candidate(invited=True)
 
     @on(Timer("transfer-leadership"), paper="dissertation 3.10")
-    def keep_the_lead(self) -> None:
+    def on_transfer_leadership_timeout(self) -> None:
         transfer = self.transfer
         if transfer is not None:
             self.transfer = None
-            self.refuse(transfer.operator, transfer.number, f"{transfer.name} did not take over")
+            self.reject_order(
+                transfer.operator, transfer.number, f"{transfer.name} did not take over"
+            )
             self.flush()
 
     # --- rejoining after a lost disk --------------------------------------------------------------
@@ -1314,26 +1328,26 @@ class Replica(
         return self.params.election_timeout_s[1]
 
     @on(Rejoin)
-    def readmit(self, source: str, m: Rejoin) -> None:
+    def handle_rejoin(self, source: str, m: Rejoin) -> None:
         if self.role != LEADER:
             return
         known = {server_of(p.name) for p in self.progress}
         if source in known:
-            self.meet_stranger(source, m.name)
-            if self.unsettled:
-                self.drive_on()
+            self.track_new_name(source, m.name)
+            if self.change_pending:
+                self.advance_change()
         elif (
             source in self.servers
             and self.may_change_members()
-            and not any(a[:2] == (source, m.name) for a in self.asked)
+            and not any(a[:2] == (source, m.name) for a in self.pending_rejoins)
         ):
             # Nobody counts on it, if this leader still leads: the next heartbeat that is due tells.
             # A round at once would let whoever asks often set off as many. Asking again does not
             # put the answer off; one memory of each server waits, so it is a bounded number.
-            others = tuple(a for a in self.asked if a[0] != source)
-            self.asked = (*others, (source, m.name, self.round + 1))
+            others = tuple(a for a in self.pending_rejoins if a[0] != source)
+            self.pending_rejoins = (*others, (source, m.name, self.round + 1))
 
-    def meet_stranger(self, source: str, name: Name) -> None:
+    def track_new_name(self, source: str, name: Name) -> None:
         """A server that is replicated to has another name than it was known by: its memory is new,
         so whatever the old name had acknowledged, this one has not."""
         for p in self.progress:
@@ -1342,21 +1356,21 @@ class Replica(
                 fresh = Progress(name, PROBE, 0, last, last + 1)
                 self.progress = tuple(fresh if q is p else q for q in self.progress)
                 self.send_heartbeat(fresh)
-                self.unsettled = True
+                self.change_pending = True
                 return
 
-    def learn_of_itself(self, configuration: Configuration) -> None:
+    def recover_if_member(self, configuration: Configuration) -> None:
         if self.recovering and self.name in configuration.names and not configuration.old:
-            self.recover()
+            self.end_recovery()
 
     @on(NotNeeded)
-    def be_dismissed(self, source: str, m: NotNeeded) -> None:
+    def handle_not_needed(self, source: str, m: NotNeeded) -> None:
         if self.recovering and m.name == self.name and source in self.servers:
-            self.recover()
+            self.end_recovery()
 
-    def recover(self) -> None:
+    def end_recovery(self) -> None:
         self.finish_rejoin()
-        self.wait_for_leader()
+        self.reset_election_timer()
 
     # --- invariants -------------------------------------------------------------------------------
 
@@ -1392,8 +1406,11 @@ class Replica(
 
     @invariant
     def what_comes_early_stays_under_its_limits(self) -> bool:
-        return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX
+        return (
+            len(self.buffered.held) <= BUFFERED_MAX
+            and 0 <= self.buffered.size_bytes <= BUFFERED_BYTES_MAX
+        )
 
     @invariant
     def a_leader_begins_with_an_entry_of_its_own(self) -> bool:
-        return self.role != LEADER or 0 < self.first <= self.log.last_index
+        return self.role != LEADER or 0 < self.term_start <= self.log.last_index
