@@ -1,34 +1,41 @@
-"""Multi-Paxos: a log of commands, each slot decided by Paxos, phase 1 done once for all slots.
+"""Multi-Paxos: Paxos decides each slot of a log, and a leader runs phase 1 once for all slots.
 
-**Problem.** Replicas of a state machine must execute the same commands in the same order, although
-messages are lost, doubled and reordered, and replicas crash and come back.
+**Problem.** The replicas of a state machine must execute the same commands in the same order,
+although messages are lost, duplicated and reordered, and replicas crash and restart.
 
-**Idea.** Single-decree Paxos decides one value: a proposer picks a ballot, asks a quorum of
-acceptors to promise it (phase 1), proposes the value of the highest ballot that any of them has
-voted for, or its own if there is none (phase 2), and a quorum of votes chooses. A log is one such
-decision for each slot. Phase 1 does not depend on the value, so a proposer runs it once, for all
-slots from some point on, and is then the leader: a command costs phase 2 only.
+**Idea.** Single-decree Paxos decides one value. In phase 1, a proposer picks a ballot and asks a
+quorum of acceptors to promise it. In phase 2, it proposes the value of the highest-ballot vote that
+they report, or its own value if they report none. The value is chosen once a quorum votes for it. A
+log is one such decision per slot. Phase 1 does not depend on the value, so a proposer runs it once
+for all slots from some point on, and is then the leader. Each command needs only phase 2.
 
-**When to use it.** In one region or a few, with a stable leader and enough of a quorum nearby. A
-leader does 2N messages for each batch, so it saturates first; clients far from it pay the way to
-it and back on top of a round trip to a quorum.
+**When to use it.** In one region or a few, with a stable leader and a quorum nearby. The leader
+handles 2N messages per batch, so it saturates first. A distant client pays a round trip to the
+leader plus the leader's round trip to a quorum.
 
-**What it costs.** A write: one round trip from the leader to a phase-2 quorum, 2(N-1) messages for
-a batch of commands, one sync on each replica. A read (`reads="quorum"`): the same round trip,
-without a sync, shared by all reads that came meanwhile. A new leader: one round trip to a phase-1
-quorum, and phase 2 for what was under way.
+**Cost.**
 
-**Files.** `acceptor.py`: promises and votes (what must be remembered). `learner.py`: executing what
-is chosen, catching up. `recovery.py`: coming back with a lost disk. `proposer.py`: elections, the
-steady state, reads. `messages.py`: the arrows.
+* A write: one round trip from the leader to a phase-2 quorum, 2(N-1) messages per batch, and one
+  sync on each replica.
+* A read, with `reads="quorum"`: the same round trip without a sync, shared by concurrent reads.
+* A new leader: one round trip to a phase-1 quorum, and phase 2 for the slots that were in flight.
 
-**Papers.** L. Lamport, "Paxos Made Simple" (2001), cited here as PMS: section 2.2 for the two
-phases, 2.3 for learning, 3 for the log. R. van Renesse, D. Altinbuken, "Paxos Made Moderately
-Complex" (2015), PMMC: windows, garbage collection. T. Chandra, R. Griesemer, J. Redstone, "Paxos
-Made Live" (PODC 2007), PML: snapshots, disk loss (section 5.1), catch-up. H. Howard, D. Malkhi,
-A. Spiegelman, "Flexible Paxos" (OPODIS 2016), FP: quorums of unequal sizes. E. Michael, D. Ports,
-N. Sharma, A. Szekeres, "Recovering Shared Objects Without Stable Storage" (DISC 2017), DISC17: how
-a vote from before an amnesia is told from one after it.
+**Files.** `replica.py` has the replica's state, handlers and safety arguments, and `messages.py`
+the messages.
+
+**Papers**, with the abbreviations that the code uses:
+
+* PMS: L. Lamport, "Paxos Made Simple" (2001). Section 2.2 has the two phases, 2.3 learning, and 3
+  the log.
+* PMMC: R. van Renesse, D. Altinbuken, "Paxos Made Moderately Complex" (2015): windows and garbage
+  collection.
+* PML: T. Chandra, R. Griesemer, J. Redstone, "Paxos Made Live" (PODC 2007): snapshots, disk loss
+  (section 5.1) and catching up.
+* FP: H. Howard, D. Malkhi, A. Spiegelman, "Flexible Paxos" (OPODIS 2016): quorums of unequal sizes.
+* DISC17: E. Michael, D. Ports, N. Sharma, A. Szekeres, "Recovering Shared Objects Without Stable
+  Storage" (DISC 2017): distinguishing votes from before and after a loss of state.
+
+The papers' terms map to the code as follows:
 
     paper                          here
     number n, proposal number      ballot: (round, id of the proposer)
@@ -38,17 +45,22 @@ a vote from before an amnesia is told from one after it.
     no-op command                  the empty batch ()
     preempted (PMMC)               Nack
 
-**Divergences.** An acceptor that accepts raises its promise too, which PMS only implies (read
-literally, it is unsafe). A refusal is said aloud (Nack), as PMS 2.2 suggests. The value of a slot
-is a batch. The leader tells the others what is chosen by a commit index, on its next messages,
-instead of each acceptor telling each learner. There is no pre-vote: a replica that was cut off
-takes over leadership when it comes back, at the price of one phase 1. Membership is fixed.
+**Divergences.** An acceptor that votes also raises its promise, which PMS only implies (read
+literally, it is unsafe). Rejections are explicit (Nack), as PMS 2.2 suggests. The value of a slot
+is a batch. Acceptors do not notify every learner; the leader adds a commit index to its next
+messages instead. There is no pre-vote, so a partitioned replica takes over leadership when it
+reconnects, at the cost of one phase 1. Membership is fixed.
 
-**Limits.** `queue_max` commands and as many reads wait at a leader, then Overloaded;
-`pipeline_max` slots under way, then the queue grows; `log_entries_max` votes on a replica, then it
-votes for no new slot (and, as leader, proposes none) until a snapshot has let it forget some.
-Without a quorum a leader steps down after an election timeout, and clients get an indefinite
-answer at their deadline.
+**Limits.**
+
+| limit | on | when it is reached |
+| --- | --- | --- |
+| `queue_max` | commands, and separately reads, waiting at a leader | clients get `Overloaded` |
+| `pipeline_max` | slots in flight | the queue grows |
+| `log_entries_max` | votes on a replica | no new votes or proposals until compaction |
+
+A leader without a quorum steps down after an election timeout, and a client that reaches its
+deadline reports an indefinite outcome.
 """
 
 from collections.abc import Collection, Iterable
@@ -64,14 +76,26 @@ from concur.quorums import QuorumSystem, flexible
 
 
 class MultiPaxosClient(Client["MultiPaxos"]):
-    """The shared client; reads go to the leader directly unless they are to use the log."""
+    """The shared client. Reads bypass the log unless `reads` is "log"."""
 
     def reads_bypass_log(self) -> bool:
         return self.params.reads == "quorum"
 
 
 class MultiPaxos(shared.HeartbeatProtocol):
-    """Multi-Paxos with batching, pipelining, flexible quorums, quorum reads and recovery."""
+    """Multi-Paxos with batching, pipelining, flexible quorums, quorum reads and recovery.
+
+    Each parameter is documented at its declaration, and `concur list multi-paxos` prints them all.
+
+    Examples
+    --------
+    >>> from concur import MultiPaxos, Simulation
+    >>> from concur.machines.kv import Get, Put
+    >>> simulation = Simulation(MultiPaxos(phase2_quorum=2), replicas=5, clients=1)
+    >>> simulation.propose(Put("x", 1))
+    >>> simulation.propose(Get("x"))
+    1
+    """
 
     name = "multi-paxos"
     summary = "A stable leader has each slot of a log decided by Paxos; phase 1 once for all slots."
@@ -103,7 +127,10 @@ class MultiPaxos(shared.HeartbeatProtocol):
     replica: ClassVar[type[Node["MultiPaxos"]]] = Replica
 
     def quorums(self, members: Collection[str]) -> QuorumSystem:
-        """The quorums of these members. Raises BadInput if they may miss each other."""
+        """Return the quorum system over `members`, the ids of the replicas.
+
+        Raise BadInput if a phase-1 quorum and a phase-2 quorum need not intersect.
+        """
         n = len(members)
         one, two = self.phase1_quorum, self.phase2_quorum
         if one is None:
@@ -118,8 +145,11 @@ class MultiPaxos(shared.HeartbeatProtocol):
         yield from super().problems(replicas)
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Ids have an order in ballots, so those who may propose can be told apart, from each
-        other and from all others. Acceptors of which only the vote counts cannot."""
+        """Return the groups of symmetric nodes for the model checker.
+
+        Ballots order proposers by id, so a replica that may campaign is symmetric to no other.
+        Replicas that only vote are symmetric.
+        """
         members = world.config.members
         if any(world.rings("transfer", member) for member in members):
             return (world.config.role("client"),)

@@ -1,4 +1,8 @@
-"""The arrows of Multi-Paxos, and what they carry."""
+"""The ballots, votes and messages of Multi-Paxos. PMS is "Paxos Made Simple".
+
+The fields `born` and `reborn` are the sender's incarnation and crash vector; see the section on
+rejoining in `replica.py`.
+"""
 
 import msgspec
 
@@ -9,13 +13,13 @@ Ballot = tuple[Count, str]
 """(round, id of the proposer): totally ordered, and never shared by two proposers."""
 
 Value = tuple[Command, ...]
-"""What a slot decides: a batch. The empty one is the no-op (PMS 3)."""
+"""The value of a slot: a batch of commands. The empty batch is the no-op (PMS 3)."""
 
 NO_BALLOT: Ballot = (0, "")
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The last vote of an acceptor in a slot; or, if `chosen`, what it knows to be chosen there."""
+    """An acceptor's last vote in a slot or, if `chosen`, the value that it knows to be chosen."""
 
     ballot: Ballot
     value: Value
@@ -23,7 +27,7 @@ class Vote(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Prepare(Message, frozen=True):
-    """PMS 2.2 1(a), for all slots from `slot` on. `reborn`: see `recovery.py`."""
+    """Phase 1a (PMS 2.2): request a promise for all slots from `slot` on."""
 
     ballot: Ballot
     slot: int
@@ -31,10 +35,10 @@ class Prepare(Message, frozen=True):
 
 
 class Promise(Message, frozen=True):
-    """PMS 2.2 1(b): the answer to the Prepare for `slot`.
+    """Phase 1b (PMS 2.2): the response to the Prepare for `slot`.
 
-    `votes` are in slots from `slot` on; `next` is where to ask for the rest, 0 if there is none.
-    Slots up to `compacted` are chosen, executed and forgotten. `born`, `reborn`: `recovery.py`.
+    `votes` are the sender's votes from `slot` on. `next` is the slot from which to request the
+    rest, or 0 if there are no more. Slots up to `compacted` are chosen, executed and discarded.
     """
 
     ballot: Ballot
@@ -47,7 +51,7 @@ class Promise(Message, frozen=True):
 
 
 class Accept(Message, frozen=True):
-    """PMS 2.2 2(a). Slots up to `committed` are chosen."""
+    """Phase 2a (PMS 2.2): propose `value` for `slot`. Slots up to `committed` are chosen."""
 
     ballot: Ballot
     slot: int
@@ -56,14 +60,14 @@ class Accept(Message, frozen=True):
 
 
 class Accepted(Message, frozen=True):
-    """PMS 2.2 2(b)."""
+    """Phase 2b (PMS 2.2): the sender has voted in `slot` and `ballot`."""
 
     ballot: Ballot
     slot: int
 
 
 class Nack(Message, frozen=True):
-    """Refused: this acceptor has promised, or follows, `ballot`."""
+    """A rejection: the sender has promised, or follows, the higher `ballot`."""
 
     ballot: Ballot
 
@@ -77,20 +81,23 @@ class Heartbeat(Message, frozen=True):
 
 
 class HeartbeatAck(Message, frozen=True):
-    """When heartbeat `round` came, this acceptor had promised nothing above `ballot`."""
+    """The sender had promised nothing above `ballot` when heartbeat `round` arrived."""
 
     ballot: Ballot
     round: int
 
 
 class LearnRequest(Message, frozen=True):
-    """What was chosen from `slot` on? Answered by Learn, or by a snapshot if that is forgotten."""
+    """Request the chosen values from `slot` on. The response is Learn or a snapshot offer."""
 
     slot: int
 
 
 class Learn(Message, frozen=True):
-    """PMS 2.3: chosen values of consecutive slots from `slot` on; more are, up to `committed`."""
+    """The chosen values of consecutive slots from `slot` on (PMS 2.3).
+
+    The sender has executed up to `committed`, which may be beyond these.
+    """
 
     slot: int
     values: tuple[Value, ...]
@@ -98,13 +105,13 @@ class Learn(Message, frozen=True):
 
 
 class Rejoin(Message, frozen=True):
-    """The sender has lost its disk; its memory began anew with incarnation `born`."""
+    """Announce that the sender lost its disk, and restarted empty in incarnation `born`."""
 
     born: int
 
 
 class Welcome(Message, frozen=True):
-    """The sender leads `ballot`; one who executes up to `slot` may vote from `ballot` on."""
+    """Allow incarnation `born` to vote from `ballot` on, once it has executed up to `slot`."""
 
     born: int
     ballot: Ballot

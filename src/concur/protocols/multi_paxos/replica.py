@@ -1,4 +1,12 @@
-"""The replica."""
+"""The Multi-Paxos replica: proposer, acceptor and learner in one class.
+
+Read `__init__.py` first for an overview and for the papers (PMS, PML, DISC17). `Replica` declares
+its state and then has these sections: start, roles, phase 1, phase 2, learning and execution,
+heartbeats, reads, catching up, snapshots, rejoining after a lost disk, and invariants. Each safety
+argument stands above the code that it protects.
+
+Labels such as P1 name mutants in `tests/mutants/multi_paxos.py`, each of which breaks one rule.
+"""
 
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -40,24 +48,27 @@ if TYPE_CHECKING:
 FOLLOWING, CAMPAIGNING, LEADING = "following", "campaigning", "leading"
 
 MESSAGE_COMMANDS_MAX = 1024
-"""Commands (and slots) in one Promise or Learn; the rest is asked for."""
+"""Number of commands plus slots after which a Promise or Learn ends; the receiver requests the
+rest.
+"""
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""Bytes of commands after which one of them ends."""
+"""Bytes of commands after which a Promise or Learn ends."""
 
 INHERITED_MAX = 256
-"""Slots of earlier ballots under way at a time. After a blackout these are all since the last
-snapshot, which a short pipeline would take long to choose again."""
+"""Maximum inherited slots in flight. After all replicas restart, a leader inherits every slot since
+the last snapshot, and a short pipeline would take long to choose them again.
+"""
 
 RESEND_MAX = 64
-"""Slots that are sent again at a time."""
+"""Maximum slots that one "resend" timeout sends again."""
 
 BACK_OFF_MAX = 4
-"""How many times longer than usual a candidate waits that fails again and again."""
+"""Maximum factor by which repeated failed campaigns lengthen the election timeout."""
 
 
 class Promised(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How far an acceptor's promise has come in: the next part is to start at `next`."""
+    """The progress of one acceptor's promise, whose next part starts at slot `next`."""
 
     born: int
     next: int
@@ -65,7 +76,7 @@ class Promised(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Proposal(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A slot under way: what is proposed, for whom, and who voted for it."""
+    """A slot in flight: its value, the clients to reply to, and the acceptors that voted for it."""
 
     value: Value
     clients: tuple[str, ...]
@@ -79,32 +90,45 @@ class Replica(
     Rejoining["MultiPaxos"],
     Incarnations["MultiPaxos"],
 ):
-    """A replica."""
+    """A Multi-Paxos replica.
 
-    # Must survive a crash: whoever counted a promise or a vote relies on it for ever.
+    The base classes supply mechanics (`concur.parts`), and call these methods:
+
+    * Batching: client commands are queued, and reach `propose` in batches while `has_room` is true.
+    * Reads: `read_index`, `executed_index`, `send_round` and `is_read_quorum`.
+    * CheckQuorum: `responsive_peers`, `reset_responsive_peers` and `on_quorum_lost`.
+    * Execution: `execute_next` and `on_slice_executed`.
+    * Snapshots: the methods of that section.
+    * Rejoining: `send_rejoin`.
+
+    They also declare `leader`, `committed` (the last executed slot) and the heartbeat `round`.
+    """
+
+    # Persistent state of the acceptor. A proposer that has counted a promise or a vote relies on it
+    # forever. `born` and `reborn` are explained in the section on rejoining.
     promised: Ballot = durable(NO_BALLOT)
     votes: Map[int, Vote] = durable(Map())
-    recovering: bool = durable(False)  # lost its disk, and casts no vote: recovery.py
+    recovering: bool = durable(False)  # lost its disk, and must not vote yet
     born: int = durable(UNBORN)
     reborn: Map[str, int] = durable(Map())
 
-    # May be forgotten.
+    # Volatile state of the acceptor and learner.
     phase: str = FOLLOWING
-    following: Ballot = NO_BALLOT  # the highest ballot of which a leader was heard
-    compacted: int = 0  # votes up to this slot may be gone
+    following: Ballot = NO_BALLOT  # the highest ballot whose leader has sent a message here
+    compacted: int = 0  # votes up to this slot may have been discarded
     top_vote: int = 0  # the highest slot with a vote
 
-    known_chosen: int = 0  # slots up to it are chosen, though maybe not executed here yet
-    campaigns: int = 0  # elections lost since a leader was last heard
+    known_chosen: int = 0  # slots up to here are chosen, though perhaps not executed yet
+    campaigns: int = 0  # campaigns since a leader was last known
     catching_up: bool = False
 
     ballot: Ballot = NO_BALLOT
-    highest_seen: Ballot = NO_BALLOT  # the highest ballot heard of, so that the next one is higher
+    highest_seen: Ballot = NO_BALLOT  # the next ballot must exceed this one
     prepare_from: int = 0
-    prepare_reborn: Map[str, int] = Map()  # rebirths known to all who promised this ballot
+    prepare_reborn: Map[str, int] = Map()  # the crash vector in this ballot's Prepare
     promises: Map[str, Promised] = Map()
     inherited: Map[int, Vote] = Map()
-    last_inherited: int = 0  # the last slot that phase 1 found a vote in
+    last_inherited: int = 0  # the last slot in which phase 1 found a vote, or that was chosen
 
     next_slot: int = 1
     proposals: Map[int, Proposal] = Map()
@@ -113,8 +137,8 @@ class Replica(
     responded: Set[str] = Set()
     responded_before: Set[str] = Set()
 
-    welcome: Ballot = NO_BALLOT  # where a recovering replica may vote again,
-    welcome_slot: int = 0  # once it has executed up to here
+    welcome: Ballot = NO_BALLOT  # from Welcome: the ballot in which to vote again,
+    welcome_slot: int = 0  # after executing up to this slot
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -123,7 +147,7 @@ class Replica(
         self.load_saved(event.snapshot)
         if event.snapshot is not None:
             self.committed = self.compacted = self.known_chosen = event.snapshot.mark[0]
-            # Nobody is shown these any more, so they must not fill a log at its limit.
+            # These votes are never reported again, so they must not count toward the log limit.
             self.votes = self.votes.without([s for s in self.votes if s <= self.compacted])
         self.top_vote = self.votes.keys()[-1] if len(self.votes) else 0
         self.highest_seen = self.promised
@@ -132,7 +156,7 @@ class Replica(
             self.observe("recovering", self.born)
             self.request_rejoin()
         elif event.kind == "new" and self.id == self.config.members[0]:
-            self.set_timer("election", 0)  # somebody has to be the first
+            self.set_timer("election", 0)  # a new cluster need not wait for a timeout
         else:
             self.reset_election_timer()
 
@@ -147,7 +171,7 @@ class Replica(
     # --- roles ------------------------------------------------------------------------------------
 
     def reset_election_timer(self) -> None:
-        """(Re)start the election timer, longer after failures, so that duels end (PMS 2.4)."""
+        """Restart the election timer. It grows after failed campaigns, so duels end (PMS 2.4)."""
         if self.recovering:
             return
         low_s, high_s = self.params.election_timeout_s
@@ -156,7 +180,7 @@ class Replica(
 
     @on(Timer("election"), paper="PMS 2.2 1(a)")
     def become_candidate(self) -> None:
-        """No leader was heard for a while, or the last attempt failed."""
+        """Start phase 1 in a new ballot, for all slots that are not known to be chosen."""
         if self.recovering:
             return
         if self.phase == LEADING:
@@ -175,11 +199,15 @@ class Replica(
         self.send(self.id, prepare)
 
     def next_ballot(self) -> Ballot:
-        """A ballot never used before: the self-promise made in the step that first says it is
-        durable before it leaves, so that a restart begins above it (mutant P7)."""
+        """Return a ballot that this replica has never used.
+
+        The replica promises its own ballot in the step that sends Prepare. That promise is durable
+        before the message leaves, so after a restart it starts above the ballot (mutant P7).
+        """
         return max(self.promised, self.highest_seen)[0] + 1, self.id
 
     def become_leader(self) -> None:
+        """Take over after phase 1: start heartbeats, and propose the inherited slots again."""
         self.phase, self.leader, self.following = LEADING, self.id, self.ballot
         self.campaigns = 0
         self.cancel_timer("election")
@@ -193,13 +221,13 @@ class Replica(
         self.renew_reads()
         self.set_timer("resend", seconds(self.params.resend_s))
         self.begin_quorum_period()
-        # The acceptors that promised are alive.
+        # A promise counts as a response for CheckQuorum.
         self.responded = self.responded_before = Set(self.promisers())
         self.tick_heartbeat()
         self.propose_inherited()
 
     def follow_leader(self, ballot: Ballot) -> None:
-        """The proposer of `ballot` leads, as far as anybody here knows."""
+        """Record that the proposer of `ballot` leads, unless a higher ballot's leader is known."""
         if ballot > self.following:
             self.following = ballot
             self.leader = ballot[1]
@@ -212,7 +240,7 @@ class Replica(
             self.note_ballot(m.ballot)
 
     def note_ballot(self, ballot: Ballot) -> None:
-        """Somebody uses `ballot`: leave the field to it if it is higher than ours."""
+        """Record that `ballot` is in use, and step down if it is higher than this replica's."""
         if ballot > self.highest_seen:
             self.highest_seen = ballot
         if ballot > self.ballot and self.phase != FOLLOWING:
@@ -221,7 +249,7 @@ class Replica(
             self.reset_election_timer()
 
     def become_follower(self) -> None:
-        """Follow whoever leads. What was under way may or may not be chosen: clients ask again."""
+        """Stop leading or campaigning. Slots in flight may still be chosen; their clients retry."""
         if self.phase == LEADING:
             self.observe("stepped_down", self.ballot)
             self.stop_leading()
@@ -234,13 +262,14 @@ class Replica(
         self.reset_election_timer()
 
     def stop_leading(self) -> None:
+        """Cancel the leader's timers, and reply `NotLeader` to the clients of slots in flight."""
         for name in ("heartbeat", "resend", "quorum"):
             self.cancel_timer(name)
         for proposal in self.proposals.values():
             for client, command in zip(proposal.clients, proposal.value, strict=False):
                 self.send(client, NotLeader(command.session, command.seq, ""))
         self.proposals, self.in_flight_bytes = Map(), 0
-        # Nothing is left of how it led: equal situations are equal states.
+        # Reset these too, so that the model checker sees equivalent states as equal.
         self.last_inherited, self.next_slot, self.responded, self.responded_before = (
             0,
             1,
@@ -255,7 +284,7 @@ class Replica(
 
     @on(Timer("prepare"))
     def on_prepare_timeout(self) -> None:
-        """Ask those who have not promised, from where their answers stopped."""
+        """Repeat Prepare to the acceptors whose promise is missing or incomplete."""
         if self.phase != CAMPAIGNING:
             return
         for acceptor in self.others:
@@ -263,6 +292,7 @@ class Replica(
         self.set_timer("prepare", seconds(self.params.resend_s))
 
     def send_prepare(self, acceptor: str) -> None:
+        """Request the next part of an acceptor's promise, unless it is complete."""
         progress = self.promises.get(acceptor)
         if progress is None or not progress.done:
             first = self.prepare_from if progress is None else progress.next
@@ -270,6 +300,9 @@ class Replica(
 
     @on(Prepare, paper="PMS 2.2 1(b); 3, for all slots at once")
     def handle_prepare(self, source: str, m: Prepare) -> None:
+        """Promise `m.ballot` unless a higher one is promised, and report the votes from `m.slot`
+        on.
+        """
         if self.recovering or source not in self.config.members:
             return
         if m.ballot < self.promised:
@@ -278,8 +311,9 @@ class Replica(
         self.promised = m.ballot
         self.merge_crash_vector(m.reborn)
         self.note_ballot(m.ballot)
-        # In parts, if there is much. The votes below m.ballot cannot change between two parts, for
-        # the promise is given before the first: parts add up to one honest answer.
+        # A large promise is sent in parts. Votes below m.ballot cannot change between parts,
+        # because the promise precedes the first one, so the parts add up to one consistent
+        # response.
         slot, commands, size_bytes = max(m.slot, self.compacted + 1), 0, 0
         found = []
         while (
@@ -303,23 +337,24 @@ class Replica(
 
     @on(Promise, paper="PMS 2.2 2(a)")
     def handle_promise(self, source: str, m: Promise) -> None:
+        """Merge the reported votes, and become leader once a phase-1 quorum has promised."""
         if source not in self.config.members:
             return
         self.note_incarnation(source, m.born, m.reborn)
         if m.ballot != self.ballot or self.phase == FOLLOWING:
             return
         if any(born > m.reborn.get(replica, 0) for replica, born in self.prepare_reborn.items()):
-            return  # given to the memory that this replica lost, which used this ballot too
-        if self.phase == LEADING:  # too late to elect, but good to know: recovery.py
+            return  # a promise to a previous incarnation of this replica, in the same ballot
+        if self.phase == LEADING:  # not needed to win, but `handle_rejoin` counts it
             self.promises = self.promises.put(source, Promised(m.born, 0, True))
             return
         progress = self.promises.get(source)
         if progress is None or progress.born < m.born:
             progress = Promised(m.born, self.prepare_from, False)
         if progress.done or m.slot != progress.next or m.born < progress.born:
-            return  # doubled, late, or of an earlier campaign
+            return  # duplicated, delayed, or from an earlier campaign
         if m.compacted >= m.slot:
-            # Chosen slots that we lack and that nobody may remember as votes: catch up first.
+            # This replica lacks chosen slots whose votes may all be compacted: catch up first.
             self.become_follower()
             self.fetch_snapshot(source)
             return
@@ -334,13 +369,15 @@ class Replica(
             self.become_leader()
 
     def highest_vote(self, known: Vote, found: Vote) -> Vote:
-        """The vote of the highest ballot binds a proposer, and nothing else does (mutant P2)."""
+        """Return the vote that binds the proposer: a chosen one, else that of the higher ballot
+        (mutant P2).
+        """
         if known.chosen or found.chosen:
             return known if known.chosen else found
         return found if found.ballot > known.ballot else known
 
     def promisers(self) -> tuple[str, ...]:
-        """Those whose promise counts: whole, and not of a memory since lost (recovery.py)."""
+        """Return the acceptors whose promise is complete, and not from a lost incarnation."""
         return tuple(
             acceptor
             for acceptor, progress in self.promises.items()
@@ -348,7 +385,9 @@ class Replica(
         )
 
     def is_phase1_quorum(self, acceptors: tuple[str, ...]) -> bool:
-        """Whether these have elected: a phase-1 quorum meets every phase-2 quorum (mutant P3)."""
+        """Return whether `acceptors` elect. They must intersect every phase-2 quorum (mutant
+        P3).
+        """
         return self.quorums.is_phase1(acceptors)
 
     # --- phase 2: accept and accepted -------------------------------------------------------------
@@ -360,7 +399,7 @@ class Replica(
         return (
             self.phase == LEADING
             and self.next_slot - self.committed <= window
-            # What it has voted for already, and inherits, takes no more room.
+            # A slot that already has a vote here takes no more room.
             and (len(self.votes) < self.params.log_entries_max or self.next_slot in self.votes)
         )
 
@@ -368,7 +407,7 @@ class Replica(
         return any(p.clients and command in p.value for p in self.proposals.values())
 
     def propose_inherited(self) -> None:
-        """Finish what earlier ballots may have chosen; fill the gaps with no-ops (PMS 3)."""
+        """Propose what earlier ballots may have chosen, and no-ops for the gaps (PMS 3)."""
         while self.next_slot <= self.last_inherited and self.may_propose(INHERITED_MAX):
             vote = self.inherited.get(self.next_slot)
             self.propose((), vote.value if vote is not None else ())
@@ -376,11 +415,12 @@ class Replica(
             self.inherited = Map()
 
     def propose(self, clients: tuple[str, ...], batch: Value) -> None:
-        """PMS 2.2 2(a). The leader votes too; it has promised nothing above its own ballot.
+        """Propose `batch` in the next slot, and vote for it (PMS 2.2 2(a)).
 
-        The others are asked first, and write their votes while this one is written. A leader that
-        crashes in between has proposed and not voted, as any proposer may. It proposes nothing else
-        in this ballot, which it had promised on disk before it asked anybody for a promise.
+        The leader may vote because it has promised nothing above its own ballot. It sends Accept
+        first, so that the acceptors write in parallel with it. A leader that crashes in between has
+        proposed without voting, as any proposer may. It proposes nothing else in this ballot,
+        because its promise of the ballot was durable before it sent Prepare.
         """
         slot = self.next_slot
         self.next_slot = slot + 1
@@ -394,10 +434,13 @@ class Replica(
 
     @on(Accept, paper="PMS 2.2 2(b)")
     def handle_accept(self, source: str, m: Accept) -> None:
+        """Vote unless a higher ballot is promised, and execute what the leader reports as
+        chosen.
+        """
         if source not in self.config.members:
             return
         if m.slot - m.committed > self.params.log_entries_max + self.params.pipeline_max:
-            return  # no leader works so far ahead, and the next one would have to fill the gap
+            return  # invalid: no leader is this far ahead, and the next would have to fill the gap
         if self.recovering:
             self.follow_leader(m.ballot)
         elif m.ballot < self.promised:
@@ -414,20 +457,25 @@ class Replica(
             self.learn_commit_index(m.ballot, m.committed)
 
     def raise_promise(self, ballot: Ballot) -> None:
-        """Voting in a ballot promises it: else a lower one could still be voted for afterwards,
-        behind the back of a proposer that saw this vote (mutant P1)."""
+        """Promise the ballot of a vote.
+
+        Otherwise this acceptor could still vote in a lower ballot, without the knowledge of a
+        proposer that has seen this vote (mutant P1).
+        """
         if ballot != self.promised:
             self.promised = ballot
 
     def record_vote(self, ballot: Ballot, slot: int, value: Value) -> bool:
-        """Remember a vote; False if there is no room for it."""
+        """Store a vote, and return False if the log has no room for it."""
         known = self.votes.get(slot)
         if slot <= self.committed or (known is not None and known.chosen):
-            # What was chosen there is known: every later proposer is shown it, or told that the
-            # slot is behind us, which is as good as a vote for it. It must stay. Who only learned
-            # it has promised nothing, so this may be a late proposal of an older ballot that lost.
-            # A vote for that chooses nothing: those who elected the ballot of what was chosen had
-            # not voted for it, or it would have been proposed again, and refuse to now.
+            # The chosen value is known here and must stay. Every later proposer is shown that value
+            # or told that the slot is compacted, which is as good as a vote for it.
+            #
+            # Learning a value promises nothing, so this may be a delayed proposal of an older
+            # ballot that lost. Acknowledging it cannot get it chosen. The acceptors that elected
+            # the winning ballot had not voted for it, or it would have been proposed again, and
+            # they now reject it.
             return True
         votes = self.votes
         if len(votes) >= self.params.log_entries_max and slot not in votes:
@@ -440,6 +488,7 @@ class Replica(
 
     @on(Accepted, paper="PMS 2.3")
     def handle_accepted(self, source: str, m: Accepted) -> None:
+        """Count a vote. The slot is chosen once a phase-2 quorum has voted."""
         if m.ballot != self.ballot or self.phase != LEADING:
             return
         proposal = self.proposals.get(m.slot)
@@ -455,12 +504,14 @@ class Replica(
             self.on_slice_executed()
 
     def is_phase2_quorum(self, acceptors: tuple[str, ...]) -> bool:
-        """Whether the votes of these choose. Votes from non-members do not count (mutant P6)."""
+        """Return whether the votes of `acceptors` choose a value. Only members count."""
         return self.quorums.is_phase2(acceptors)
 
     @on(Timer("resend"))
     def on_resend_timeout(self) -> None:
-        """Ask again those who have not voted for slots that were under way at the last look."""
+        """Resend Accept, to the acceptors that have not voted, for slots open since the last
+        timeout.
+        """
         last = min(self.resend_mark, self.committed + RESEND_MAX)
         for slot in range(self.committed + 1, last + 1):
             proposal = self.proposals.get(slot)
@@ -475,7 +526,7 @@ class Replica(
     # --- learning and execution -------------------------------------------------------------------
 
     def advance_commit(self) -> None:
-        """Execute what is chosen, up to the first slot that is not."""
+        """Execute the chosen slots, up to the first one that is not chosen."""
         last = self.commit_index
         while (proposal := self.proposals.get(last + 1)) and proposal.chosen:
             last += 1
@@ -484,15 +535,17 @@ class Replica(
         self.execute_to(last)
 
     def learn_commit_index(self, ballot: Ballot, committed: int) -> None:
-        """The leader of `ballot` says that slots up to `committed` are chosen.
+        """Execute the slots that the leader of `ballot` reports as chosen, up to `committed`.
 
-        A vote of this replica is executed only if it was cast in that same `ballot`. Such a vote
-        is for what was chosen: a leader proposes one value for a slot, in slots above those that
-        it knows to be chosen when it begins, and while it leads it learns from nobody, it only
-        counts votes for its own proposals. So if it proposed for a slot up to `committed`, its
-        proposal is what was chosen there. A vote of an older ballot may be for a value that lost:
-        the slot is asked for instead. Votes up to `reached` may come to be of later ballots, which
-        can only be for the same value.
+        A local vote is executed only if it is marked as chosen or was cast in that same `ballot`.
+        Such a vote is for the chosen value. A leader proposes one value per slot, and only above
+        the slots that it knew to be chosen when it began. While it leads, it learns from no other
+        replica and only counts votes for its own proposals. So if it proposed in a slot up to
+        `committed`, that proposal was chosen.
+
+        A vote of an older ballot may be for a value that lost, so the slot is requested instead.
+        Votes up to `execute_target` may be replaced by votes of later ballots before they are
+        executed, but those can only be for the same value.
         """
         last = self.commit_index
         while last < committed:
@@ -504,7 +557,7 @@ class Replica(
             self.known_chosen = committed
         self.execute_to(last)
         if last < committed and not self.catching_up:
-            # Perhaps it is only late, on a network that reorders: wait a moment.
+            # The missing Accept may only have been reordered, so wait before requesting it.
             self.catching_up = True
             self.set_timer("catch-up", seconds(self.params.heartbeat_s))
         if self.recovering:
@@ -517,7 +570,7 @@ class Replica(
         return self.end_batch(value)
 
     def pop_clients(self, slot: int) -> tuple[str, ...]:
-        """The clients of a slot that was proposed here, and is done with."""
+        """Remove this replica's proposal for `slot`, if any, and return its clients."""
         proposal = self.proposals.get(slot)
         if proposal is None:
             return ()
@@ -562,7 +615,7 @@ class Replica(
         self.record_round_ack(source, m.round)
 
     def responsive_peers(self) -> tuple[str, ...]:
-        """Return the peers in `heard`, where a promise counts as a response too."""
+        """Return the peers that acknowledged a heartbeat or promised in this quorum period."""
         return tuple(self.responded.discard(self.id))
 
     def reset_responsive_peers(self) -> None:
@@ -574,14 +627,17 @@ class Replica(
     # --- reads (concur.parts.reads) ---------------------------------------------------------------
 
     def read_index(self) -> int:
-        """What must be executed for a read that comes at time t.
+        """Return the slot that must be executed before a read that arrives at time t is served.
 
-        Let w be a command that completed before t, chosen by a leader of ballot c; this replica
-        leads ballot b. If c < b, then w is in a slot up to `top`, where phase 1 of b found it. If
-        c = b, this replica counted the votes and has executed w. If c > b: a phase-1 quorum had
-        promised c before t. But a phase-2 quorum acknowledges a heartbeat sent after t, each member
-        at a time when it had promised nothing above b. The two quorums share a member (Q1 + Q2 > N,
-        all that flexible quorums ask for), and promises only grow: a contradiction.
+        Let this replica lead ballot b, and let w be a command that completed before t, chosen by
+        the leader of ballot c.
+
+        * If c < b, phase 1 of b found w, in a slot up to `last_inherited`.
+        * If c = b, this replica counted the votes and has executed w.
+        * c > b is impossible. A phase-1 quorum would have promised c before t. Yet a phase-2 quorum
+          acknowledges a heartbeat sent after t, and each member had then promised nothing above b.
+          The two quorums intersect (Q1 + Q2 > N, which is all that flexible quorums require), and
+          promises only grow.
         """
         return max(self.last_inherited, self.committed)
 
@@ -595,7 +651,7 @@ class Replica(
 
     @on(Timer("catch-up"))
     def request_missing(self) -> None:
-        """Ask the leader for what is missing, again and again while something is."""
+        """Request the missing chosen slots from the leader, or any peer, until none is missing."""
         if self.commit_index >= self.known_chosen or self.phase != FOLLOWING:
             self.catching_up = False
             return
@@ -605,7 +661,7 @@ class Replica(
 
     @on(LearnRequest)
     def handle_learn_request(self, source: str, m: LearnRequest) -> None:
-        """Whoever has executed a slot may say what was chosen there."""
+        """Send the values of executed slots, or offer a snapshot if they are compacted."""
         slot, commands, size_bytes = m.slot, 0, 0
         if slot <= self.compacted:
             self.offer_snapshot(source)
@@ -616,8 +672,8 @@ class Replica(
             and commands < MESSAGE_COMMANDS_MAX
             and size_bytes < MESSAGE_BYTES_MAX
         ):
-            # A vote in a slot that was executed here is for the value that was executed: learned
-            # values overwrite votes (below), and no vote overwrites what is executed (acceptor.py).
+            # The vote in an executed slot is for the executed value: `handle_learn` overwrites
+            # votes, and `record_vote` never overwrites an executed slot.
             value = self.votes[slot].value
             values.append(value)
             commands += 1 + len(value)
@@ -628,14 +684,15 @@ class Replica(
 
     @on(Learn, paper="PMS 2.3")
     def handle_learn(self, source: str, m: Learn) -> None:
+        """Store and execute the chosen values that follow the commit index."""
         first = self.commit_index + 1
         skip = first - m.slot
         if self.phase != FOLLOWING or source not in self.config.members:
-            return  # a leader learns from nobody: `hear` relies on it
+            return  # `learn_commit_index` relies on a leader not learning from others
         if not 0 <= skip < len(m.values) or len(self.votes) >= self.params.log_entries_max:
             return
-        # The chosen value may take the place of an older vote of ours: no ballot can ever choose
-        # another one, so a proposer that is shown it, marked, must propose it, and is right to.
+        # A chosen value may replace an older vote. No ballot can ever choose another value, so a
+        # proposer that sees it marked as chosen must propose it, and can do so safely.
         values = m.values[skip:]
         self.votes = self.votes.update(
             (first + at, Vote(NO_BALLOT, value, True)) for at, value in enumerate(values)
@@ -647,7 +704,7 @@ class Replica(
         self.observe("caught_up", len(values))
         if last < self.known_chosen:
             self.catching_up = True
-            if not self.execute_target:  # else more is asked for when this is executed
+            if not self.execute_target:  # otherwise `on_slice_executed` requests the rest
                 self.send(source, LearnRequest(last + 1))
             self.set_timer("catch-up", seconds(self.params.resend_s))
         self.recover_if_caught_up()
@@ -671,7 +728,7 @@ class Replica(
             self.set_timer("catch-up", 0)
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        """Forget votes that the saved snapshot covers, but for some that laggards may ask for."""
+        """Discard the votes that a durable snapshot covers, keeping a tail for slow replicas."""
         last = snapshot.mark[0]
         covered = (self.votes[slot].value for slot in range(last, self.compacted, -1))
         upto = last - self.entries_to_keep(self.params.lag_max, covered)
@@ -682,67 +739,65 @@ class Replica(
 
     # --- rejoining after a lost disk --------------------------------------------------------------
 
-    # Starting, and coming back with a lost disk (CORE.md, 19).
+    # A wiped replica w has forgotten promises and votes that others may rely on (docs/contract.md,
+    # rule 19). It therefore sends no Promise, Accepted or HeartbeatAck, and does not campaign. It
+    # only executes what others report as chosen, until this procedure readmits it:
     #
-    # A replica w that was wiped has forgotten promises and votes on which others may rely, so it
-    # casts no vote: no Promise, no Accepted, no HeartbeatAck, and it does not campaign. It executes
-    # what others tell it is chosen. The rule by which it votes again:
+    # 1. w sets `born` to the incarnation in which its disk was first written. `born` and
+    #    `recovering` are durable before w sends anything, so a crash in between changes nothing.
+    # 2. w broadcasts Rejoin(born). Each receiver records that durably in its crash vector,
+    #    `reborn`.
+    # 3. The leader starts a new ballot B, with its crash vector in Prepare. Acceptors merge the
+    #    vector before they promise, and return their own. A proposer counts no promise whose vector
+    #    lacks an entry of the Prepare's, and none from an incarnation that it, or any promise that
+    #    it counts, knows to be lost (DISC17).
+    # 4. The leader waits until a set R of replicas has promised B. R includes the leader, excludes
+    #    w, and has max(Q1, N-Q1+1) members, where Q1 and Q2 are the quorum sizes. Once it has
+    #    executed up to `last_inherited`, the last slot with a vote in phase 1, it sends w a Welcome
+    #    with B and that slot.
+    # 5. Once w has executed up to that slot, and has it durably in its votes or a saved snapshot,
+    #    it promises B and is an acceptor again.
     #
-    # 1. Its memory is numbered: `born` is the incarnation in which its disk was first written.
-    # Together with `recovering` it is durable before w says anything, so a crash in between changes
-    # nothing.
+    # Safety. Below, "old" means sent by w before the wipe. B is newer than any old message, because
+    # the leader creates it after Rejoin.
     #
-    # 2. w tells everybody `Rejoin(born)`. Whoever hears it remembers the rebirth, durably
-    # (`reborn`).
+    # Votes. Suppose that v is or will be chosen in slot s and ballot b, by a quorum that includes
+    # an old vote of w.
     #
-    # 3. The leader begins a new ballot B with its rebirths in its Prepare. Acceptors take them over
-    # before they promise, and send all that they know with their promises. A proposer counts no
-    # promise that lacks one of them, and none of a memory that it, or any promise that it counts,
-    # knows to be lost (after the crash vectors of DISC17).
+    # * b < B. It cannot equal B, because w was wiped before B existed. If b > B, the quorum that
+    #   elected b promised b before w voted, and so before B existed. That quorum shares some x
+    #   other than w with R, since |R| + Q1 - 1 > N - 1, and x would have rejected B.
+    # * The voting quorum shares some y other than w with R, since |R| >= Q1 > N - Q2. y voted in b
+    #   before it promised B, because afterward it rejects b. So R reported the vote, s is at most
+    #   `last_inherited`, and by the usual induction the leader of B proposed v in s.
+    # * So when w votes again, it knows that v is chosen in s, and reports that to every later
+    #   proposer as a vote marked chosen or a compacted slot. The forgotten vote is never missed.
     #
-    # 4. When R replicas, the leader among them and w not, have promised B, |R| = max(Q1, N - Q1 +
-    # 1), and every slot up to `top`, the last in which they had voted, is executed, w gets
-    # `Welcome(B, top)`.
+    # Promises. Suppose that a proposer c is elected in ballot p with an old promise of w, however
+    # long delayed. Then p <= B, so w, which now rejects ballots below B, keeps the promise that it
+    # forgot. For if p > B, the quorum that elected c shares some x other than w with R. x promised
+    # B before p, or it would have rejected B. So x knew w's new incarnation when it promised p
+    # (step 3), its promise reports that, and c does not count the old one.
     #
-    # 5. When w has executed up to `top`, durably (in its votes, or in a saved snapshot), it
-    # promises B and is an acceptor again.
+    # Crash vectors survive a later wipe of x. R shares some y, neither w nor x, with the set that
+    # readmits x, since 2|R| > N. If y promised x's ballot after B, it passed on w's incarnation,
+    # and x received that in its Welcome. If before, y knew x's new incarnation when it promised B,
+    # its promise reported that, and x's old promise did not count toward R.
     #
-    # **Why that is safe.** Below, "old" is what w said before it was wiped. B is made after that,
-    # since the leader makes it after Rejoin.
+    # Reads rely on the same fact: an elected ballot that w promised and forgot is at most B.
     #
-    # *Votes.* Say v is, or will be, chosen in slot s of ballot b, with an old vote of w among its
-    # quorum. (i) b < B. If b > B: the quorum that elected b promised b before w voted, so before B
-    # existed; it shares some x, not w, with R, as |R| + Q1 - 1 > N - 1; and x would have refused B.
-    # b = B cannot be, for w was wiped before B. (ii) The quorum shares some y, not w, with R, as
-    # |R| >= Q1 > N - Q2. y voted in b before it promised B, for afterwards it refuses b. So R
-    # showed the vote to the leader, s <= top, and by the usual induction the leader of B proposed v
-    # in s. (iii) So w votes again only when it knows that v is chosen in s, and shows it to every
-    # later proposer, as a vote marked chosen or a compacted slot. What w forgot is never missed.
+    # Reused ballots. An old ballot of w that was elected is below B, as shown for votes. w may
+    # reuse one that was not elected, while promises for it are still in flight. Those promises are
+    # valid, and w proposes nothing in the ballot unless they elect it. But they may predate the
+    # incarnations in the new Prepare, and the arguments above need R to have promised after
+    # learning of those. So w counts only promises whose crash vector covers that of its Prepare, as
+    # every response to that Prepare does.
     #
-    # *Promises.* Say a proposer c is elected in ballot p and counts an old promise of w, on its way
-    # for however long. Then p <= B, so w, which now refuses what is below B, keeps the promise
-    # although it forgot it. For suppose p > B. The quorum that elected c shares some x, not w, with
-    # R. x promised B first and then p (the other way round it refuses B). So it knew of w's rebirth
-    # when it promised p (3), its promise says so, and c does not count the old one.
-    #
-    # *Rebirths are not forgotten* when x is wiped in its turn. R and the quorum of x's own welcome
-    # share some y, which is neither w nor x, as 2|R| > N. If y promised x's ballot after B, it
-    # passed w's rebirth on, and x got it with its Welcome. If before, y knew of x's rebirth when it
-    # promised B, its promise said so, and x's old one did not count for R.
-    #
-    # *Reads* rest on the same: an elected ballot that w promised and forgot is at most B.
-    #
-    # *Its own old ballots.* One that was elected is below B, as in (i). One that was not w may use
-    # again, while promises for it are still on their way. They are true promises, and w proposes
-    # nothing in it unless they elect it. But they may be older than the rebirths that the new
-    # ballot vouches for, and all of the above rests on R having promised after those. So w counts
-    # only promises that tell of all the rebirths in its Prepare, as every answer to it does.
-    #
-    # **When it works.** The leader needs R, and Q2 votes, without w: Q1 and Q2 at most N - 1, and
-    # Q1 at least 2. With N = 3 both others must be up, if only for a moment; a leader that crashes
-    # meanwhile is replaced or comes back, and w asks again. With Q1 = N, Q1 = 1 or Q2 = N (so also
-    # with N <= 2) a wiped replica stays a learner for ever. If so many are wiped that nobody has R,
-    # nothing is chosen any more: lost for good, but never wrong.
+    # Liveness. The leader needs R and Q2 votes without w, so Q1 and Q2 must be at most N - 1, and
+    # Q1 at least 2. With N = 3 both other replicas must be up, if only briefly. If the leader
+    # crashes meanwhile, w repeats its request until there is a leader again. With Q1 = N, Q1 = 1 or
+    # Q2 = N, and so with N <= 2, a wiped replica remains a learner forever. If too many replicas
+    # are wiped for R to exist, nothing is ever chosen again, but no wrong result is returned.
 
     def send_rejoin(self) -> float:
         self.broadcast(self.others, Rejoin(self.born))
@@ -750,6 +805,7 @@ class Replica(
 
     @on(Rejoin)
     def handle_rejoin(self, source: str, m: Rejoin) -> None:
+        """Record a wiped replica's new incarnation. As leader, perform steps 3 and 4 above."""
         if source not in self.config.members or self.recovering:
             return
         self.note_incarnation(source, m.born)
@@ -760,8 +816,8 @@ class Replica(
         if not (2 <= quorums.phase1_size < n and quorums.phase2_size < n):
             self.observe("unrecoverable", source)
         elif self.prepare_reborn.get(source, 0) != m.born:
-            # A new ballot costs a round trip, in which nothing is chosen. It is not worth beginning
-            # one that cannot be won: a small Q2 lets a leader live on without a phase-1 quorum.
+            # A new ballot stalls commits for a round trip, so start one only if it can win. With a
+            # small Q2, a leader can keep working without a live phase-1 quorum.
             alive = {self.id, *self.responded, *self.responded_before} - {source}
             if len(alive) >= needed:
                 self.become_candidate()
@@ -783,8 +839,11 @@ class Replica(
             self.recover_if_caught_up()
 
     def recover_if_caught_up(self) -> None:
-        """Vote again once all that must be known is known, and durable: an installed snapshot
-        counts when it is saved, since a crash would forget it and not that we recovered."""
+        """Vote again once the slots up to `welcome_slot` are executed and durable (step 5).
+
+        An installed snapshot counts only once it is saved. Otherwise a crash could lose the
+        snapshot but keep the end of recovery.
+        """
         if (
             self.recovering
             and self.welcome > NO_BALLOT
@@ -801,7 +860,7 @@ class Replica(
 
     @invariant
     def votes_never_exceed_the_promise(self) -> bool:
-        # The newest slot stands for all of them: this runs after every step.
+        # Only the highest slot is checked.
         vote = self.votes.get(self.top_vote)
         return vote is None or vote.ballot <= self.promised
 

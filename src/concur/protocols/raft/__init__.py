@@ -1,103 +1,111 @@
-"""Raft: a leader, elected by a majority, whose log all others make theirs.
+"""Raft: a majority elects a leader, and the other servers copy its log.
 
-**Problem.** Replicas of a state machine must execute the same commands in the same order, although
-messages are lost, doubled and reordered, and replicas crash and come back. And people must be able
-to understand why they do: Raft was designed for that.
+**Problem.** The replicas of a state machine must execute the same commands in the same order,
+although messages are lost, duplicated and reordered, and replicas crash and restart. Raft was also
+designed to be easy to understand.
 
-**Idea.** Time is divided into terms, numbered; each term has at most one leader, because each
-server votes once in a term. Entries flow one way only, from the leader's log to the others. An
-AppendEntries carries the index and the term of the entry before, and is refused where that entry
-differs, so that two logs with an entry of the same index and term are equal up to it (log
-matching). A server votes only for a candidate whose log is not older than its own. What a majority
-holds is therefore in the log of every later leader (leader completeness): an election needs no
-second phase in which the past is asked for, as in Multi-Paxos, because only a server that already
-has it can win. The price is that not everybody can win.
+**Idea.** Time is divided into numbered terms. Each server votes once per term, so a term has at
+most one leader. Entries flow only from the leader to the followers. An AppendEntries carries the
+index and term of the preceding entry, and a follower rejects it if its own entry differs. Two logs
+that share an index and term are therefore equal up to that entry (log matching). A server votes
+only for a candidate whose log is at least as up to date as its own, so every committed entry is in
+the log of every later leader (leader completeness). Unlike Multi-Paxos, an election transfers no
+entries. In exchange, not every server can win.
 
-**When to use it.** As Multi-Paxos: in one region or a few, with a stable leader and a majority
-nearby. Where members change: the configuration is an entry of the log. A leader does 2N messages
-for each batch, so it saturates first; clients far from it pay the way to it and back on top of a
-round trip to a majority. One lost message holds up what is behind it at that follower.
+**When to use it.** Like Multi-Paxos, in one region or a few, with a stable leader and a majority
+nearby; and when membership must change, because the configuration is a log entry. The leader
+handles 2N messages per batch, so it saturates first. A distant client pays a round trip to the
+leader plus the leader's round trip to a majority. One lost message delays all later entries at that
+follower.
 
-**What it costs.** A write: one round trip from the leader to a majority, 2(N-1) messages for a
-batch of commands, one sync on each replica. A read: with `reads="quorum"` the same round trip,
-without a sync, shared by all reads that came meanwhile; with `reads="lease"` nothing, while a
-bound on the drift of clocks holds; with `reads="log"` what a write costs. A new leader: a round
-trip for pre-votes, one for votes, one for its first entry. A change of members: what newcomers lack
-of the log, and two entries.
+**Cost.**
 
-**What each mechanism guards against.**
+* A write: one round trip from the leader to a majority, 2(N-1) messages per batch, and one sync on
+  each replica.
+* A read: with `reads="quorum"`, the same round trip without a sync, shared by concurrent reads.
+  With `reads="lease"`, no messages between replicas, as long as clock drift stays within its bound.
+  With `reads="log"`, the same as a write.
+* A new leader: three round trips, for pre-votes, votes and its first entry.
+* A membership change: the part of the log that the new servers lack, and two entries.
 
-| mechanism | without it | file |
+**What each mechanism prevents.** The last column names a method in `replica.py`.
+
+| mechanism | without it | see |
 | --- | --- | --- |
-| durable term and vote | a server votes twice in a term: two leaders | election |
-| log check of votes (5.4.1) | a leader lacks what is committed, and overwrites it | election |
-| count own term only (5.4.2) | figure 8: a committed entry is overwritten | replication |
-| commit what matches (5.3) | a follower executes its own stale tail | following |
-| first entry of a term (8) | reads and members are those of the last leader | replication |
-| random timeouts (5.2) | split votes, again and again | election |
-| Pre-Vote (9.6) | a server that was cut off deposes the leader on its return | election |
-| stickiness (4.2.3) | a server that was removed deposes leader after leader | election |
-| CheckQuorum (6.2) | a leader that hears nobody keeps all others quiet | replication |
-| window, probing (10.2) | a slow follower fills memory, or the network | replication |
-| rounds, or leases (6.4) | a deposed leader answers from the past | reads |
-| joint consensus (6) | two majorities that do not meet, while members change | membership |
-| catching up first (4.2.1) | a newcomer without a log is counted on: no progress | membership |
-| names of memories | a wiped server votes, or is counted, a second time | recovery |
+| durable term and vote | a server votes twice in a term: two leaders | `handle_request_vote` |
+| log check in votes (5.4.1) | a leader overwrites committed entries | `is_up_to_date` |
+| count own term only (5.4.2) | figure 8: a committed entry is overwritten | `may_commit` |
+| commit what matches (5.3) | a follower executes its own stale suffix | `commit_limit` |
+| first entry of a term (8) | a new leader has a stale commit index | `append_first_entry` |
+| random timeouts (5.2) | repeated split votes | `reset_election_timer` |
+| Pre-Vote (9.6) | a reconnecting server deposes the leader | `on_election_timeout` |
+| stickiness (4.2.3) | a removed server deposes every leader | `leader_is_alive` |
+| CheckQuorum (6.2) | a leader that receives nothing blocks elections | `on_quorum_lost` |
+| window, probing (10.2) | a slow follower exhausts memory or bandwidth | `send_appends` |
+| rounds or leases (6.4) | a deposed leader serves stale reads | `read_index` |
+| joint consensus (6) | disjoint majorities during a change | `next_configuration` |
+| catching up first (4.2.1) | a new voter without a log stalls commits | `advance_catch_up` |
+| names with incarnations | a wiped server votes or is counted twice | `handle_rejoin` |
 
-**Known holes**, in Raft as published or in what people made of it; which of them are here:
+**Known pitfalls** of Raft and its implementations, and how each applies here:
 
-* *Single-server changes* (dissertation 4.1): unsafe as first published, two overlapping changes of
-  one server each can have majorities that do not meet (Ongaro, raft-dev, 2015). Here: joint
-  consensus, and no change before the leader has committed an entry of its own.
-* *Figure 8*: counting replicas of an older term. Here: 5.4.2.
-* *Pre-Vote, stickiness and CheckQuorum can lock each other out*: a server with a higher term, or
-  with a longer log in an older term, that nobody listens to. Here: `election.py` says how not.
-* *Partial partitions.* Progress needs a leader that reaches a majority and is reached by it, and
-  whose log is new enough. A chain (a-b-c-d-e, neighbours only) may have no such server, and then
-  nothing goes on, here too. If b hears a leader that c, d and e do not hear, they lack b's pre-vote
-  until CheckQuorum makes the leader step down: an election timeout, not for ever.
-* *One-way partitions.* A server that hears nobody but is heard asks for pre-votes without end, and
-  gets none while the leader lives. A leader that is heard but hears nobody steps down.
-* *Removed servers* that do not know that C_new is committed keep asking for votes too; each request
-  costs one message. They must: if C_new reached only them, no other server can win (4.2.2).
-* *Leases* are as good as the bound on drift; a leader whose clock stands still reads the past.
-  `reads.py` states the bound.
-* *The log is full, or the disk.* At `log_entries_max` no commands are taken; a failing disk is a
-  crash. A disk so slow that heartbeats wait behind it costs the leader its place (CORE.md, 5).
-* *Thrashing.* With timeouts below what a round trip and a sync take, elections never end.
+* *Single-server changes* (dissertation 4.1) were unsafe as first published: two overlapping changes
+  can have disjoint majorities (Ongaro, raft-dev, 2015). This implementation uses joint consensus,
+  and starts no change before the leader has committed an entry of its own term.
+* *Figure 8.* A leader never commits an entry of an older term by counting replicas (5.4.2).
+* *Pre-Vote, stickiness and CheckQuorum can lock out a server* that has a higher term, or a longer
+  log in an older term. The section on elections in `replica.py` explains how that is avoided.
+* *Partial partitions.* Progress needs a server with an up-to-date log and two-way links to a
+  majority. A chain (a-b-c-d-e, with links between neighbours only) may have none, and then the
+  cluster stalls. If b receives heartbeats from a leader that c, d and e cannot reach, b denies them
+  its pre-vote, but only for the election timeout after which that leader steps down.
+* *One-way partitions.* A server that can send but not receive requests pre-votes indefinitely, and
+  gets none while the leader is alive. A leader in that position steps down.
+* *Removed servers* that do not know that C_new is committed keep requesting votes, at one message
+  per request. They must: if C_new reached only them, no other server can win (4.2.2).
+* *Leases* depend on the bound on clock drift. A leader whose clock stops serves stale reads. The
+  section on reads in `replica.py` derives the lease's duration.
+* *A full log or a failing disk.* At `log_entries_max` the leader accepts no commands. A disk
+  failure is a crash. Heartbeats wait behind writes, so a very slow disk costs a leader its
+  leadership (docs/contract.md, rule 5).
+* *Thrashing.* With timeouts shorter than a round trip plus a sync, elections never finish.
 
-**Files.** `messages.py`: the arrows. `log.py`: the log and what follows from it. `election.py`.
-`following.py` and `replication.py`: AppendEntries, at both ends. `reads.py`. `membership.py`: other
-members, another leader. `recovery.py`: starting, and coming back with a lost disk.
+**Files.** `replica.py` has the server's state, handlers and safety arguments. The others hold
+immutable values and pure functions: `messages.py`, `configuration.py` (names and quorums),
+`progress.py` (flow control per follower) and `log.py` (searches and size limits).
 
 **Papers.** D. Ongaro, J. Ousterhout, "In Search of an Understandable Consensus Algorithm" (USENIX
 ATC 2014), cited by the sections of its extended version: 5.2 elections, 5.3 replication, 5.4
-safety, 6 members, 7 compaction, 8 clients. D. Ongaro, "Consensus: Bridging Theory and Practice"
-(dissertation, 2014): 3.10 transfer, 4 members, 6.2 CheckQuorum, 6.4 reads, 9.6 Pre-Vote, 10.2
-pipelines.
-H. Howard, M. Schwarzkopf, A. Madhavapeddy, J. Crowcroft, "Raft Refloated: Do We Have Consensus?"
-(OSR 2015): election timeouts measured.
+safety, 6 membership, 7 compaction, 8 clients. D. Ongaro, "Consensus: Bridging Theory and Practice"
+(dissertation, 2014): 3.10 transfer, 4 membership, 6.2 CheckQuorum, 6.4 reads, 9.6 Pre-Vote, 10.2
+pipelining. H. Howard, M. Schwarzkopf, A. Madhavapeddy, J. Crowcroft, "Raft Refloated: Do We Have
+Consensus?" (OSR 2015) measures election timeouts.
 
     paper                             here
     currentTerm, votedFor, log[]      term, voted_for, log
-    commitIndex and lastApplied       committed (what is committed is executed at once)
+    commitIndex, lastApplied          commit_index, committed (equal except during a long replay)
     nextIndex[], matchIndex[]         progress: next and match of each follower
-    candidateId, leaderId             name in RequestVote; who sends AppendEntries
+    candidateId, leaderId             name in RequestVote; the sender of AppendEntries
     RequestVote, AppendEntries RPCs   RequestVote and Vote, AppendEntries and Appended
     InstallSnapshot RPC               InstallSnapshot, then chunks fetched by the receiver
-    server                            a name: its address, and when its memory began
+    server                            a name: an address and the incarnation of its disk
 
-**Divergences.** Messages are datagrams and no RPCs, so followers keep what comes early, and answers
-are cumulative. An entry holds a batch of commands. A server that lost its disk comes back as
-another server (`recovery.py`; the papers leave it out). The cluster's first election is not waited
-for: the first server campaigns at once. A snapshot is fetched from whoever has it, not only from
-the leader.
+**Divergences.** Messages are datagrams, not RPCs, so followers buffer out-of-order messages and
+responses are cumulative. An entry holds a batch of commands. A server that loses its disk rejoins
+as a different server, a case that the papers omit. In a new cluster, the first server campaigns
+without waiting for a timeout. A snapshot can be fetched from any server that has it.
 
-**Limits.** `queue_max` commands and as many reads wait at a leader, then Overloaded; `pipeline_max`
-entries that are not committed, then the queue grows; `window_max` entries to a follower that it has
-not acknowledged; 256 messages and 16 MiB that a follower keeps because they overtook others, then
-they are sent again; `log_entries_max` entries in a log, then no more commands until a snapshot has
-let it forget some. Clients get an indefinite answer at their deadline.
+**Limits.**
+
+| limit | on | when it is reached |
+| --- | --- | --- |
+| `queue_max` | commands, and separately reads, waiting at a leader | clients get `Overloaded` |
+| `pipeline_max` | uncommitted entries | the queue grows |
+| `window_max` | unacknowledged entries per follower | sending to it pauses |
+| 256, and 16 MiB | out-of-order messages at a follower | the leader resends them |
+| `log_entries_max` | entries in a log | no commands until it is compacted |
+
+A client that reaches its deadline reports an indefinite outcome.
 """
 
 from collections.abc import Iterable
@@ -112,14 +120,26 @@ from concur.protocols.raft.replica import Replica
 
 
 class RaftClient(Client["Raft"]):
-    """The shared client; reads go to the leader directly unless they are to use the log."""
+    """The shared client. Reads bypass the log unless `reads` is "log"."""
 
     def reads_bypass_log(self) -> bool:
         return self.params.reads != "log"
 
 
 class Raft(shared.HeartbeatProtocol):
-    """Raft with Pre-Vote, CheckQuorum, ReadIndex or leases, joint consensus, learners, transfer."""
+    """Raft with Pre-Vote, CheckQuorum, ReadIndex or leases, joint consensus, learners, transfer.
+
+    Each parameter is documented at its declaration, and `concur list raft` prints them all.
+
+    Examples
+    --------
+    >>> from concur import Raft, Simulation
+    >>> from concur.machines.kv import Get, Put
+    >>> simulation = Simulation(Raft(reads="lease"), clients=1)
+    >>> simulation.propose(Put("x", 1))
+    >>> simulation.propose(Get("x"))
+    1
+    """
 
     name = "raft"
     summary = "A leader elected by majority replicates its log; commands commit in log order."
@@ -168,9 +188,12 @@ class Raft(shared.HeartbeatProtocol):
             )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """All servers: terms are plain numbers, and names are only asked whether they are equal.
-        But not those of which clients or an operator name one, nor those that fetch a snapshot
-        from one after the other."""
+        """Return the groups of symmetric nodes for the model checker.
+
+        Servers are symmetric, because terms are plain numbers and names are only compared for
+        equality. The exceptions are servers that a client or an operator addresses, and all servers
+        if a snapshot transfer can time out and try them in order.
+        """
         clients = world.config.role("client")
         members = world.config.members
         if world.orders or any(world.rings("transfer", member) for member in members):
@@ -179,8 +202,9 @@ class Raft(shared.HeartbeatProtocol):
         return tuple(member for member in members if member not in apart), clients
 
     def tells_time(self, role: Role, world: Circumstances) -> bool:
-        """Servers go by the time if to have heard a leader binds them, or while a newcomer catches
-        up. All else is done by timers."""
+        """Return whether `role` reads its clock. Servers do so only for the quiet period after a
+        heartbeat and for a newcomer's catch-up rounds; everything else uses timers.
+        """
         return not issubclass(role.node, Replica) or (
             self.pre_vote or self.check_quorum or world.orders or world.wipes
         )

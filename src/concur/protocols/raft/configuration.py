@@ -1,4 +1,8 @@
-"""Names and configurations."""
+"""Raft's cluster configurations (section 6), and the names by which they identify servers.
+
+A name combines a server's address with the incarnation of its disk, so a server that loses its disk
+returns as a different voter. `replica.py` explains why, and how configurations change.
+"""
 
 from typing import Annotated, ClassVar
 
@@ -8,26 +12,30 @@ from concur.effects import Snapshot
 from concur.quorums import Quorums, joint, majority
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[^#]{0,256}(#[0-9]{1,15})?\Z")]
-"""Who votes: `r3`, or `r3#7` if the memory of r3 began anew in incarnation 7 (membership.py)."""
+"""A server's identity: `r3`, or `r3#7` if r3 started with an empty disk in incarnation 7."""
 
 
 def name_of(server: str, born: int) -> Name:
+    """Return the name of the server at this address whose disk dates from incarnation `born`."""
     return f"{server}#{born}" if born else server
 
 
 def server_of(name: Name) -> str:
-    """The address at which the bearer of `name` lives, or lived."""
+    """Return the address in `name`."""
     return name.partition("#")[0]
 
 
 def born_of(name: Name) -> int:
-    """The incarnation in which the memory of `name` began; 0 for one who began as new."""
+    """Return the incarnation in `name`, or 0 if the server has never lost its disk."""
     return int(name.partition("#")[2] or 0)
 
 
 class Configuration(msgspec.Struct, frozen=True, array_like=True):
-    """Who votes and who only follows. While `old` is not empty, it is the C_old,new of section 6:
-    everything takes a majority of `old` and a majority of `voters`."""
+    """The voters and learners of a cluster.
+
+    If `old` is not empty, this is the joint configuration C_old,new: a quorum needs a majority of
+    `old` and a majority of `voters`.
+    """
 
     voters: tuple[Name, ...]
     old: tuple[Name, ...] = ()
@@ -45,20 +53,22 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         return tuple(dict.fromkeys((*self.voters, *self.old, *self.learners)))
 
     def votes(self, name: Name) -> bool:
+        """Return whether `name` is a voter, in either half of a joint configuration."""
         return name in self.voters or name in self.old
 
     def name_at(self, server: str) -> Name:
-        """Under which name `server` belongs to it, "" if it does not; the newest of two."""
+        """Return the newest name in this configuration with the address `server`, or "" if none."""
         found = [name for name in self.names if server_of(name) == server]
         return max(found, key=born_of, default="")
 
     @property
     def members(self) -> tuple[str, ...]:
+        """The addresses of `voters`."""
         return tuple(server_of(name) for name in self.voters)
 
 
 def configuration_in(snapshot: Snapshot) -> tuple[int, Configuration]:
-    """What `Logged.membership` has put into it."""
+    """Decode the result of `Replica.membership`: a configuration and the index of its entry."""
     at, *words = snapshot.members
     names: dict[str, list[Name]] = {"voter": [], "old": [], "learner": []}
     for word in words:

@@ -1,21 +1,22 @@
-"""Pure functions over a log."""
+"""Pure functions over a Raft log: finding where two logs may match, and applying size limits."""
 
 from concur.logs import Log, Mark
 from concur.protocols.raft.messages import Entry
 
 EMPTY_MAX = 1024
-"""Entries without commands that a full log takes all the same: without a leader's first entry
-nothing is committed any more, and what is not committed cannot be cut."""
+"""Number of entries without commands that a full log still accepts. Without a new leader's first
+entry nothing would commit, and uncommitted entries cannot be compacted.
+"""
 
 MESSAGE_COMMANDS_MAX = 1024
-"""Commands (and entries) in one AppendEntries."""
+"""Maximum number of commands plus entries in an AppendEntries with more than one entry."""
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""Bytes of commands in one AppendEntries of more than one entry."""
+"""Maximum bytes of commands in an AppendEntries with more than one entry."""
 
 
 def last_not_above(log: Log[Entry], index: int, term: int) -> int:
-    """The last index up to `index` whose term is at most `term`; the log's base if none is.
+    """Return the last index up to `index` whose term is at most `term`, or else the log's base.
 
     Terms never decrease along a log, so a binary search finds it.
     """
@@ -30,6 +31,7 @@ def last_not_above(log: Log[Entry], index: int, term: int) -> int:
 
 
 def entries_after(log: Log[Entry], index: int, entries_max: int) -> tuple[Entry, ...]:
+    """Return the entries after `index` that fit in one message: at least one, if any exist."""
     found = log.since(index, entries_max)
     size = commands = 0
     for at, entry in enumerate(found):
@@ -41,11 +43,11 @@ def entries_after(log: Log[Entry], index: int, entries_max: int) -> tuple[Entry,
 
 
 def fit(entries: tuple[Entry, ...], room: int) -> tuple[Entry, ...]:
-    """As many as there is room for, and EMPTY_MAX of those without commands; see log.py."""
+    """Return the longest prefix that fits in `room` entries plus EMPTY_MAX without commands."""
     kept = next((at for at, e in enumerate(entries) if at >= room and e.commands), None)
     return entries[:kept][: max(room + EMPTY_MAX, 0)]
 
 
 def snapshot_position(mark: Mark) -> tuple[int, int]:
-    """Index and term of the last entry in a snapshot. (Its own `index` counts commands.)"""
+    """Return the index and term of a snapshot's last entry. (`Snapshot.index` counts commands.)"""
     return mark[0], int(mark[1])

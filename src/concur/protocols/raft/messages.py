@@ -1,4 +1,4 @@
-"""The arrows of Raft, and what they carry."""
+"""Raft's log entries and messages. A field called `name` identifies the sender."""
 
 import msgspec
 
@@ -7,7 +7,7 @@ from concur.protocols.raft.configuration import Configuration, Name
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A batch of commands; or a configuration; or neither, with which a leader begins its term."""
+    """A batch of commands, a configuration, or neither (the first entry of a leader's term)."""
 
     term: Count
     commands: tuple[Command, ...] = ()
@@ -18,7 +18,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RequestPreVote(Message, frozen=True):
-    """Would you vote for me in `term`? Changes nothing at either end."""
+    """Ask whether the receiver would vote for the sender in `term`. Neither changes its term."""
 
     term: Count
     name: Name
@@ -27,7 +27,7 @@ class RequestPreVote(Message, frozen=True):
 
 
 class PreVote(Message, frozen=True):
-    """The answer to a RequestPreVote for `asked`, from one who is in `term`."""
+    """The response to a RequestPreVote for term `asked`. `term` is the sender's current term."""
 
     term: Count
     asked: int
@@ -36,7 +36,7 @@ class PreVote(Message, frozen=True):
 
 
 class RequestVote(Message, frozen=True):
-    """Vote for me in `term`. With `transfer`, the leader has asked for this election."""
+    """Request a vote in `term`. `transfer` means that the leader requested this election."""
 
     term: Count
     name: Name
@@ -46,7 +46,7 @@ class RequestVote(Message, frozen=True):
 
 
 class Vote(Message, frozen=True):
-    """The result of RequestVote: `name` votes in `term` for `candidate`, or not."""
+    """The response to RequestVote: whether `name` votes for `candidate` in `term`."""
 
     term: Count
     candidate: Name
@@ -55,7 +55,7 @@ class Vote(Message, frozen=True):
 
 
 class TimeoutNow(Message, frozen=True):
-    """Dissertation, 3.10: campaign at once; the leader of `term` wants you to lead."""
+    """The leader of `term` tells the receiver to campaign immediately (dissertation 3.10)."""
 
     term: Count
 
@@ -64,8 +64,10 @@ class TimeoutNow(Message, frozen=True):
 
 
 class AppendEntries(Message, frozen=True):
-    """Entries that follow `prev_index`; what is up to `committed` is committed. Without entries it
-    is a heartbeat, and `round` numbers it."""
+    """The entries after `prev_index`, and the leader's commit index.
+
+    Without entries it is a heartbeat, numbered by `round`.
+    """
 
     term: Count
     prev_index: int
@@ -76,10 +78,11 @@ class AppendEntries(Message, frozen=True):
 
 
 class Appended(Message, frozen=True):
-    """The result of AppendEntries. With `success`, `name`'s log equals the leader's up to `index`.
+    """The response to AppendEntries. `round` repeats the round of a heartbeat.
 
-    Else what was to precede, at `rejected`, is not there; `index` is the last one at which the logs
-    may agree, and `index_term` is the term there. `round`: of the heartbeat that this answers.
+    On success, the sender's log matches the leader's up to `index`. Otherwise the check failed at
+    `rejected`, `index` is the last index at which the logs may match, and `index_term` is the
+    sender's term at that index.
     """
 
     term: Count
@@ -92,7 +95,7 @@ class Appended(Message, frozen=True):
 
 
 class InstallSnapshot(Message, frozen=True):
-    """What you need is in a snapshot, of `index` or later: fetch it (`concur.parts.transfer`)."""
+    """Tell a follower to fetch a snapshot of `index` or later (`concur.parts.transfer`)."""
 
     term: Count
     index: int
@@ -102,12 +105,12 @@ class InstallSnapshot(Message, frozen=True):
 
 
 class Rejoin(Message, frozen=True):
-    """The sender lost its disk, and is `name` now."""
+    """Announce that the sender has lost its disk and is now called `name`."""
 
     name: Name
 
 
 class NotNeeded(Message, frozen=True):
-    """No configuration counts on the server of `name`, under whatever name."""
+    """Tell the rejoining server `name` that its address is not in the configuration."""
 
     name: Name

@@ -1,20 +1,18 @@
-"""Leaders: how they bring other logs to agree with theirs, and what is committed when (5.3, 5.4.2).
+"""A Raft leader's record of each follower, for flow control and loss detection.
 
-**Flow control.** What a leader knows of a follower is its `Progress`, in one of three states:
+**Flow control.** A follower's `Progress` is in one of three states:
 
-* `probe`: where the logs agree is a guess. One message at a time, from the guess on.
-* `replicate`: they agree up to `match`, and each new entry is sent at once, without waiting for the
-  answers to those before it, while less than `window_max` entries are unacknowledged.
-* `snapshot`: what it needs was cut away. It is told to fetch a snapshot, until it has one.
+* `probe`: the leader is guessing where the logs match, and sends one message at a time.
+* `replicate`: the logs match up to `match`. The leader sends each new entry immediately, while
+  fewer than `window_max` entries are unacknowledged.
+* `snapshot`: the entries that the follower needs are compacted. The leader tells it to fetch a
+  snapshot until it has one.
 
-No message has more than MESSAGE_COMMANDS_MAX commands or, but for a single entry, MESSAGE_BYTES_MAX
-bytes of them.
-
-**Loss.** Links are datagrams here. A follower's answers say up to where it agrees, not what came. A
-leader notes what it has sent when it sends a heartbeat. What was noted one heartbeat earlier, and
-is not acknowledged when this one is answered, it takes for lost: it begins again behind what is
-acknowledged. That takes no timer beyond the heartbeat, whatever a round trip takes, and no answer
-is waited for that a crash may have swallowed.
+**Loss detection.** Links are datagrams, and a response reports how far the logs match, not which
+messages arrived. At each heartbeat, the leader records the last index that it has sent. When a
+heartbeat is acknowledged and the index recorded one heartbeat earlier is not, the leader assumes a
+loss and resends from the acknowledged index. This needs no further timer, works for any round-trip
+time, and never waits for a response that was lost in a crash.
 """
 
 import msgspec
@@ -24,26 +22,31 @@ from concur.protocols.raft.configuration import Name
 PROBE, REPLICATE, SNAPSHOT = "probe", "replicate", "snapshot"
 
 ROUNDS_MAX = 10
-"""Rounds in which a newcomer may catch up, after the dissertation (4.2.1)."""
+"""Maximum number of catch-up rounds for a new voter (dissertation 4.2.1)."""
 
 
 class Progress(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a leader knows of a follower. Figure 2 calls two of these matchIndex and nextIndex."""
+    """The state of replication to one follower. `match` and `next` are figure 2's matchIndex and
+    nextIndex.
+    """
 
     name: Name
     state: str
-    match: int  # the follower's log equals ours up to here: it has said so
-    floor: int  # from here on it is sent entries: `match`, or a guess while probing
+    match: int  # the follower has acknowledged that the logs match up to here
+    floor: int  # sending restarts after this index: `match`, or a guess while probing
     next: int  # the next entry to send
-    sent: int = 0  # what had been sent at a heartbeat,
-    due: int = 0  # and at one before that;
-    beat: int = 0  # and the round of the later one
+    sent: int = 0  # the last index sent before heartbeat `beat`
+    due: int = 0  # the previous value of `sent`: overdue once `beat` is acknowledged
+    beat: int = 0  # the heartbeat round at which `sent` was recorded
 
     def advance(self, index: int) -> "Progress":
+        """Return the progress after the follower acknowledged `index`; `self` if nothing
+        changes.
+        """
         if index == self.match and self.state == REPLICATE:
             return self
         match = max(self.match, index)
-        if index < self.floor:  # a late answer, or one from before its log ended where it does now
+        if index < self.floor:  # delayed, or below the index that is being probed
             return self if match == self.match else msgspec.structs.replace(self, match=match)
         next_index = max(self.next, match + 1)
         if self.state == SNAPSHOT:
@@ -54,7 +57,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class CatchUp(msgspec.Struct, frozen=True, array_like=True):
-    """A newcomer in its `round`, which began at `since_ns` and ends when it has `goal`."""
+    """A new voter's catch-up `round`, which began at uptime `since_ns` and ends at index `goal`."""
 
     name: Name
     goal: int

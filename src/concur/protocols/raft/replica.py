@@ -1,4 +1,15 @@
-"""The replica."""
+"""The Raft server: all of its state and all of its handlers, in one class.
+
+Read `__init__.py` first for an overview. `Replica` declares its state and then has these sections:
+start, roles, elections, the path of a command (the leader appends, followers append, the leader
+commits, all execute), heartbeats, reads, snapshots, membership changes, leadership transfer,
+rejoining after a lost disk, and invariants. Each safety argument stands above the code that it
+protects.
+
+Numbers such as 5.4.1 are sections of the extended Raft paper, unless they are marked
+"dissertation". Labels such as R2 name mutants in `tests/mutants/raft.py`, each of which breaks one
+rule by overriding the method that cites it.
+"""
 
 from functools import cached_property
 from typing import TYPE_CHECKING, ClassVar
@@ -60,10 +71,10 @@ if TYPE_CHECKING:
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candidate", "leader"
 
 BUFFERED_MAX = 256
-"""Messages that a follower keeps because they overtook others."""
+"""Maximum number of out-of-order AppendEntries that a follower buffers."""
 
 BUFFERED_BYTES_MAX = 1 << 24
-"""Bytes of them together: what has no room is refused, and comes again."""
+"""Maximum total size of those messages. One that does not fit is rejected and sent again."""
 
 
 def _by_name(p: Progress) -> Name:
@@ -71,14 +82,14 @@ def _by_name(p: Progress) -> Name:
 
 
 class SentRound(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """When a heartbeat round left, of uptime."""
+    """A heartbeat round, and the leader's uptime when it sent that round."""
 
     round: int
     at_ns: int
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
-    """What an operator asked for: servers, by their addresses."""
+    """The membership that an operator requested, as addresses, and the number of the request."""
 
     voters: tuple[str, ...]
     learners: tuple[str, ...]
@@ -87,7 +98,7 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True):
-    """Leadership is to go to the server of `name`."""
+    """An operator's request to transfer leadership to the server `name`."""
 
     name: Name
     operator: str
@@ -97,52 +108,60 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True):
 class Replica(
     SlicedExecution["Raft"], LeaderLiveness["Raft"], OrderReplies["Raft"], Rejoining["Raft"]
 ):
-    """A replica."""
+    """A Raft server.
 
-    # Figure 2, persistent state. A step's changes are one record, so `term` and `voted_for`, or a
-    # cut and what takes its place, are never on disk one without the other.
+    The base classes supply mechanics (`concur.parts`), and call these methods:
+
+    * Batching: client commands are queued, and reach `propose` in batches while `has_room` is true.
+    * Reads: `read_index`, `executed_index`, `send_round`, `is_read_quorum` and `holds_lease`.
+    * CheckQuorum: `on_quorum_lost`.
+    * Execution: `execute_next` and `on_slice_executed`.
+    * Snapshots: the methods of that section.
+    * Rejoining: `send_rejoin`.
+
+    They also declare `leader`, `committed` (the paper's lastApplied, which is also the commit index
+    that a leader announces), and the heartbeat counters `round`, `confirmed` and `acked`.
+    """
+
+    # Persistent state (figure 2). All changes of one step form one record, so a crash never
+    # separates `term` from `voted_for`, or a truncation from the entries that replace the suffix.
     term: int = durable(0)
     voted_for: Name = durable("")
     log: Log[Entry] = durable(Log())
     born: int = durable(UNBORN)
-    recovering: bool = durable(False)  # lost its disk, and no configuration names it yet
+    recovering: bool = durable(False)  # lost its disk, and is in no committed configuration yet
 
-    # May be forgotten. `committed` is the paper's commitIndex and its lastApplied: what is known to
-    # be committed is executed in the same step, or counts as unknown (concur.parts.execution).
+    # Volatile state of all servers. Names and `born` are explained in the section on rejoining.
     role: str = FOLLOWER
     name: Name = ""
-    matched: int = 0  # up to here the log is that of the leader of `term`
-    installing: int = 0  # the last index of a snapshot that runs here and is not durable yet
-    configurations: tuple[tuple[int, Configuration], ...] = ()  # from the last committed one on
-    waiting_clients: Map[int, tuple[str, ...]] = (
-        Map()
-    )  # who asked this leader for what is at an index
+    matched: int = 0  # the log is known to equal that of the leader of `term` up to this index
+    installing: int = 0  # last index of a snapshot that is loaded but not yet durable, or 0
+    configurations: tuple[tuple[int, Configuration], ...] = ()  # by index, from the last committed
+    waiting_clients: Map[int, tuple[str, ...]] = Map()
 
     votes: tuple[Name, ...] = ()
-    invited: bool = False  # the leader asked for this campaign
-    quiet_until: int = 0  # of uptime: until then a leader counts as alive
+    invited: bool = False  # the leader requested this election with TimeoutNow
+    quiet_until: int = 0  # uptime until which the leader counts as alive
     blocks_candidate: bool = False  # not a voter, but a candidate with an older log needs its vote
 
-    buffered: ReorderBuffer[int, AppendEntries] = ReorderBuffer()  # by the index that they follow
-    streaming: bool = False  # entries of this leader have been appended
+    buffered: ReorderBuffer[int, AppendEntries] = ReorderBuffer()  # by `prev_index`
+    streaming: bool = False  # entries from the current leader have been appended
 
     progress: tuple[Progress, ...] = ()
-    term_start: int = 0  # the index of its first entry: what precedes it was inherited
+    term_start: int = 0  # index of this leader's first entry; earlier ones are inherited
 
     unordered_: ClassVar[tuple[str, ...]] = ("progress",)
 
-    lease_rounds: tuple[SentRound, ...] = ()  # not yet confirmed; kept for leases only
-    leased_until: int = 0  # of uptime
-    sent_timeout_now: bool = False  # sent TimeoutNow in this term
+    lease_rounds: tuple[SentRound, ...] = ()  # sent and not yet confirmed
+    leased_until: int = 0  # uptime at which the lease expires
+    sent_timeout_now: bool = False  # in this term, which rules out leases
 
     change: Change | None = None
     catching_up: tuple[CatchUp, ...] = ()
-    change_pending: bool = False  # there is, or may be, a change to drive on
+    change_pending: bool = False  # `advance_change` may have work to do
     transfer: Transfer | None = None
 
-    pending_rejoins: tuple[
-        tuple[str, Name, int], ...
-    ] = ()  # who must hear that it is not needed, and when
+    pending_rejoins: tuple[tuple[str, Name, int], ...] = ()
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -154,36 +173,39 @@ class Replica(
         self.configurations = self.configurations_after(event.snapshot)
         if event.snapshot is not None:
             self.committed = self.installing = snapshot_position(event.snapshot.mark)[0]
-            self.cut_log(event.snapshot)  # a crash may have come between saving it and this
+            self.cut_log(event.snapshot)  # a crash may have come between saving and compacting
         self.matched = self.committed
         if event.kind == "restart" and self.params.reads == "lease":
-            # A lease may rest on a promise that was made before the crash (reads.py).
+            # The leader's lease may rest on a promise that this server made before the crash.
             self.quiet_until = seconds(self.params.election_timeout_s[0])
         if self.recovering:
             self.observe("recovering", self.born)
             self.request_rejoin()
         elif event.kind == "new" and self.id == self.config.members[0]:
-            self.set_timer("election", 0)  # somebody has to be the first
+            self.set_timer("election", 0)  # a new cluster need not wait for a timeout
         else:
             self.reset_election_timer()
 
     @cached_property
     def servers(self) -> tuple[str, ...]:
-        """Whose terms, votes and logs are believed: members and spares (CORE.md, 18)."""
+        """The members and spares. Terms, votes and entries from other senders are ignored
+        (docs/contract.md, rule 18).
+        """
         return self.config.universe
 
     @property
     def configuration(self) -> Configuration:
-        """Section 6: a server uses the latest configuration in its log, committed or not."""
+        """The latest configuration in the log, which applies even before it commits (section 6)."""
         return self.configurations[-1][1]
 
     def term_at(self, index: int) -> int:
+        """Return the term of the entry at `index`, which may be the log's base."""
         log = self.log
         base = log.base
         return base.mark[0] if index == base.index else log[index].term
 
     def holds(self, index: int, term: int) -> bool:
-        """Whether the log has that entry, or was cut behind it."""
+        """Return whether the log contains this entry, or has been compacted up to it or beyond."""
         log = self.log
         if index <= log.base.index:
             return True
@@ -192,7 +214,7 @@ class Replica(
     # --- roles ------------------------------------------------------------------------------------
 
     def enter_term(self, term: int) -> None:
-        """Whoever leads `term`, its log is known to contain what is committed, and no more."""
+        """Move to a higher term. Only committed entries are known to be in its leader's log."""
         assert term > self.term
         self.term, self.voted_for = term, ""
         self.leader = ""
@@ -201,7 +223,7 @@ class Replica(
         self.clear_buffered()
 
     def become_follower(self, term: int) -> None:
-        """Follow, in `term`: nobody yet, unless AppendEntries tells."""
+        """Become a follower in `term`, which is the current term or a higher one."""
         led = self.role == LEADER
         if led:
             self.observe("stepped_down", self.term)
@@ -216,15 +238,18 @@ class Replica(
             self.reset_election_timer()
 
     def follow_leader(self, leader: str, term: int) -> None:
-        """`leader` was elected in `term`, which is not below ours."""
+        """Follow `leader`, which was elected in `term`: the current term or a higher one."""
         assert term > self.term or self.role != LEADER, f"two leaders in term {term}"
         self.become_follower(term)
         self.leader, self.blocks_candidate = leader, False
         self.reset_election_timer()
 
     def become_candidate(self, *, invited: bool = False) -> None:
-        """Raise the term, and vote for itself: durable before anybody is asked, so that a restart
-        neither uses the term again nor votes for another in it."""
+        """Start an election: increment the term, vote for this server and request votes.
+
+        The term and the vote are durable before any request leaves, so after a restart this server
+        neither reuses the term nor votes for another candidate in it.
+        """
         self.enter_term(self.term + 1)
         self.role, self.votes, self.invited = CANDIDATE, (self.name,), invited
         self.voted_for = self.name
@@ -234,6 +259,7 @@ class Replica(
         self.tally_votes()
 
     def become_leader(self) -> None:
+        """Take over after winning an election: probe all followers and append an empty entry."""
         self.change, self.catching_up, self.transfer = None, (), None
         self.change_pending = True
         self.sent_timeout_now = False
@@ -253,6 +279,7 @@ class Replica(
         self.tick_heartbeat()
 
     def stop_leading(self) -> None:
+        """Discard the leader's state, and reject the operator requests that are in progress."""
         self.end_lease()
         self.stop_heartbeats()
         self.progress = ()
@@ -271,7 +298,9 @@ class Replica(
         self.pending_rejoins = ()
 
     def redirect_clients(self) -> None:
-        """Nobody here will answer those who wait; what they asked for may be committed or not."""
+        """After stepping down, reply `NotLeader` to all clients. Their commands may still
+        commit.
+        """
         for index, clients in self.waiting_clients.items():
             for client, command in zip(clients, self.log[index].commands, strict=True):
                 self.send(client, NotLeader(command.session, command.seq, self.leader))
@@ -287,47 +316,42 @@ class Replica(
 
     # --- elections --------------------------------------------------------------------------------
 
-    # Elections: Pre-Vote, votes, and who may disturb whom (5.2, 5.4.1; dissertation 3.10, 4.2.3,
-    # 9.6).
+    # Sections 5.2 and 5.4.1; dissertation 3.10, 4.2.3 and 9.6.
     #
-    # A server that hears nothing from a leader for a time drawn from `election_timeout_s` wants to
-    # lead. Three mechanisms, each of which can be switched off, decide whether it gets there:
+    # A server that receives no heartbeat for a random time within `election_timeout_s` tries to
+    # become leader. Three optional mechanisms keep it from disrupting a working leader:
     #
-    # * **Pre-Vote** (`pre_vote`): first it asks whether a majority would vote for it, and raises
-    # its term only if so. A server that cannot be heard, or whose log lacks something, so never
-    # raises a term, and does not depose a working leader when its link comes back.
+    # * Pre-Vote (`pre_vote`). The server first asks whether a majority would vote for it, and only
+    #   then increments its term. A server that is partitioned or has a stale log therefore never
+    #   raises the term, and does not depose the leader when it reconnects.
+    # * Stickiness (`check_quorum`; dissertation 4.2.3). For the minimum election timeout after a
+    #   heartbeat, a server ignores RequestVote, including its term. A removed server that is
+    #   unaware of its removal therefore cannot depose the leader. Leases depend on this quiet
+    #   period. An election that the leader requested with TimeoutNow is exempt.
+    # * CheckQuorum (`check_quorum`; `concur.parts.leader_liveness`). A leader steps down if no
+    #   majority responds for an election timeout. Otherwise a leader that can send but not receive
+    #   would suppress elections forever while committing nothing.
     #
-    # * **Stickiness** (with `check_quorum`, 4.2.3): who has heard a leader within the least
-    # election timeout ignores RequestVote, term and all. So neither does a server that was removed
-    # and does not know, and leases have something to rest on. An election that the leader itself
-    # has asked for (3.10) is exempt.
-    #
-    # * **CheckQuorum** (`check_quorum`, in replication.py): a leader that no majority has answered
-    # for an election timeout stops leading. Else, cut off in one direction only, it could keep
-    # followers quiet by its heartbeats and commit nothing for ever.
-    #
-    # They must not lock each other out. A server whose term is ahead (say it campaigned without
-    # Pre-Vote while it was alone) is ignored as a candidate and ignores the leader's stale term as
-    # a follower: so it answers AppendEntries with its term, and the leader makes way, once. A pre-
-    # candidate whose term is behind is answered with the term of the other, or it would ask for
-    # ever for a term that is over.
-    #
-    # Who is no server of this system, member or spare, is believed no term and no vote (CORE.md,
-    # 18).
+    # Two rules keep these mechanisms from locking a server out. A server whose term is ahead (for
+    # example, it campaigned without Pre-Vote while partitioned) is ignored as a candidate, and
+    # ignores the leader's stale term as a follower. It therefore responds to AppendEntries with its
+    # term, and the leader steps down once. A pre-candidate whose term is behind adopts the term in
+    # the rejection, or it would request pre-votes for a past term forever.
 
     def reset_election_timer(self) -> None:
-        """(Re)start the election timer, with a new random length, so that votes rarely split."""
+        """Restart the election timer with a new random duration, so that votes rarely split."""
         self.set_timer("election", self.jitter(*self.params.election_timeout_s))
 
     @on(Timer("election"), paper="5.2; dissertation 9.6")
     def on_election_timeout(self) -> None:
+        """Start a pre-vote or an election, if this server may campaign."""
         if self.role == LEADER:
             return
         left = self.quiet_until - self.uptime if self.has_quiet_period() else 0
-        if left > 0:  # a promise that a lease may rest on: this server must not break it either
+        if left > 0:  # a lease may rest on the quiet period, so this server must not campaign
             self.set_timer("election", left)
             return
-        self.leader = ""  # one who was removed, too: clients must not be sent there for ever
+        self.leader = ""  # on a removed server too, so that it stops redirecting clients there
         if not self.is_eligible():
             self.become_follower(self.term)  # ends a campaign that `blocks_candidate` started
             return
@@ -343,6 +367,7 @@ class Replica(
         self.tally_pre_votes()
 
     def may_campaign(self) -> bool:
+        """Return whether this server is eligible, and has a usable log with room for an entry."""
         full = len(self.log) >= self.params.log_entries_max + EMPTY_MAX
         hindered = self.recovering or self.installing or full
         return self.is_eligible() and not hindered
@@ -355,12 +380,12 @@ class Replica(
         know to be committed (dissertation 4.2.2), and one that is a voter only in a candidate's
         configuration (`note_stale_candidate`).
 
-        Safety does not depend on who runs. Every candidate needs a quorum of the latest
+        Safety does not depend on which servers run. Every candidate needs a quorum of the latest
         configuration in its log, and a quorum ignores the vote of a non-member, the candidate's own
-        included. That quorum intersects every quorum that can elect or commit (membership.py), so a
-        term still has one leader, and that leader has every committed entry. A leader outside its
-        configuration does not count itself for commits or reads, and steps down once the
-        configuration is committed.
+        included. That quorum intersects every quorum that can elect or commit (see the section on
+        membership changes), so a term still has one leader, and that leader has every committed
+        entry. A leader outside its configuration does not count itself for commits or reads, and
+        steps down once the configuration is committed.
         """
         # `configurations` starts at the last one known to be committed. A leader appends one only
         # after its predecessor is committed, so all but the last two are obsolete.
@@ -369,7 +394,7 @@ class Replica(
 
     @on(Timer("ask"))
     def send_vote_requests(self) -> None:
-        """Ask those whose vote is missing, again and again: requests get lost."""
+        """Request the missing votes or pre-votes, and repeat that because requests can be lost."""
         if self.role not in (PRE_CANDIDATE, CANDIDATE):
             return
         last = self.log.last_index
@@ -386,6 +411,9 @@ class Replica(
 
     @on(RequestPreVote, paper="dissertation 9.6")
     def handle_request_pre_vote(self, source: str, m: RequestPreVote) -> None:
+        """Tell the sender whether it would get this server's vote. The term and vote stay as they
+        are.
+        """
         free = m.term > self.term or (m.term == self.term and self.voted_for in ("", m.name))
         granted = (
             free and not self.leader_is_alive() and self.is_up_to_date(m.last_index, m.last_term)
@@ -396,13 +424,14 @@ class Replica(
 
     @on(RequestVote, paper="5.2, 5.4.1; dissertation 4.2.3")
     def handle_request_vote(self, source: str, m: RequestVote) -> None:
+        """Grant at most one vote per term, and only to a candidate whose log is up to date."""
         if source not in self.servers:
             return
         if self.params.check_quorum and not m.transfer and self.leader_is_alive():
             return
         if m.term > self.term:
             self.become_follower(m.term)
-        # The candidate need not be in the configuration that is known here (section 6).
+        # The candidate need not be in this server's configuration (section 6).
         granted = (
             m.term == self.term
             and self.voted_for in ("", m.name)
@@ -410,22 +439,26 @@ class Replica(
         )
         if granted:
             self.voted_for = m.name
-            self.become_follower(m.term)  # as a pre-candidate it would only disturb
+            self.become_follower(m.term)  # abandon any pre-vote, which would only interfere
             self.reset_election_timer()
         self.send(source, Vote(self.term, m.name, granted, self.name))
         self.note_stale_candidate(m)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """5.4.1: vote only for a log that is not older than one's own. A committed entry is in a
-        majority of logs, so who lacks it finds no majority (mutant: any log will do)."""
+        """Return whether a candidate's log is at least as up to date as this server's (5.4.1).
+
+        A committed entry is in a majority of logs, so a candidate that lacks it cannot win (mutant
+        R9 votes for any log).
+        """
         own = self.log.last_index
         return (last_term, last_index) >= (self.term_at(own), own)
 
     def has_quiet_period(self) -> bool:
-        """Whether to have heard a leader keeps this server from voting and campaigning."""
+        """Return whether a recent heartbeat keeps this server from voting and campaigning."""
         return self.params.pre_vote or self.params.check_quorum
 
     def leader_is_alive(self) -> bool:
+        """Return whether this server is the leader or is within its quiet period."""
         return self.role == LEADER or self.uptime < self.quiet_until
 
     def note_stale_candidate(self, m: RequestPreVote | RequestVote) -> None:
@@ -460,7 +493,7 @@ class Replica(
         elif (
             self.role == CANDIDATE and m.granted and (m.term, m.candidate) == (self.term, self.name)
         ):
-            # The candidate is this one, and not an earlier bearer of its address.
+            # The name check excludes votes for a previous incarnation at this address.
             self.record_vote(m.name)
             self.tally_votes()
 
@@ -473,8 +506,10 @@ class Replica(
             self.become_candidate()
 
     def tally_votes(self) -> None:
-        """A majority of votes; with C_old,new a majority of both. Each server votes once in a term,
-        so there is one leader in a term at most (mutant R3)."""
+        """Become leader on a majority of votes; under C_old,new, on a majority of each set.
+
+        Each server votes once per term, so a term has at most one leader (mutant R3).
+        """
         if self.configuration.quorums.is_phase1(self.votes):
             self.become_leader()
 
@@ -494,24 +529,30 @@ class Replica(
         return any(command in self.log[index].commands for index in self.waiting_clients)
 
     def propose(self, clients: tuple[str, ...], batch: tuple[Command, ...]) -> None:
+        """Append a batch of client commands, and remember the clients to reply to."""
         self.waiting_clients = self.waiting_clients.put(self.log.last_index + 1, clients)
         self.append(Entry(self.term, batch))
 
     def append_first_entry(self) -> None:
-        """Section 8: an entry of the leader's own term, with no command in it. When it is committed
-        so is all that precedes it, which a leader cannot count for itself (5.4.2); only then does
-        it know what is committed, for reads (8) and for its configuration (membership.py, R1)."""
+        """Append an entry of the new term without commands (section 8).
+
+        A leader cannot commit entries of earlier terms by counting replicas (5.4.2), but they
+        commit with this one. Only then does the leader know the commit index, which reads and
+        membership changes need.
+        """
         self.append(Entry(self.term))
 
     def append(self, entry: Entry) -> None:
-        """Leaders only ever append to their logs (5.3). Followers are sent the entry first, and
-        write it while the leader does (dissertation 10.2.1). The leader's own copy counts at once,
-        for nothing leaves that rests on it before it is on disk (CORE.md, 5).
+        """Send `entry` to the followers that are ready for it, and append it to the leader's log.
 
-        A leader that crashes in between lacks an entry that others have, and that nobody has
-        counted for it: it is a server which the entry has not reached. There is no other entry of
-        that index and term, nor will there be, for its term is on disk since before it was elected,
-        and it does not lead in it again.
+        A leader only ever appends to its log (5.3). It sends first, so that the followers write in
+        parallel with it (dissertation 10.2.1). Its own copy counts immediately, because no message
+        that depends on the copy leaves before it is durable (docs/contract.md, rule 5).
+
+        A leader that crashes between sending and writing lacks an entry that others have. Its copy
+        has not counted toward any visible commit, so it is like any server that the entry has not
+        reached. No other entry can have the same index and term: the term was durable before the
+        election, and this server never leads in that term again.
         """
         before = self.log.last_index
         before_term = self.term_at(before)
@@ -537,7 +578,7 @@ class Replica(
             self.advance_commit()
 
     def send_appends(self, p: Progress) -> Progress:
-        """Send what follows `p.next`, as far as its state allows."""
+        """Send entries from `p.next` on, as far as flow control allows. Return the new progress."""
         log = self.log
         last = log.last_index
         while p.state != SNAPSHOT and p.next <= last:
@@ -559,12 +600,16 @@ class Replica(
         return p
 
     def send_install_snapshot(self, p: Progress) -> Progress:
+        """Tell a follower to fetch a snapshot, and return its new progress."""
         base = self.log.base.index
         self.send(server_of(p.name), InstallSnapshot(self.term, base))
         return Progress(p.name, SNAPSHOT, p.match, base, base + 1)
 
     def track_members(self, configuration: Configuration) -> None:
-        """Replicate to all that `configuration` names, and to whom it was done before."""
+        """Start probing the servers that `configuration` adds, and end the lease.
+
+        Replication to servers that it removes continues until `finish_change`.
+        """
         self.end_lease()
         last = self.log.last_index
         known = {server_of(p.name) for p in self.progress} | {self.id}
@@ -578,18 +623,19 @@ class Replica(
 
     # --- follower: append entries -----------------------------------------------------------------
 
-    # Followers: how they make their logs agree with the leader's (5.3, 7).
+    # Log matching (5.3): a follower accepts an entry only if its previous entry equals the
+    # leader's, and then all earlier entries are equal too. `matched` is the index up to which the
+    # follower knows this, either from a message or because the entries are committed.
     #
-    # A follower keeps an entry if the one before it is the leader's, and then all that precede it
-    # are (log matching). `matched` is how far it knows that: what a message shows, and what is
-    # committed.
-    #
-    # Links are datagrams here, and of the messages that a leader sends without waiting for answers
-    # one often overtakes another. So a follower keeps what comes early for a moment; and its
-    # answers say up to where it agrees, so that one answer is as good as all those before it.
+    # Links are datagrams, so pipelined messages often overtake each other. A follower buffers those
+    # that arrive early. Its responses are cumulative: each one reports `matched`, and so replaces
+    # all earlier responses.
 
     @on(AppendEntries, paper="5.2, 5.3")
     def handle_append_entries(self, source: str, m: AppendEntries) -> None:
+        """Check that the logs match at `m.prev_index`, append, respond, and execute what is
+        committed.
+        """
         if self.leader != source and source not in self.servers:
             return
         if m.term < self.term:
@@ -603,7 +649,7 @@ class Replica(
                 self.quiet_until = self.uptime + seconds(self.params.election_timeout_s[0])
             self.reset_election_timer()
         if self.installing:
-            if m.round:  # a heartbeat was heard, and nothing more
+            if m.round:  # acknowledge the heartbeat, but append nothing
                 response = Appended(self.term, True, self.matched, 0, 0, m.round, self.name)
                 self.send(source, response)
             return
@@ -627,13 +673,13 @@ class Replica(
             self.execute_to(committed, later=self.params.acknowledge_first)
 
     def append_from_leader(self, m: AppendEntries) -> None:
-        """Append what is new. `m.prev_index` is in both logs, so what precedes it is too (5.3)."""
+        """Append the entries of `m` that are new. The logs must match at `m.prev_index`."""
         index = max(m.prev_index, self.matched)
         entries = m.entries[index - m.prev_index :]
         last = self.log.last_index
         if entries and last > index:
-            # Skip what is there; the first that differs goes, with all that follow. An old message
-            # finds everything there, and must not cut what came since.
+            # Skip entries that are present, and truncate only at the first conflict. A delayed
+            # message has no conflict, and must not remove entries that arrived after it was sent.
             same = 0
             while same < len(entries) and index + same < last:
                 if self.log[index + same + 1].term != entries[same].term:
@@ -652,7 +698,7 @@ class Replica(
         self.matched = max(self.matched, index + len(entries))
 
     def truncate_log(self, last: int) -> None:
-        """Forget entries after `last`, and the configurations that were among them."""
+        """Remove the entries after `last`, and the configurations among them."""
         assert last >= self.commit_index, f"truncating below commit index {self.commit_index}"
         self.log = self.log.truncate(last)
         if self.configurations[-1][0] > last:
@@ -660,20 +706,22 @@ class Replica(
         self.configurations = tuple(c for c in self.configurations if c[0] <= last)
 
     def adopt_configurations(self, first: int, entries: tuple[Entry, ...]) -> None:
-        """Entries from `first` on were appended."""
+        """Record the configurations among `entries`, which were appended from index `first` on."""
         for index, entry in enumerate(entries, first):
             if entry.configuration is not None:
                 self.configurations = (*self.configurations, (index, entry.configuration))
 
     def commit_limit(self, m: AppendEntries) -> int:
-        """What a follower may take for committed: nothing beyond what it knows to be in the
-        leader's log too. The rest of its own may be about to be overwritten."""
+        """Return the index up to which a follower may commit after `m`.
+
+        It never exceeds `matched`, because later entries may be about to be overwritten.
+        """
         return min(m.committed, self.matched)
 
     def buffer_message(self, m: AppendEntries) -> bool:
-        """Keep it until what it overtook has come, if there is room; one for each place is enough.
+        """Buffer an out-of-order message, one per `prev_index`. Return False if it does not fit.
 
-        The limits are those of memory, so they count what came, not what a leader would send.
+        The limits protect memory, so they count the received size, not what a leader should send.
         """
         if m.prev_index not in self.buffered.held:
             size_bytes = size(m)
@@ -683,6 +731,7 @@ class Replica(
         return True
 
     def drain_buffered(self) -> None:
+        """Append the buffered messages that now follow the log, and drop obsolete ones."""
         while (m := self.buffered.get(self.matched)) is not None:
             self.buffered = self.buffered.without([self.matched])
             self.append_from_leader(m)
@@ -695,15 +744,16 @@ class Replica(
 
     @on(Appended, paper="5.3")
     def handle_appended(self, source: str, m: Appended) -> None:
+        """Update a follower's progress, send it more entries, and advance the commit index."""
         if source not in self.servers:
             return
         if m.term > self.term:
             self.become_follower(m.term)
             return
         if m.term < self.term or self.role != LEADER:
-            return  # an answer to an earlier leader proves nothing about now (R6)
+            return  # a response to an earlier leader proves nothing about this term (R6)
         if m.index > self.log.last_index:
-            return  # nobody can agree with more than there is
+            return  # invalid: a follower cannot match more than the leader has
         p = next((p for p in self.progress if p.name == m.name), None)
         if p is None:
             self.track_new_name(source, m.name)
@@ -713,7 +763,7 @@ class Replica(
         old = p
         p = p.advance(m.index) if m.success else self.back_off(p, m)
         if 0 < p.beat <= m.round and p.match < p.due and p.state != SNAPSHOT:
-            # Lost: sent a heartbeat before the one that is answered here, and not there.
+            # Entries sent a whole heartbeat before this round are still missing: resend them.
             p = Progress(p.name, PROBE, p.match, p.floor, p.floor + 1)
         if p.next <= self.log.last_index:
             p = self.send_appends(p)
@@ -724,12 +774,15 @@ class Replica(
             self.on_follower_progress(p)
 
     def back_off(self, p: Progress, m: Appended) -> Progress:
-        """5.3: the logs disagree at `m.rejected`. Go back by whole terms: to the last entry of ours
-        whose term is not above that of the follower's, and none in between can agree."""
+        """Return the progress after a follower rejected the entry at `m.rejected` (5.3).
+
+        The leader skips whole terms: it probes at its last entry whose term is at most the
+        follower's term at `m.index`, because no later entry can match.
+        """
         if p.state == SNAPSHOT:
             return self.send_install_snapshot(p) if m.rejected == p.floor else p
         if m.rejected <= p.match or (p.state == PROBE and m.rejected != p.floor):
-            return p  # the answer to an earlier question
+            return p  # a response to an earlier probe
         if m.index < self.log.base.index:
             return self.send_install_snapshot(p)
         floor = min(last_not_above(self.log, m.index, m.index_term), m.rejected - 1)
@@ -737,6 +790,7 @@ class Replica(
         return Progress(p.name, PROBE, p.match, floor, floor + 1)
 
     def on_follower_progress(self, p: Progress) -> None:
+        """Resume a membership change or a transfer that waits for this follower."""
         if self.change_pending and self.role == LEADER:
             self.advance_change()
         if self.transfer is not None and self.transfer.name == p.name:
@@ -749,8 +803,11 @@ class Replica(
             self.on_slice_executed()
 
     def quorum_index(self) -> int:
-        """The last index that a quorum holds; if the members change, a quorum of both (6). A leader
-        that is no member counts the others only."""
+        """Return the highest index that a quorum holds, or `committed` if that is higher.
+
+        Under C_old,new this takes a majority of each set (section 6). A leader that is not a voter
+        does not count itself.
+        """
         held = [(p.match, p.name) for p in self.progress]
         held.append((self.log.last_index, self.name))
         held.sort(reverse=True)
@@ -764,15 +821,18 @@ class Replica(
         return self.committed
 
     def may_commit(self, index: int) -> bool:
-        """5.4.2: a leader counts replicas for entries of its own term only, and commits the others
-        with them. An entry of an older term can be on a majority and yet be overwritten, by a
-        leader that was elected before it got there (figure 8, mutant R2)."""
+        """Return whether the entry at `index` may be committed by counting its replicas (5.4.2).
+
+        Only entries of the current term may; earlier ones commit with them. An entry of an older
+        term can be on a majority and still be overwritten, by a leader that was elected before it
+        got there (figure 8, mutant R2).
+        """
         return self.term_at(index) == self.term
 
     # --- execution --------------------------------------------------------------------------------
 
     def execute_next(self) -> int:
-        """Execute an entry, and answer those who wait for it."""
+        """Execute the next committed entry, reply to its clients, and return its size in bytes."""
         index = self.committed + 1
         entry, waiting = self.log[index], self.waiting_clients
         clients = waiting.get(index, ()) if waiting else ()
@@ -784,7 +844,7 @@ class Replica(
         return self.end_batch(entry.commands)
 
     def commit_configuration(self, index: int, configuration: Configuration) -> None:
-        """The configuration at `index` is committed: those before it are history."""
+        """Drop the configurations before the one at `index`, which is now committed."""
         self.configurations = tuple(c for c in self.configurations if c[0] >= index)
         if not configuration.old:
             self.observe("members", index, configuration.members)
@@ -804,22 +864,25 @@ class Replica(
 
     @on(Timer("heartbeat"), paper="5.2")
     def tick_heartbeat(self) -> None:
+        """Send a heartbeat round, and record what was sent before it to detect loss
+        (progress.py).
+        """
         base = self.log.base.index
         self.progress = tuple(
             self.send_install_snapshot(p) if p.floor < base else p for p in self.progress
-        )  # cut away meanwhile
+        )
         self.begin_round()
         acked = self.acked
         self.progress = tuple(
             msgspec.structs.replace(p, sent=p.next - 1, due=p.sent, beat=self.round)
             if acked.get(p.name, 0) >= p.beat
-            else p  # a round trip takes longer than from one heartbeat to the next
+            else p  # keep the marks until that heartbeat is acknowledged
             for p in self.progress
         )
         self.set_timer("heartbeat", seconds(self.params.heartbeat_s))
         p = self.progress_of(self.transfer.name) if self.transfer is not None else None
         if p is not None:
-            self.invite_if_caught_up(p)  # again: TimeoutNow gets lost as other messages do
+            self.invite_if_caught_up(p)  # repeat it, because TimeoutNow can be lost
 
     def send_round(self) -> None:
         if self.params.reads == "lease":
@@ -829,9 +892,10 @@ class Replica(
             last = self.send_heartbeat(p, last)
 
     def send_heartbeat(self, p: Progress, last: AppendEntries | None = None) -> AppendEntries:
-        """It follows an entry that the follower has, so that it need not wait for those behind.
+        """Send an empty AppendEntries to a follower, and return it.
 
-        Most followers have the same, so what the `last` one was sent often does again.
+        The message follows `p.floor`, so it need not wait for entries in flight. Most followers
+        share that index, so the `last` message can often be reused.
         """
         at = max(p.floor, self.log.base.index)
         if last is None or last.prev_index != at:
@@ -844,51 +908,57 @@ class Replica(
 
     # --- reads ------------------------------------------------------------------------------------
 
-    # Reads that are not written to the log: ReadIndex and leases (section 8; dissertation 6.4).
+    # Reads that bypass the log (section 8; dissertation 6.4).
     #
-    # **ReadIndex** is `concur.parts.reads`, with heartbeats as rounds and terms as reigns. A
-    # leader's read must reflect every command that completed before it came, at time t. Such a
-    # command is committed, by a leader of some term. In an earlier term: then it is in this
-    # leader's log (leader completeness, 5.4.3), and committed with this leader's first entry at the
-    # latest, for which `read_index` waits. In this term: it is executed here. In a later term u:
-    # the leader of u had been elected before t; but a quorum has answered, in this leader's term, a
-    # heartbeat sent after t. A quorum that elects the first leader after this one shares a member
-    # with it (while the members change, too: both leaders' configurations are the same or adjacent,
-    # and C_old,new takes a majority of either), and terms only grow: a contradiction.
+    # ReadIndex is implemented by `concur.parts.reads`, with heartbeats as its rounds. A read that
+    # arrives at time t must reflect every command that completed before t. Such a command was
+    # committed by the leader of some term:
     #
-    # **Leases** (`reads="lease"`, 6.4.1) spare the round. A follower that hears a heartbeat neither
-    # votes nor campaigns for T, the least election timeout, by its own clock (election.py; an
-    # invited candidate is exempt, see below). So when a quorum has answered a heartbeat that was
-    # sent at time s, nobody else is elected before s + T: a read may be answered at once until
-    # then. Whose time?
+    # * An earlier term. The command is in this leader's log (leader completeness, 5.4.3), and
+    #   commits no later than this leader's first entry, for which `read_index` waits.
+    # * This term. The command has been executed here.
+    # * A later term. This is impossible. Its leader would have been elected before t, yet a quorum
+    #   has acknowledged, in this term, a heartbeat sent after t. That quorum intersects the one
+    #   that elected the next leader, and terms only grow. The quorums intersect during a membership
+    #   change too: the two leaders' configurations are equal or adjacent, and C_old,new needs a
+    #   majority of each set.
     #
-    # * Clocks here are `uptime`, which runs at a rate within r = `clock_drift_ppm_max` of the true
-    # one, wherever the wall clock jumps. T by a slow clock takes T / (1 - r), by a fast one T / (1
-    # + r) of true time. The lease is counted by the leader's clock, which may be slow, and must be
-    # over before the fast one: it lasts L = T (1 - r) / (1 + r) from when the heartbeat was *sent*.
-    # A world whose clocks drift further breaks it, and answers become stale: mutant R9.
+    # Leases (`reads="lease"`; dissertation 6.4.1) save the round. After a heartbeat, a follower
+    # neither votes nor campaigns for T, the minimum election timeout, by its own clock. Once a
+    # quorum has acknowledged a heartbeat sent at time s, no other leader can be elected before s +
+    # T, and until then the leader serves reads immediately. Four details matter:
     #
-    # * A follower that restarts has forgotten whether it promised. It votes and campaigns only T
-    # after. One that was wiped is another server (recovery.py): the promise dies with the vote.
-    #
-    # * A leader that has sent TimeoutNow has invited a candidate that need not wait. The message
-    # may be on its way for long, so this leader has no lease for the rest of its term.
-    #
-    # * When the configuration changes, the lease ends and heartbeats sent before give none.
+    # * Drift. All times are `uptime`, which ignores jumps of the wall clock and runs within a
+    #   fraction r (`clock_drift_ppm_max`) of the true rate. T lasts T/(1-r) on a slow clock and
+    #   T/(1+r) on a fast one. The lease must expire on a slow leader before the quiet period does
+    #   on a fast follower, so it lasts T(1-r)/(1+r) from when the heartbeat was sent. If clocks
+    #   drift further, reads can be stale (mutant R9).
+    # * Restarts. A restarted follower has forgotten its quiet period, so it waits T before it votes
+    #   or campaigns. A wiped follower has a new name, and the old name never votes again.
+    # * Transfers. TimeoutNow lets a candidate bypass the quiet period, and can be delayed for any
+    #   time. A leader that has sent it holds no lease for the rest of its term.
+    # * Membership changes. A new configuration ends the lease, and heartbeats sent before it grant
+    #   none.
 
     def read_index(self) -> int:
-        """The first entry of this term must be executed: before, the leader does not know what is
-        committed (mutant R9: it reads at once)."""
+        """Return the index that must be executed before a read that arrives now is served.
+
+        A leader does not know the commit index until its first entry commits (mutant R9 does not
+        wait for that).
+        """
         return max(self.term_start, self.committed)
 
     def executed_index(self) -> int:
         return self.committed
 
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
-        # The first is this server by its address; votes go by names.
+        # The first element is this server's address, but quorums count names.
         return self.configuration.quorums.is_phase1((self.name, *replicas[1:]))
 
     def serve_reads(self) -> None:
+        """Extend the lease, serve reads, and reply to rejoin requests, as confirmed rounds
+        allow.
+        """
         if self.lease_rounds and self.lease_rounds[0].round <= self.confirmed:
             confirmed = [sent for sent in self.lease_rounds if sent.round <= self.confirmed]
             self.lease_rounds = self.lease_rounds[len(confirmed) :]
@@ -910,7 +980,7 @@ class Replica(
         )
 
     def lease_ns(self) -> int:
-        """How long a lease lasts, by the leader's clock (mutant R9: as long as the promise)."""
+        """Return the duration of a lease on the leader's clock (mutant R9 doubles it)."""
         drift = self.params.clock_drift_ppm_max
         shortest = seconds(self.params.election_timeout_s[0])
         return shortest * (1_000_000 - drift) // (1_000_000 + drift)
@@ -921,11 +991,11 @@ class Replica(
     # --- snapshots (section 7) --------------------------------------------------------------------
 
     def executed_mark(self) -> Mark | None:
-        # While a fetched one is being saved, the log does not reach what is executed.
+        # While a fetched snapshot is being saved, the log does not reach the executed state.
         return None if self.installing else (self.committed, str(self.term_at(self.committed)))
 
     def membership(self) -> tuple[str, ...]:
-        """The configuration as of `committed`, with its index, in words."""
+        """Return the configuration as of `committed`, encoded for a snapshot."""
         at, configuration = next(c for c in reversed(self.configurations) if c[0] <= self.committed)
         kinds = ("voter", configuration.voters), ("old", configuration.old)
         pairs = (*kinds, ("learner", configuration.learners))
@@ -934,7 +1004,7 @@ class Replica(
     @on(InstallSnapshot, paper="7")
     def handle_install_snapshot(self, source: str, m: InstallSnapshot) -> None:
         if m.term < self.term or source not in self.servers:
-            return  # the next heartbeat is answered with our term
+            return  # the response to the next heartbeat carries this server's term
         if m.term > self.term or self.leader != source:
             self.follow_leader(source, m.term)
         if m.index > self.committed:
@@ -947,6 +1017,7 @@ class Replica(
         return self.role != LEADER and mark[0] > self.committed
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
+        """Raise BadInput if a fetched snapshot has an invalid term or configuration."""
         index, term = snapshot_position(snapshot.mark)
         located = at, configuration = configuration_in(snapshot)
         decode(encode((term, located)), tuple[Count, tuple[Count, Configuration]])
@@ -954,18 +1025,21 @@ class Replica(
             raise BadInput(f"snapshot at {index}: {configuration} from {at} on cannot be")
 
     def take_over(self, snapshot: Snapshot) -> None:
-        """A fetched snapshot runs here. The log goes on from it only when it is durable: until then
-        nothing is appended, so nothing is acknowledged that a crash would forget."""
+        """Continue from a fetched snapshot, which the state machine has just loaded.
+
+        Unless the log contains the snapshot's last entry, nothing is appended until the snapshot is
+        durable, so the server acknowledges nothing that a crash would lose.
+        """
         index, term = snapshot_position(snapshot.mark)
         if term > self.term or self.role != FOLLOWER:
-            # A candidate too: what it lacks is no longer in a log that it could lead with.
+            # A candidate steps down too: its log lacks committed entries, so it could not lead.
             self.become_follower(max(term, self.term))
         self.committed = index
         if self.log.base.index < index <= self.log.last_index:
             same = self.term_at(index) == term
             self.observe("snapshot_of_prefix" if same else "snapshot_over_conflict", index)
         if self.holds(index, term):
-            # Committed, so a later leader of this term or another has it: it is not to be cut.
+            # The entry is committed, so every later leader has it and it is never truncated.
             self.matched = max(self.matched, index)
         else:
             self.installing = index
@@ -977,7 +1051,9 @@ class Replica(
             self.recover_if_member(configuration)
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        """The snapshot is durable: keep of what it covers only some for followers that lag."""
+        """Compact the log up to a snapshot that is now durable, keeping a tail for slow
+        followers.
+        """
         index, term = snapshot_position(snapshot.mark)
         log = self.log
         if self.holds(index, term):
@@ -987,9 +1063,9 @@ class Replica(
                 self.log = log.compact(last, (self.term_at(last), ""))
                 self.observe("log_cut", last)
         elif index > log.base.index:
-            # Section 7: what conflicts with the snapshot, or ends before it, goes whole, though it
-            # may be the leader's. One whose log has something else than what is committed has been
-            # deposed, by a majority that answers it no more.
+            # Discard a whole log that conflicts with the snapshot or ends before it (section 7),
+            # even if it matches the leader's. A leader whose log conflicts with a committed entry
+            # has been deposed, and a majority no longer accepts its entries.
             self.log = Log((), Base(index, (term, "")))
             self.matched = index
             self.observe("log_cut", index)
@@ -997,7 +1073,7 @@ class Replica(
         agrees = index < self.log.base.index or self.term_at(index) == term
         assert agrees, f"the log has another term at {index} than the snapshot, which has {term}"
         if index <= self.log.last_index:
-            self.matched = max(self.matched, index)  # what is committed is in the leader's log
+            self.matched = max(self.matched, index)  # committed entries are in the leader's log
         if index >= self.installing > 0:
             self.installing = 0
             self.recover_if_member(self.configurations[0][1])
@@ -1006,7 +1082,9 @@ class Replica(
     def configurations_after(
         self, snapshot: Snapshot | None
     ) -> tuple[tuple[int, Configuration], ...]:
-        """That of the snapshot, and those in the log that follow it."""
+        """Return the snapshot's configuration, or the initial one, and the later ones in the
+        log.
+        """
         start, first = 0, (0, Configuration(self.config.members))
         if snapshot is not None:
             start, term = snapshot_position(snapshot.mark)
@@ -1021,61 +1099,36 @@ class Replica(
         return (first, *later)
 
     def report_match(self) -> None:
-        """An installed snapshot is durable: say so, and do not wait to be asked."""
+        """Tell the leader, without waiting for a heartbeat, that an installed snapshot is
+        durable.
+        """
         if self.leader:
             self.send(self.leader, Appended(self.term, True, self.matched, 0, 0, 0, self.name))
 
     # --- membership changes -----------------------------------------------------------------------
 
-    # Changing the members: joint consensus, learners, and a leader that hands over (section 6;
-    # dissertation 3.10 and 4.2).
+    # Joint consensus (section 6; dissertation 4.2).
     #
-    # The configuration is an entry of the log, and counts from the moment it is appended, on each
-    # server; if the entry is overwritten, the one before it counts again. A change from C_old to
-    # C_new is two such entries. With the first, C_old,new, elections and commitment take a majority
-    # of C_old *and* one of C_new; when it is committed so, the second, C_new, is appended. At no
-    # time can C_old and C_new each decide alone:
+    # A configuration is a log entry, and applies on each server as soon as it is appended there. If
+    # the entry is overwritten, the previous configuration applies again. A change from C_old to
+    # C_new takes two entries. Under the first, C_old,new, elections and commits need a majority of
+    # C_old and a majority of C_new. Once it is committed, the leader appends C_new. C_old and C_new
+    # can never both decide alone:
     #
-    # * Before C_old,new is committed, whoever is elected has a majority of C_old behind it: it uses
-    # C_old, or C_old,new. A majority of C_new alone decides nothing.
+    # * Until C_old,new is committed, every leader uses C_old or C_old,new, and so needs a majority
+    #   of C_old. A majority of C_new alone decides nothing.
+    # * Once it is committed, every later leader has it (leader completeness), so a majority of
+    #   C_old alone decides nothing.
+    # * C_new is appended only then. Its majorities intersect each other, and every quorum of
+    #   C_old,new.
     #
-    # * When it is committed, every leader elected from then on has it in its log (leader
-    # completeness), so C_old alone decides nothing any more.
-    #
-    # * C_new is appended only then. Two of its majorities meet, and it meets C_old,new in a
-    # majority of C_new.
-    #
-    # **One at a time, and a first entry before.** A leader begins a change only when the
-    # configuration that it uses is committed, and when its own first entry is. Without the second
-    # condition a leader can begin a change beside one of an earlier leader, of which it does not
-    # know that it is committed. With joint consensus such a change would still be safe; with the
-    # single-server changes of the dissertation (4.1), which take one entry and no majority of both,
-    # it is not: published, implemented, and then found (D. Ongaro, raft-dev, July 2015: bug R1,
-    # tests/mutants). We do joint consensus, for which replacing a server that lost its disk is one
-    # change, and keep the rule all the same.
-    #
-    # **Catching up.** A newcomer is replicated to before it is in any configuration, in rounds
-    # (4.2.1): a round ends when it has what the leader had when the round began. It joins once a
-    # round took less than an election timeout or left nothing to send, so it does not delay
-    # commits. If it is silent, or too slow for ROUNDS_MAX rounds, the leader abandons the change
-    # and tells the operator.
-    #
-    # **Leaving.** A leader that is no member of C_new manages the cluster until C_new is committed,
-    # and does not count itself meanwhile; then it lets the best of the others campaign and steps
-    # down. The leader tells the servers that leave, once, that C_new is committed. Until a server
-    # knows that (a restart forgets it), it still campaigns, without counting its own vote: C_new
-    # may have reached only servers that leave, and then no other log can win (4.2.2). Servers that
-    # hear a leader ignore it (election.py).
-    #
-    # **Being done.** An operator is told so when a heartbeat round has confirmed the leader, as for
-    # a read: one that was deposed may take for the members those of before.
-    #
-    # **Learners** follow and are not counted. They are in the configuration so that a new leader
-    # goes on replicating to them.
+    # Learners receive entries but do not count toward quorums. They are part of the configuration
+    # so that a new leader keeps replicating to them.
 
     @on(ChangeMembers, paper="6")
     @from_operators
     def handle_change_members(self, source: str, m: ChangeMembers) -> None:
+        """Start the change that an operator requests, or reject it."""
         known = self.config.universe
         if self.role != LEADER:
             self.reject_order(source, m.number, "it does not lead")
@@ -1097,11 +1150,15 @@ class Replica(
                 self.set_timer("change", seconds(self.params.election_timeout_s[1]))
 
     def reject_order(self, operator: str, number: int, why: str) -> None:
+        """Send an operator the reason for a rejection, with the leader's address if it is known."""
         hint = self.leader if self.leader != self.id or self.role == LEADER else ""
         self.send(operator, Refused(number, hint, why))
 
     def track_newcomers(self) -> None:
-        """Begin to replicate to newcomers, under the names that their servers are known by."""
+        """Start probing the requested servers that the leader does not replicate to yet.
+
+        Each is tracked under its address until a response reveals a newer name.
+        """
         change = self.change
         assert change is not None
         known = {server_of(p.name) for p in self.progress} | {self.id}
@@ -1117,7 +1174,7 @@ class Replica(
                 self.send_heartbeat(p)
 
     def advance_change(self) -> None:
-        """Whatever a change waits for may have come: take its next step if so."""
+        """Take the next step toward `target_configuration`, if its preconditions hold."""
         if self.role != LEADER or not self.may_change_members():
             self.change_pending = True
             return
@@ -1136,12 +1193,22 @@ class Replica(
         self.append(Entry(self.term, (), self.next_configuration(target)))
 
     def may_change_members(self) -> bool:
-        """One change at a time, and none before this term's first entry is committed (R1)."""
+        """Return whether the current configuration and this term's first entry are both committed.
+
+        Without the second condition, a leader could start a change concurrently with an earlier
+        leader's change, of which it does not know whether it is committed. Joint consensus would
+        still be safe. The single-server changes of dissertation 4.1, which take one entry and no
+        joint majority, would not (D. Ongaro, raft-dev, July 2015; mutant R1). This implementation
+        uses joint consensus, which replaces a wiped server in one change, and keeps the rule
+        anyway.
+        """
         return self.committed >= max(self.term_start, self.configurations[-1][0])
 
     def target_configuration(self) -> Configuration:
-        """What the members shall be. A server goes by the newest name that it is known by: one that
-        lost its disk is exchanged for its successor under the same address (recovery.py)."""
+        """Return the requested membership, or else the current one, with each server's newest name.
+
+        A server that lost its disk is thereby replaced by its successor at the same address.
+        """
         now, change = self.configuration, self.change
         named = {server_of(p.name): p.name for p in self.progress} | {self.id: self.name}
         if change is None:
@@ -1155,7 +1222,14 @@ class Replica(
         )
 
     def advance_catch_up(self, newcomers: list[Name]) -> None:
-        """Advance each newcomer's catch-up rounds, until one is short or it has the log (4.2.1)."""
+        """Advance the catch-up rounds of the servers that are to become voters (dissertation
+        4.2.1).
+
+        The leader replicates to a newcomer before it adds it to any configuration. A round ends
+        when the newcomer has what the leader had when the round began. The newcomer joins once a
+        round took less than an election timeout or left nothing to send, so it does not delay
+        commits.
+        """
         shortest = seconds(self.params.election_timeout_s[0])
         last, known = self.log.last_index, {c.name: c for c in self.catching_up}
         found = []
@@ -1172,7 +1246,9 @@ class Replica(
         self.catching_up = tuple(found)
 
     def next_configuration(self, target: Configuration) -> Configuration:
-        """The step after the one that is used now: never from old voters to new ones at once."""
+        """Return the next configuration on the way to `target`. Voters change only via
+        C_old,new.
+        """
         now = self.configuration
         if now.old:
             return Configuration(now.voters, (), now.learners)
@@ -1181,12 +1257,24 @@ class Replica(
         return Configuration(target.voters, now.voters, target.learners)
 
     def finish_change(self) -> None:
-        """The configuration that is used is the one that is wanted, and it is committed."""
+        """Complete a change whose target configuration is committed.
+
+        The operator gets its reply after a heartbeat round, like a read, because a deposed leader
+        may have a stale view of the membership.
+
+        A leader that is not in C_new has managed the cluster until now without counting itself. It
+        invites the most up-to-date voter to campaign, and steps down.
+
+        Removed servers are told once that C_new is committed. Until a server knows that (a restart
+        forgets it), it still campaigns, without counting its own vote: C_new may have reached only
+        removed servers, and then no other log can win (dissertation 4.2.2). Servers with a live
+        leader ignore it.
+        """
         now, change = self.configuration, self.change
         self.change_pending, self.catching_up = False, ()
         for p in self.progress:
             if p.name not in now.names:
-                self.send_heartbeat(p)  # it says that C_new is committed, if C_new got there
+                self.send_heartbeat(p)  # carries the commit index, which covers C_new
         self.progress = tuple(p for p in self.progress if p.name in now.names)
         stays = now.votes(self.name)
         if change is not None:
@@ -1194,7 +1282,7 @@ class Replica(
             self.cancel_timer("change")
             if stays:
                 self.acknowledge_order(change.operator, change.number)
-            else:  # it leaves with this, and has just seen it committed
+            else:  # no round is possible, but this leader has just committed the change
                 self.send(change.operator, Done(change.number))
         if not stays:
             best = max(self.progress, key=lambda p: (now.votes(p.name), p.match))
@@ -1203,7 +1291,7 @@ class Replica(
 
     @on(Timer("change"), paper="dissertation 4.2.1")
     def on_change_timeout(self) -> None:
-        """Nothing else waits longer for newcomers that do not answer, or never catch up."""
+        """Abort the change if a newcomer is silent or has needed more than ROUNDS_MAX rounds."""
         if self.role != LEADER or self.change is None:
             return
         for c in self.catching_up:
@@ -1232,8 +1320,10 @@ class Replica(
     @on(TransferLeadership, paper="dissertation 3.10")
     @from_operators
     def handle_transfer_leadership(self, source: str, m: TransferLeadership) -> None:
-        """Bring `to` up to date, taking no more commands meanwhile, then let it campaign at once.
-        If it does not lead within an election timeout, go on."""
+        """Stop taking commands, bring `m.to` up to date, and then send it TimeoutNow.
+
+        If it has not taken over within an election timeout, this leader resumes.
+        """
         now = self.configuration
         name = now.name_at(m.to)
         if self.role != LEADER:
@@ -1246,7 +1336,7 @@ class Replica(
         elif name not in now.voters or self.progress_of(name) is None:
             self.reject_order(source, m.number, f"{m.to} has no vote")
         elif self.change is not None or now.old or not self.may_change_members():
-            # (A server that was wiped and is silent since does not keep the lead here.)
+            # This ignores `change_pending`, so a wiped, silent server does not block a transfer.
             self.reject_order(source, m.number, "members are changing")
         elif self.transfer is not None:
             self.reject_order(source, m.number, "other things are under way")
@@ -1280,48 +1370,42 @@ class Replica(
 
     # --- rejoining after a lost disk --------------------------------------------------------------
 
-    # Starting, and coming back with a lost disk (CORE.md, 19).
+    # A wiped server has forgotten its votes, and entries that others rely on it to hold
+    # (docs/contract.md, rule 19). If it kept its identity, a term could have two leaders, and a
+    # committed entry could be on too few disks. A voter is therefore identified by a name that
+    # consists of its address and `born`, the incarnation in which its disk was first written: `r3`
+    # at first, and `r3#7` after a wipe in incarnation 7. Configurations and `voted_for` hold names.
+    # Votes, pre-votes and acknowledgements carry the sender's name, and count only for that name.
+    # It follows that:
     #
-    # A server that was wiped has forgotten its votes, and entries that others count on it to hold.
-    # If it went on under its name, a term could get two leaders, and a committed entry could be on
-    # too few disks. The rule: **who votes is not a server but a memory.** A name in a configuration
-    # is the server's address and `born`, the incarnation in which its disk was first written: `r3`,
-    # and after a wipe in incarnation 7 `r3#7`. Votes, pre-votes and acknowledgements carry the name
-    # of whoever gives them, and count for that name alone; `voted_for` holds one too. So:
+    # * The old name has crashed permanently, which is a fault that Raft tolerates: any number of
+    #   crashes preserves safety, and a minority preserves progress. Its delayed messages are true
+    #   statements by a server that has since crashed. They count for the old name while a
+    #   configuration contains it, and not at all afterward. No message from the new name ever
+    #   counts for the old one.
+    # * The new name is a new server without obligations. The leader learns of it from Rejoin, or
+    #   from a response under an unknown name. It lets the server catch up, and then replaces the
+    #   old name by joint consensus, as an operator would replace a broken machine.
     #
-    # * **The old name has crashed, for ever.** That is the fault which Raft is made for: any number
-    # of crashed servers costs no safety, and a minority of them no progress. Messages of the old
-    # memory that are still on their way are true statements of a server that has crashed since: it
-    # did vote, and did hold those entries. They are counted for the old name while a configuration
-    # names it, and then for nobody. Nothing that the new memory says is ever counted for the old
-    # one.
+    # Voting. The server may vote immediately, like any newcomer. A candidate counts only the names
+    # in its own configuration, and if that contains `r3#7`, a leader has added it. The server
+    # campaigns only once it durably knows a committed configuration with its name. Campaigning
+    # earlier would be safe but useless.
     #
-    # * **The new name is a new server**, to which nobody owes anything and which owes nothing to
-    # anybody. The leader learns of it (Rejoin, or an answer to AppendEntries under a name that it
-    # does not know) and exchanges the one for the other, by joint consensus, after the new one has
-    # caught up: exactly what an operator would do who replaces a broken machine (membership.py).
+    # Delayed votes. A vote for the old name must not elect the new one, whose log differs. `Vote`
+    # therefore names the candidate, and `voted_for` keeps a voter from voting for both.
     #
-    # *When may it vote?* As any newcomer: at once. A candidate counts votes of the names in its own
-    # configuration. If that names `r3#7`, a leader has put it there, and the vote of `r3#7` is the
-    # vote of a server that joins. If not, nobody counts it. It campaigns only when it knows,
-    # durably, a committed configuration with its name; not because earlier would be unsafe, but
-    # because it wins nothing.
+    # Uniqueness. `born` is part of the first record on the disk, so it is durable before the server
+    # sends anything (docs/contract.md, rule 5), and incarnations are never reused. A restart that
+    # finds an empty disk may follow a wipe whose first record was lost, so it takes a new name.
     #
-    # *A candidate's name matters too.* Say w campaigned in a term, got a vote, and was wiped. That
-    # vote, on its way still, must not elect its successor, whose log is another: `Vote` says for
-    # which memory it is, and `voted_for` keeps the voter from giving it to both.
+    # Fault tolerance. Of N voters, (N-1)/2 may be lost at a time. A majority of C_old then remains
+    # to commit C_old,new, and C_new has the same survivors and more. Further disks may be lost once
+    # those voters are replaced (the observation "recovered"). If a majority is lost, the cluster
+    # stops committing for good, but never returns a wrong result.
     #
-    # *Is `born` itself safe?* It is durable before the server says anything (CORE.md, 5), in the
-    # record that first writes its disk, and incarnations are never reused. A restart that finds
-    # nothing written may follow a wipe whose first record was lost: it takes a new name.
-    #
-    # *How many?* With N voters, (N-1)/2 names may be lost at a time: a majority of C_old is alive
-    # and commits C_old,new, and so is one of C_new, which has the same survivors and more. Others
-    # may be lost when these are exchanged (`observe("recovered")`). If a majority is lost, nothing
-    # is committed any more: lost for good, but never wrong.
-    #
-    # A server that no configuration counts on, a spare or one that was removed, has nothing to
-    # recover; it asks, and a leader that has made sure that it still leads says so (NotNeeded).
+    # A spare or a removed server has nothing to recover. The leader confirms its own leadership,
+    # and then tells the server so with NotNeeded.
 
     def send_rejoin(self) -> float:
         self.broadcast(tuple(r for r in self.servers if r != self.id), Rejoin(self.name))
@@ -1329,6 +1413,7 @@ class Replica(
 
     @on(Rejoin)
     def handle_rejoin(self, source: str, m: Rejoin) -> None:
+        """Start replacing a wiped server, or arrange to tell it that it is not a member."""
         if self.role != LEADER:
             return
         known = {server_of(p.name) for p in self.progress}
@@ -1341,15 +1426,18 @@ class Replica(
             and self.may_change_members()
             and not any(a[:2] == (source, m.name) for a in self.pending_rejoins)
         ):
-            # Nobody counts on it, if this leader still leads: the next heartbeat that is due tells.
-            # A round at once would let whoever asks often set off as many. Asking again does not
-            # put the answer off; one memory of each server waits, so it is a bounded number.
+            # The sender is no member, provided that this server still leads. The next regular
+            # heartbeat confirms that; an immediate round would let senders trigger any number of
+            # rounds. A repeated request does not delay the reply. One entry per server bounds the
+            # list.
             others = tuple(a for a in self.pending_rejoins if a[0] != source)
             self.pending_rejoins = (*others, (source, m.name, self.round + 1))
 
     def track_new_name(self, source: str, name: Name) -> None:
-        """A server that is replicated to has another name than it was known by: its memory is new,
-        so whatever the old name had acknowledged, this one has not."""
+        """Restart replication to a server that reports a newer name.
+
+        It has lost its disk, so the acknowledgements of its old name do not apply to it.
+        """
         for p in self.progress:
             if server_of(p.name) == source and born_of(name) > born_of(p.name):
                 last = self.log.last_index
@@ -1360,6 +1448,7 @@ class Replica(
                 return
 
     def recover_if_member(self, configuration: Configuration) -> None:
+        """End recovery if the committed `configuration` contains this name and is not joint."""
         if self.recovering and self.name in configuration.names and not configuration.old:
             self.end_recovery()
 
