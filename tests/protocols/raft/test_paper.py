@@ -16,6 +16,7 @@ from concur.messages import Command, Message, size
 from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
 from concur.parts.transfer import FetchSnapshot, SnapshotChunk
 from concur.protocols.raft import Raft
+from concur.protocols.raft.log import entries_after
 from concur.protocols.raft.messages import (
     Appended,
     AppendEntries,
@@ -483,8 +484,8 @@ def test_messages_are_bounded_in_commands_and_in_bytes() -> None:
     node.log = node.log.append(
         *[msgspec.structs.replace(e, term=1) for e in small * 2000 + large * 3]
     )
-    assert len(node.entries_after(last)) <= 256
-    assert len(node.entries_after(last + 2000)) == 1
+    assert len(entries_after(node.log, last, node.params.window_max)) <= 256
+    assert len(entries_after(node.log, last + 2000, node.params.window_max)) == 1
 
 
 def batch_of(count: int, size: int) -> list[Any]:

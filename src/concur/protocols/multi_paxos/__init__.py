@@ -98,24 +98,24 @@ class MultiPaxos(shared.HeartbeatProtocol):
     """
 
     name = "multi-paxos"
-    summary = "A stable leader has each slot of a log decided by Paxos; phase 1 once for all slots."
+    summary = "Paxos decides each slot of a log; a stable leader runs phase 1 once for all slots."
     paper = "Lamport, Paxos Made Simple, 2001; van Renesse and Altinbuken, 2015"
     tags = Tags(leader=True)
 
     phase1_quorum: int | None = parameter(
         default=None,
         at_least=1,
-        doc="votes that elect a leader; None: what phase2_quorum needs, or most",
+        doc="promises that elect a leader; None: derived from phase2_quorum, or a majority",
     )
     phase2_quorum: int | None = parameter(
         default=None,
         at_least=1,
-        doc="votes that choose a command; None: what phase1_quorum needs, or most",
+        doc="votes that choose a command; None: derived from phase1_quorum, or a majority",
     )
     reads: str = parameter(
         default="quorum",
         one_of=("quorum", "log"),
-        doc="linearizable reads: a heartbeat round, or a slot",
+        doc="how reads are made linearizable: a heartbeat round, or a log slot",
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S

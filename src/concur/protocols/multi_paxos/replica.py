@@ -122,21 +122,25 @@ class Replica(
     campaigns: int = 0  # campaigns since a leader was last known
     catching_up: bool = False
 
+    # Proposer: phase 1.
     ballot: Ballot = NO_BALLOT
     highest_seen: Ballot = NO_BALLOT  # the next ballot must exceed this one
-    prepare_from: int = 0
+    prepare_from: int = 0  # the first slot that Prepare covers
     prepare_reborn: Map[str, int] = Map()  # the crash vector in this ballot's Prepare
     promises: Map[str, Promised] = Map()
-    inherited: Map[int, Vote] = Map()
+    inherited: Map[int, Vote] = Map()  # the highest reported vote in each slot
     last_inherited: int = 0  # the last slot in which phase 1 found a vote, or that was chosen
 
+    # Leader: phase 2.
     next_slot: int = 1
     proposals: Map[int, Proposal] = Map()
-    resend_mark: int = 0
+    resend_mark: int = 0  # the last slot proposed before the previous "resend" timeout
 
+    # Leader: the peers that responded in the current and in the previous CheckQuorum period.
     responded: Set[str] = Set()
     responded_before: Set[str] = Set()
 
+    # Recovering replica.
     welcome: Ballot = NO_BALLOT  # from Welcome: the ballot in which to vote again,
     welcome_slot: int = 0  # after executing up to this slot
 
@@ -860,7 +864,6 @@ class Replica(
 
     @invariant
     def votes_never_exceed_the_promise(self) -> bool:
-        # Only the highest slot is checked.
         vote = self.votes.get(self.top_vote)
         return vote is None or vote.ballot <= self.promised
 

@@ -149,29 +149,29 @@ class Raft(shared.HeartbeatProtocol):
     reads: str = parameter(
         default="quorum",
         one_of=("quorum", "lease", "log"),
-        doc="linearizable reads: a heartbeat round, none within a lease, or an entry of the log",
+        doc="how reads are made linearizable: a heartbeat round, a lease, or a log entry",
     )
     clock_drift_ppm_max: int = parameter(
         default=200,
         at_least=0,
         at_most=500_000,
-        doc="how wrong the rate of a clock may be, for leases",
+        doc="bound on clock drift that leases assume, in parts per million",
     )
     pre_vote: bool = parameter(
-        default=True, doc="ask whether an election would be won before holding it"
+        default=True, doc="check that an election can be won before raising the term"
     )
     check_quorum: bool = parameter(
         default=True,
-        doc="a leader that no majority answers steps down; who hears one ignores candidates",
+        doc="a leader without a majority steps down; its followers ignore candidates",
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
     window_max: int = parameter(
-        default=256, at_least=1, doc="entries sent to a follower that it has not acknowledged"
+        default=256, at_least=1, doc="maximum unacknowledged entries per follower"
     )
     acknowledge_first: bool = parameter(
         default=False,
-        doc="followers execute in a step of its own, so that their answer does not wait for that",
+        doc="followers execute in a separate step, so acknowledgements do not wait for it",
     )
     lag_max: int = shared.LAG_MAX
     log_entries_max: int = shared.LOG_ENTRIES_MAX
@@ -184,7 +184,7 @@ class Raft(shared.HeartbeatProtocol):
         if self.reads == "lease" and not self.check_quorum:
             yield (
                 "reads 'lease' and check_quorum False: expected check_quorum True, since followers "
-                "that hear a leader must not vote for another while its lease lasts"
+                "must not vote for another candidate while their leader's lease lasts"
             )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:

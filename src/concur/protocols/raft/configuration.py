@@ -66,9 +66,14 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         """The addresses of `voters`."""
         return tuple(server_of(name) for name in self.voters)
 
+    def for_snapshot(self, index: int) -> tuple[str, ...]:
+        """Encode this configuration, and the `index` of its entry, as `Snapshot.members`."""
+        kinds = ("voter", self.voters), ("old", self.old), ("learner", self.learners)
+        return (str(index), *(f"{kind} {name}" for kind, names in kinds for name in names))
+
 
 def configuration_in(snapshot: Snapshot) -> tuple[int, Configuration]:
-    """Decode the result of `Replica.membership`: a configuration and the index of its entry."""
+    """Decode the result of `for_snapshot`: a configuration and the index of its entry."""
     at, *words = snapshot.members
     names: dict[str, list[Name]] = {"voter": [], "old": [], "learner": []}
     for word in words:

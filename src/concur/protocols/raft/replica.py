@@ -11,6 +11,7 @@ Numbers such as 5.4.1 are sections of the extended Raft paper, unless they are m
 rule by overriding the method that cites it.
 """
 
+from collections.abc import Iterable
 from functools import cached_property
 from typing import TYPE_CHECKING, ClassVar
 
@@ -77,10 +78,6 @@ BUFFERED_BYTES_MAX = 1 << 24
 """Maximum total size of those messages. One that does not fit is rejected and sent again."""
 
 
-def _by_name(p: Progress) -> Name:
-    return p.name
-
-
 class SentRound(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A heartbeat round, and the leader's uptime when it sent that round."""
 
@@ -137,30 +134,34 @@ class Replica(
     matched: int = 0  # the log is known to equal that of the leader of `term` up to this index
     installing: int = 0  # last index of a snapshot that is loaded but not yet durable, or 0
     configurations: tuple[tuple[int, Configuration], ...] = ()  # by index, from the last committed
-    waiting_clients: Map[int, tuple[str, ...]] = Map()
-
+    waiting_clients: Map[int, tuple[str, ...]] = Map()  # by index; only on a leader
+    # Elections.
     votes: tuple[Name, ...] = ()
     invited: bool = False  # the leader requested this election with TimeoutNow
     quiet_until: int = 0  # uptime until which the leader counts as alive
     blocks_candidate: bool = False  # not a voter, but a candidate with an older log needs its vote
 
+    # Follower: messages that arrived out of order.
     buffered: ReorderBuffer[int, AppendEntries] = ReorderBuffer()  # by `prev_index`
     streaming: bool = False  # entries from the current leader have been appended
 
+    # Leader: replication.
     progress: tuple[Progress, ...] = ()
     term_start: int = 0  # index of this leader's first entry; earlier ones are inherited
+    unordered_: ClassVar[tuple[str, ...]] = ("progress",)  # for symmetry reduction
 
-    unordered_: ClassVar[tuple[str, ...]] = ("progress",)
-
+    # Leader: leases.
     lease_rounds: tuple[SentRound, ...] = ()  # sent and not yet confirmed
     leased_until: int = 0  # uptime at which the lease expires
     sent_timeout_now: bool = False  # in this term, which rules out leases
 
+    # Leader: membership change and leadership transfer.
     change: Change | None = None
     catching_up: tuple[CatchUp, ...] = ()
     change_pending: bool = False  # `advance_change` may have work to do
     transfer: Transfer | None = None
 
+    # Leader: the address and name of each wiped non-member, and the round that NotNeeded waits for.
     pending_rejoins: tuple[tuple[str, Name, int], ...] = ()
 
     # --- start ------------------------------------------------------------------------------------
@@ -220,7 +221,7 @@ class Replica(
         self.leader = ""
         committed = max(self.committed, self.execute_target)
         self.matched = self.log.base.index if self.installing else committed
-        self.clear_buffered()
+        self.buffered, self.streaming = ReorderBuffer(), False
 
     def become_follower(self, term: int) -> None:
         """Become a follower in `term`, which is the current term or a higher one."""
@@ -260,17 +261,13 @@ class Replica(
 
     def become_leader(self) -> None:
         """Take over after winning an election: probe all followers and append an empty entry."""
-        self.change, self.catching_up, self.transfer = None, (), None
-        self.change_pending = True
-        self.sent_timeout_now = False
-        self.end_lease()
         self.role, self.leader, self.votes = LEADER, self.id, ()
+        self.change_pending = True  # the log may contain an unfinished change
+        self.sent_timeout_now = False
         self.cancel_timer("election")
         self.cancel_timer("ask")
         self.observe("leader", self.term)
-        last = self.log.last_index
-        self.term_start = last + 1
-        self.progress = ()
+        self.term_start = self.log.last_index + 1
         self.track_members(self.configuration)
         self.renew_reads()
         self.append_first_entry()
@@ -286,14 +283,11 @@ class Replica(
         self.change_pending = False
         self.cancel_timer("change")
         self.cancel_timer("transfer-leadership")
-        change, transfer = self.change, self.transfer
+        change, transfer, why = self.change, self.transfer, "it does not lead any more"
         if change is not None:
-            self.send(change.operator, Refused(change.number, "", "it does not lead any more"))
+            self.send(change.operator, Refused(change.number, "", why))
         if transfer is not None:
-            hint = server_of(transfer.name)
-            self.send(
-                transfer.operator, Refused(transfer.number, hint, "it does not lead any more")
-            )
+            self.send(transfer.operator, Refused(transfer.number, server_of(transfer.name), why))
         self.change, self.catching_up, self.transfer = None, (), None
         self.pending_rejoins = ()
 
@@ -611,12 +605,16 @@ class Replica(
         Replication to servers that it removes continues until `finish_change`.
         """
         self.end_lease()
+        servers = dict.fromkeys(map(server_of, configuration.names))
+        self.track(configuration.name_at(server) for server in servers)
+
+    def track(self, names: Iterable[Name]) -> list[Progress]:
+        """Add and return a probing `Progress` for each of `names` whose address has none."""
         last = self.log.last_index
         known = {server_of(p.name) for p in self.progress} | {self.id}
-        servers = dict.fromkeys(map(server_of, configuration.names))
-        names = [configuration.name_at(server) for server in servers if server not in known]
-        probes = [Progress(name, PROBE, 0, last, last + 1) for name in names]
-        self.progress = tuple(sorted((*self.progress, *probes), key=_by_name))
+        new = [Progress(n, PROBE, 0, last, last + 1) for n in names if server_of(n) not in known]
+        self.progress = tuple(sorted((*self.progress, *new), key=lambda p: p.name))
+        return new
 
     def progress_of(self, name: Name) -> Progress | None:
         return next((p for p in self.progress if p.name == name), None)
@@ -737,9 +735,6 @@ class Replica(
             self.append_from_leader(m)
         self.buffered = self.buffered.without([i for i in self.buffered.held if i < self.matched])
 
-    def clear_buffered(self) -> None:
-        self.buffered, self.streaming = ReorderBuffer(), False
-
     # --- leader: count responses and commit -------------------------------------------------------
 
     @on(Appended, paper="5.3")
@@ -854,11 +849,8 @@ class Replica(
         if self.role == LEADER:
             if self.reads:
                 self.serve_reads()
-            self.has_committed()
-
-    def has_committed(self) -> None:
-        if self.change_pending:
-            self.advance_change()
+            if self.change_pending:
+                self.advance_change()
 
     # --- heartbeats -------------------------------------------------------------------------------
 
@@ -997,9 +989,7 @@ class Replica(
     def membership(self) -> tuple[str, ...]:
         """Return the configuration as of `committed`, encoded for a snapshot."""
         at, configuration = next(c for c in reversed(self.configurations) if c[0] <= self.committed)
-        kinds = ("voter", configuration.voters), ("old", configuration.old)
-        pairs = (*kinds, ("learner", configuration.learners))
-        return (str(at), *(f"{kind} {name}" for kind, names in pairs for name in names))
+        return configuration.for_snapshot(at)
 
     @on(InstallSnapshot, paper="7")
     def handle_install_snapshot(self, source: str, m: InstallSnapshot) -> None:
@@ -1019,10 +1009,10 @@ class Replica(
     def check_snapshot(self, snapshot: Snapshot) -> None:
         """Raise BadInput if a fetched snapshot has an invalid term or configuration."""
         index, term = snapshot_position(snapshot.mark)
-        located = at, configuration = configuration_in(snapshot)
-        decode(encode((term, located)), tuple[Count, tuple[Count, Configuration]])
+        at, configuration = configuration_in(snapshot)
+        decode(encode((term, (at, configuration))), tuple[Count, tuple[Count, Configuration]])
         if at > index or not configuration.voters:
-            raise BadInput(f"snapshot at {index}: {configuration} from {at} on cannot be")
+            raise BadInput(f"snapshot at index {index}: invalid {configuration} at index {at}")
 
     def take_over(self, snapshot: Snapshot) -> None:
         """Continue from a fetched snapshot, which the state machine has just loaded.
@@ -1071,7 +1061,7 @@ class Replica(
             self.observe("log_cut", index)
         # Otherwise this server could later send a follower entries that were never committed.
         agrees = index < self.log.base.index or self.term_at(index) == term
-        assert agrees, f"the log has another term at {index} than the snapshot, which has {term}"
+        assert agrees, f"the log conflicts with the snapshot at index {index}, term {term}"
         if index <= self.log.last_index:
             self.matched = max(self.matched, index)  # committed entries are in the leader's log
         if index >= self.installing > 0:
@@ -1135,7 +1125,7 @@ class Replica(
         elif not m.members or {*m.members, *m.learners} - set(known):
             self.reject_order(source, m.number, f"members must be among {', '.join(known)}")
         elif self.change is not None and source != self.change.operator:
-            self.reject_order(source, m.number, "another operator's change is under way")
+            self.reject_order(source, m.number, "another operator's change is in flight")
         elif self.transfer is not None:
             self.reject_order(source, m.number, "leadership is being handed over")
         else:
@@ -1143,7 +1133,9 @@ class Replica(
             members = tuple(dict.fromkeys(m.members))
             before, change = self.change, Change(members, learners, source, m.number)
             self.change = change
-            self.track_newcomers()
+            # A newcomer is tracked under its address until a response reveals a newer name.
+            for p in self.track((*members, *learners)):
+                self.send_heartbeat(p)
             self.advance_change()
             repeated = before is not None and before.number == change.number
             if self.change is not None and not repeated:
@@ -1154,29 +1146,10 @@ class Replica(
         hint = self.leader if self.leader != self.id or self.role == LEADER else ""
         self.send(operator, Refused(number, hint, why))
 
-    def track_newcomers(self) -> None:
-        """Start probing the requested servers that the leader does not replicate to yet.
-
-        Each is tracked under its address until a response reveals a newer name.
-        """
-        change = self.change
-        assert change is not None
-        known = {server_of(p.name) for p in self.progress} | {self.id}
-        last = self.log.last_index
-        new = [
-            Progress(server, PROBE, 0, last, last + 1)
-            for server in (*change.voters, *change.learners)
-            if server not in known
-        ]
-        if new:
-            self.progress = tuple(sorted((*self.progress, *new), key=lambda p: p.name))
-            for p in new:
-                self.send_heartbeat(p)
-
     def advance_change(self) -> None:
         """Take the next step toward `target_configuration`, if its preconditions hold."""
+        self.change_pending = True  # until `finish_change`
         if self.role != LEADER or not self.may_change_members():
-            self.change_pending = True
             return
         now, target = self.configuration, self.target_configuration()
         if not now.old:
@@ -1186,10 +1159,8 @@ class Replica(
             if not newcomers and same_learners and set(target.voters) == set(now.voters):
                 self.finish_change()
                 return
-            self.change_pending = True
             if any(not c.done for c in self.catching_up):
                 return
-        self.change_pending = True
         self.append(Entry(self.term, (), self.next_configuration(target)))
 
     def may_change_members(self) -> bool:
@@ -1294,22 +1265,17 @@ class Replica(
         """Abort the change if a newcomer is silent or has needed more than ROUNDS_MAX rounds."""
         if self.role != LEADER or self.change is None:
             return
+        rounds_per_timeout = 1 + int(self.params.election_timeout_s[1] / self.params.heartbeat_s)
         for c in self.catching_up:
-            p = self.progress_of(c.name)
-            acked = self.acked.get(c.name, 0)
-            silent = p is None or acked + self.heartbeats_per_timeout() < self.round
+            missed = self.round - self.acked.get(c.name, 0)
+            silent = self.progress_of(c.name) is None or missed > rounds_per_timeout
             if not c.done and (silent or c.round > ROUNDS_MAX):
                 why = "does not answer" if silent else "does not keep up"
-                self.abort_change(f"{server_of(c.name)} {why}")
+                self.abort_change(self.change, f"{server_of(c.name)} {why}")
                 return
         self.set_timer("change", seconds(self.params.election_timeout_s[1]))
 
-    def heartbeats_per_timeout(self) -> int:
-        return 1 + int(self.params.election_timeout_s[1] / self.params.heartbeat_s)
-
-    def abort_change(self, why: str) -> None:
-        change = self.change
-        assert change is not None
+    def abort_change(self, change: Change, why: str) -> None:
         self.change = None
         self.reject_order(change.operator, change.number, why)
         self.observe("change_given_up", why)
@@ -1333,18 +1299,16 @@ class Replica(
                 self.acknowledge_order(source, m.number)
             else:
                 self.reject_order(source, m.number, "it leads, but has committed nothing yet")
-        elif name not in now.voters or self.progress_of(name) is None:
+        elif name not in now.voters or (p := self.progress_of(name)) is None:
             self.reject_order(source, m.number, f"{m.to} has no vote")
         elif self.change is not None or now.old or not self.may_change_members():
             # This ignores `change_pending`, so a wiped, silent server does not block a transfer.
             self.reject_order(source, m.number, "members are changing")
         elif self.transfer is not None:
-            self.reject_order(source, m.number, "other things are under way")
+            self.reject_order(source, m.number, "another transfer is active")
         else:
             self.transfer = Transfer(name, source, m.number)
             self.set_timer("transfer-leadership", seconds(self.params.election_timeout_s[1]))
-            p = self.progress_of(name)
-            assert p is not None
             self.invite_if_caught_up(p)
 
     def invite_if_caught_up(self, p: Progress) -> None:
