@@ -1,13 +1,13 @@
-"""The command line: `concur VERB`, one small file for each verb.
+"""The `concur` command line, with one module or package for each command.
 
-`main` is the entry point. Verbs import what they need when they run, so that `--help` is quick.
-Exit status: 0 it holds, 1 a property is violated or a history inconsistent, 2 bad input, 3
-undecided, 130 after Ctrl-C.
+`main` is the entry point. Commands import their dependencies when they run, so that `--help` is
+fast. The exit status is 0 for success, 1 for a violated property or an inconsistent history, 2 for
+bad input, 3 for an undecided result, 70 for an internal error, and 130 after Ctrl-C.
 """
 
 try:
     from concur.cli.app import app, main
 except KeyboardInterrupt:
-    raise SystemExit(130) from None  # Ctrl-C that early: nothing has begun
+    raise SystemExit(130) from None  # Ctrl-C during the imports: nothing to clean up
 
 __all__ = ["app", "main"]

@@ -1,4 +1,4 @@
-"""`python -m concur.cli`: the command line where no script is installed."""
+"""Run the command line as `python -m concur.cli`, without the installed script."""
 
 from concur.cli import main
 

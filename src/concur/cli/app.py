@@ -1,4 +1,4 @@
-"""The command line: its commands, and how errors and notes reach the user."""
+"""Register the commands of `concur`, and turn errors and warnings into lines on stderr."""
 
 import io
 import re
@@ -22,7 +22,7 @@ UsageError: type[Exception] = next(
     for kind in typer.BadParameter.__mro__
     if kind.__name__ == "UsageError" and issubclass(kind, Exception)
 )
-"""Typer brings click in its own package or as a dependency; this is the class in both."""
+"""Click's UsageError, whether typer vendors click or depends on it."""
 
 INTERNAL_ERROR = 70
 """EX_SOFTWARE. Python's own status for an exception is 1, which here means a violation."""
@@ -58,7 +58,7 @@ class Group(_PlainHelp, TyperGroup):
 
 
 class Verbs(Group):
-    """Turns every error in the user's input into one line on stderr and an exit status."""
+    """The top-level group. It reports bad input as one line on stderr and exit status 2."""
 
     def list_commands(self, ctx: Any) -> "Any":
         return self.commands.keys()  # in the order of this file
@@ -163,9 +163,10 @@ app.add_typer(admins, name="admin")
 
 
 def main() -> None:
-    """Run the command line, and exit with its status. What ends it by a signal lets it clean up.
+    """Run the command line and exit with its status.
 
-    The current folder is searched for `package.module:Class`, as `python -m` would.
+    A terminating signal unwinds the stack, so that clean-up code runs. The current directory is
+    searched for `package.module:Class`, as with `python -m`.
     """
     from concur.cli.terminal import TRANSLITERATE
 
@@ -180,7 +181,7 @@ def main() -> None:
     except OSError as error:
         if isinstance(error, BrokenPipeError):
             raise
-        sys.stdout = None  # what is left in its buffer would fail again at exit
+        sys.stdout = None  # its buffer would fail to flush again at exit
         where = f" {error.filename}" if error.filename else ""
         sys.exit(_refuse(f"cannot write{where}: {error.strerror}, expected room for the output"))
     except Exception:
@@ -192,7 +193,7 @@ def main() -> None:
 
 
 def _flush() -> None:
-    """A reader that left, as `head` does, is no reason for a traceback at exit."""
+    """Flush stdout, without a traceback if the reader (such as `head`) has closed the pipe."""
     try:
         if sys.stdout is not None:
             sys.stdout.flush()
@@ -203,7 +204,7 @@ def _flush() -> None:
 def _refuse(line: str) -> int:
     try:
         print(f"concur: {line}", file=sys.stderr)
-    except OSError:  # a full disk, say: the status must still tell
+    except OSError:  # for example a full disk; the exit status must still be set
         sys.stderr = None
     return 2
 

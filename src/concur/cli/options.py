@@ -102,7 +102,7 @@ Json = Annotated[
 
 
 def seeds_of(seed: int | None, seeds: str | None) -> range:
-    """The seeds that `--seed` or `--seeds` asks for; half open, as in Python. Raises BadInput."""
+    """Return the seeds that `--seed` or `--seeds` selects. Raises BadInput."""
     if seed is not None and not 0 <= seed < 2**63:
         raise BadInput(f"--seed {seed}: expected a whole number from 0 to {2**63 - 1}")
     if seeds is None:
@@ -117,8 +117,10 @@ def seeds_of(seed: int | None, seeds: str | None) -> range:
 
 
 def with_settings(protocols: "list[Protocol]", settings: list[str] | None) -> None:
-    """Set parameters as typed: `name=value` wherever that name is known, or
-    `protocol.name=value` for one. Raises BadInput."""
+    """Apply `--param` settings to `protocols`. Raises BadInput.
+
+    `name=value` applies to every protocol that has the parameter, and `protocol.name=value` to one.
+    """
     from concur.base import parse_parameter
 
     for text in settings or ():
@@ -136,7 +138,7 @@ def with_settings(protocols: "list[Protocol]", settings: list[str] | None) -> No
 
 
 def plain_parameters(protocol: "Protocol") -> dict[str, Any]:
-    """Parameters and what they are, as JSON takes them."""
+    """Return each parameter's default, accepted values and description, for JSON output."""
     return {
         name: {"default": declared.default, "expected": declared.describe(), "doc": declared.doc}
         for name, declared in type(protocol).parameters.items()

@@ -1,4 +1,4 @@
-"""`concur simulate`: one run, or a campaign of many seeds, all of them checked."""
+"""`concur simulate`: simulate and check one run, or a campaign of many seeds."""
 
 import sys
 from pathlib import Path
@@ -199,7 +199,7 @@ def _stopped(found: "Campaign", asked: int) -> str:
 
 
 def _load(workload: str | None, machine: str | None) -> tuple[str | None, str]:
-    """Names of a workload (None: the machine's default one) and of the machine that it is for."""
+    """Return the names of the workload (None for the machine's default) and its machine."""
     from concur.score.setting import load_and_machine
 
     if workload is None:
@@ -211,7 +211,8 @@ def _load(workload: str | None, machine: str | None) -> tuple[str | None, str]:
 def _check(case: "Case") -> None:
     """Reject invalid options before anything runs or is written.
 
-    The run itself checks the hosts in a schedule file: only it has switches and the operator.
+    The hosts named in a schedule file are checked later, by the run, which also knows the switches
+    and the operator.
     """
     from concur.base import REPLICAS_MAX
     from concur.errors import between, whole
@@ -239,7 +240,7 @@ def _check(case: "Case") -> None:
 
 
 def _record(case: "Case", trace: Path | None, history: Path | None) -> None:
-    """Write the trace of a run, and its history; nothing is left behind unless it is whole."""
+    """Write the trace and the history of a run. A failure leaves no partial file."""
     from contextlib import ExitStack
 
     from concur.histories.formats import writer
@@ -284,7 +285,7 @@ def _campaign(
         return campaign(protocol, seeds, progress=note, **options, **given)
 
 
-# --- what is printed ------------------------------------------------------------------------------
+# --- output ---------------------------------------------------------------------------------------
 
 
 MEANT = {
@@ -293,7 +294,7 @@ MEANT = {
     "operations: info": "nobody knows whether they happened: the client crashed or gave up waiting",
     "runs made longer": "too few commands for --commands-min at first; the longer run is counted",
 }
-"""What rows of the table mean that do not say it themselves."""
+"""Notes printed below the coverage table, for rows whose names are not self-explanatory."""
 
 
 def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
@@ -365,6 +366,6 @@ def _shrink(case: "Case", found: "Campaign", name: str, *, json: bool) -> None:
 
 
 def _schedule_file(name: str, seed: int) -> Path:
-    """Where a shrunk schedule goes."""
+    """Return the file to which a shrunk schedule is written."""
     plain = "".join(c if c.isalnum() or c in "-_" else "-" for c in name)
     return Path(f"{plain}-{seed}.json")

@@ -18,7 +18,7 @@ Advance = Callable[[int, int, str], None]
 
 
 PIPE_CLOSED = 141
-"""Exit status if the reader left, as `head` does: that of SIGPIPE, which is no verdict."""
+"""The exit status when the reader closes the pipe, as after SIGPIPE. It implies no verdict."""
 
 
 class _Output(Console):
@@ -30,7 +30,7 @@ class _Output(Console):
 
 
 def out() -> Console:
-    """For results. Wraps at the terminal's width, or at 80 columns into a file."""
+    """Return the console for results. It wraps at the terminal's width, or else at 80 columns."""
     return _Output(highlight=False, markup=False, emoji=False)
 
 
@@ -62,7 +62,7 @@ def printable(text: str, encoding: str) -> str:
 
 
 def print_json(value: Any) -> None:
-    """Print one JSON object on stdout, with escapes for what its encoding may not have."""
+    """Print one JSON object on stdout, escaping non-ASCII text unless stdout is UTF-8."""
     text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
     if not text.isascii() and codecs.lookup(sys.stdout.encoding or "ascii").name != "utf-8":
         text = json.dumps(msgspec.json.decode(text), indent=2)
@@ -70,15 +70,15 @@ def print_json(value: Any) -> None:
         sys.stdout.write(text + "\n")
         sys.stdout.flush()
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for what is left at exit
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for the flush at exit
         raise SystemExit(PIPE_CLOSED) from None
 
 
 @contextmanager
 def progress(what: str) -> Iterator[Advance]:
-    """A bar on stderr while it is a terminal; elsewhere a plain line every half a minute.
+    """Show progress on stderr: a bar on a terminal, and otherwise a line every 30 seconds.
 
-    Gives a function that takes how much is done, how much there is, and what was done last.
+    Yields a function to call with (items done, total items, name of the last item).
     """
     console = err()
     if not console.is_terminal:
@@ -109,8 +109,11 @@ def progress(what: str) -> Iterator[Advance]:
 
 @contextmanager
 def ticking(what: str) -> Iterator[Callable[[str], None]]:
-    """For what has no known end: a line on stderr that is written over while it is a terminal;
-    elsewhere a plain line every half a minute. Gives a function that takes the text."""
+    """Show progress without a known total, and yield a function that sets its text.
+
+    On a terminal one line of stderr is updated in place; otherwise a line is printed every 30
+    seconds.
+    """
     console = err()
     if not console.is_terminal:
         yield _Lines(what).say
@@ -120,11 +123,11 @@ def ticking(what: str) -> Iterator[Callable[[str], None]]:
 
 
 LINE_EVERY_S = 30.0
-"""What is short stays silent; what is long can be seen to go on, in a log too."""
+"""The interval between progress lines: short jobs print none, and long ones show up in a log."""
 
 
 class _Lines:
-    """Progress where no bar can be drawn."""
+    """Reports progress as plain lines, for when stderr is not a terminal."""
 
     def __init__(self, what: str) -> None:
         self._what = what

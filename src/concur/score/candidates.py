@@ -15,7 +15,7 @@ NO_LOG = "decides single values and runs no log of commands"
 
 
 class Candidate(msgspec.Struct, frozen=True):
-    """A protocol, and what it does not share with the other rows."""
+    """A protocol to compare, with the settings that apply only to its row."""
 
     protocol: Protocol
     label: str = ""

@@ -1,6 +1,7 @@
-"""`compare` runs protocols side by side under the same network, load and faults.
+"""Simulate several protocols under the same network, load and faults, and compare the results.
 
-`prepare` checks the arguments and returns a `Plan`; `execute` runs it and collects the rows.
+`compare` is the entry point. It calls `prepare`, which validates the arguments and returns a
+`Plan`, and then `execute`, which runs the plan and collects one row for each protocol.
 """
 
 import os
@@ -172,7 +173,7 @@ class Stopped(KeyboardInterrupt):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """A comparison that was checked and has not been run."""
+    """The validated inputs of a comparison that has not yet run."""
 
     protocols: tuple[Protocol, ...]
     labels: tuple[str, ...]
@@ -182,7 +183,7 @@ class Plan(msgspec.Struct, frozen=True):
     faults: str
     seeds: tuple[int, ...]
     schedules: dict[tuple[int, int], Schedule]
-    """By the number of replicas and the seed."""
+    """The fault schedules, by number of replicas and seed."""
     left_out: tuple[str, ...]
     sweep: tuple[float, float] | None
     """The first and the highest load of the sweep."""
@@ -224,7 +225,10 @@ def prepare(
     sweep_max: float | None = None,
     **conditions: Any,
 ) -> Plan:
-    """Check the arguments of `compare`, and run nothing. Raises BadInput."""
+    """Validate the arguments, which are those of `compare`, and return a `Plan`.
+
+    Nothing is simulated. Raises BadInput.
+    """
     numbers = seeds_of(seeds)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", InputWarning)
@@ -290,7 +294,10 @@ def prepare(
 
 
 def execute(plan: Plan, *, jobs: int | None = None, progress: Progress | None = None) -> Comparison:
-    """Run a plan. Raises `Stopped` on Ctrl-C, with the runs that were finished."""
+    """Run `plan`, with `jobs` and `progress` as in `compare`.
+
+    Raises `Stopped` on Ctrl-C, with the runs that were finished.
+    """
     jobs = cores() if jobs is None else jobs
     whole("jobs", jobs, 1, 1024)
     execution = _Execution(plan, min(jobs, plan.runs), progress)
@@ -304,7 +311,7 @@ def execute(plan: Plan, *, jobs: int | None = None, progress: Progress | None = 
 
 
 class _Execution:
-    """The runs of a plan that have finished."""
+    """Runs a plan and accumulates its results."""
 
     def __init__(self, plan: Plan, jobs: int, progress: Progress | None) -> None:
         self.plan, self.jobs, self.progress = plan, jobs, progress
@@ -381,7 +388,7 @@ class _Execution:
         )
 
     def _too_late(self, rows: list[Row]) -> Iterator[str]:
-        """Name the faults that were scheduled after the end of the load."""
+        """Describe the faults that were scheduled after the end of the load."""
         plan = self.plan
         for row in rows:
             first = row.runs[0]
@@ -393,7 +400,7 @@ class _Execution:
                 )
 
     def _faults(self, seed: int, runs: list[Run]) -> tuple[FaultSpan, ...]:
-        """Describe a seed's faults by region, as the first row has them."""
+        """Describe a seed's faults by region, using the placement of the first row."""
         placement = self.plan.placements[0]
         faults = self.plan.schedules[len(placement.replicas), seed]
         if len(self.plan.setting.network.regions) == 1:

@@ -1,4 +1,4 @@
-"""State what a comparison shows, in sentences that claim no more than the runs support."""
+"""Summarise a comparison in sentences that claim no more than the runs support."""
 
 import math
 import statistics
@@ -55,12 +55,12 @@ def favours_the_near(found: Comparison) -> bool:
 
 
 def ranks(found: Comparison, name: str) -> bool:
-    """Return whether a metric can tell protocols apart under this load."""
+    """Return whether a metric can distinguish protocols under this load."""
     if name == "throughput":  # in an open loop it is the offered load, unless that is too much
         return not found.setting.workload.open_loop or any(r.saturated_at for r in found.rows)
     if name in ("latency_ms_p99", "latency_ms_p999"):
         return all(_value(r, "commands") >= P99_COMMANDS_MIN for r in found.rows if r.figures)
-    if name.startswith(("read_", "write_")):  # otherwise the overall median says the same
+    if name.startswith(("read_", "write_")):  # otherwise the overall median is enough
         kinds = "read_latency_ms_p50", "write_latency_ms_p50"
         pairs = [sorted(_value(r, kind) for kind in kinds) for r in found.rows if not r.baseline]
         return any(READS_DIFFER * low < high < math.inf for low, high in pairs)
@@ -313,7 +313,7 @@ def _against_baseline(found: Comparison, contenders: list[Row]) -> list[str]:
 
 
 def _leaders(rows: list[Row]) -> list[str]:
-    """Say where a leader ended if that is not where it started."""
+    """Report the leaders that ended in another region than they started in."""
     moves = []
     for row in rows:
         ends = [run.leader_region_at_end for run in row.runs if run.leader_region]

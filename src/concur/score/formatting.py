@@ -8,7 +8,7 @@ import msgspec
 from concur.score.results import Comparison, Row
 
 NAMES_MAX = 3
-"""Protocols that a sentence names before it counts the rest."""
+"""The most protocols that a sentence names; the rest are only counted."""
 LABEL_MAX = 30
 TYPED_LABEL_MAX = 44
 SAME_MAX = 4
@@ -63,7 +63,7 @@ def spread(row: Row, name: str) -> str:
 
 
 def names(rows: Sequence[Row]) -> str:
-    """Return the names of rows as a list in a sentence; of many, the last are only counted."""
+    """Return the rows' names as "a, b and c", or as "a, b, c and 7 more" if there are many."""
     named = [row.protocol for row in rows]
     if len(named) > NAMES_MAX + 1:
         named = [*named[:NAMES_MAX], f"{len(named) - NAMES_MAX} more"]

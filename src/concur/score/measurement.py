@@ -1,4 +1,4 @@
-"""The simulation behind `compare`: it starts measuring only when the cluster is ready."""
+"""The simulation behind `compare`, which starts measuring only when the cluster is ready."""
 
 from collections import Counter
 from typing import Any
@@ -22,13 +22,17 @@ NEVER = 1 << 62
 class Measurement(Simulation):
     """A `Simulation` that elects a leader and opens all sessions before the load starts.
 
-    If the protocol can transfer leadership, it returns to the first leader's region after each
+    If the protocol can transfer leadership, the leader returns to its first region after each
     fault. With `whole_trace`, the window covers a finite workload and ends with its last answer.
 
-    Results after `run`, beside those of `Simulation`
-    -------------------------------------------------
-    origin_ns_: when the load started. leader_: the region of the leader then. leader_at_faults_:
-    the leader's region when each fault began, in order of time. A region is None without a leader.
+    Attributes
+    ----------
+    origin_ns_ : int
+        When the load started.
+    leader_ : str or None
+        The leader's region at that time; None without a leader.
+    leader_at_faults_ : list
+        The leader's region when each fault began, in order of time.
     """
 
     def __init__(self, *arguments: Any, whole_trace: bool = False, **options: Any) -> None:
@@ -94,7 +98,7 @@ class Measurement(Simulation):
         self.leader_at_faults_.append(self.leader_region())
 
     def _may_return(self) -> bool:
-        """Return whether to move leadership back; not against the schedule's own commands."""
+        """Return whether to move leadership back. A schedule's own admin commands take priority."""
         faults = self.schedule_.faults
         commanded = any(isinstance(f, MembershipChange | LeadershipTransfer) for f in faults)
         return bool(faults and self.leader_ and self.protocol.tags.membership and not commanded)

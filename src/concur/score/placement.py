@@ -34,10 +34,10 @@ class Placement(msgspec.Struct, frozen=True):
 
 
 def place(given: Setting, replicas: int, leader: str | None = None) -> Placement:
-    """Return the placement of so many replicas, with the leader in `leader` or the best region.
+    """Place `replicas` replicas, with the leader in the region `leader` or else the best one.
 
-    Unless the setting lists the replicas' regions, they go round robin over the leader's region
-    and the others, nearest first. Raises BadInput if `leader` has no replica.
+    Unless the setting lists the replicas' regions, they go round robin over the leader's region and
+    the others, nearest first. Raises BadInput if `leader` has no replica.
     """
     network, clients = given.network, given.region_of_clients()
     listed = [

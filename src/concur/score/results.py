@@ -35,11 +35,31 @@ ROW_METRICS = tuple(name for name in METRICS if name != "latency_ms_mean")
 
 
 class Row(msgspec.Struct, frozen=True):
-    """One protocol of a comparison.
+    """The results of one protocol in a comparison.
 
-    `figures` holds the medians over the seeds by metric name (`concur.simulate.named_metrics`), and
-    `spread` the lowest and highest value. Both are empty if a run violated a property: an incorrect
-    protocol has no speed. A `baseline` stops when its one server is down, and is never ranked.
+    Attributes
+    ----------
+    protocol, summary : str
+        The row's label, and the protocol's one-line description.
+    parameters : dict
+        The parameters that differ from their defaults.
+    baseline : bool
+        Whether the protocol has a single server and tolerates no crash. It is never ranked.
+    valid : bool or "unknown"
+        False if any run violated a property or the declared consistency model.
+    consistency : str
+        The verdict on the histories: the model's name, "not MODEL" or "undecided".
+    reason : str
+        The seed and explanation of the first violation or undecided check, or "".
+    figures : dict
+        The median over the seeds of each metric in `concur.simulate.named_metrics`. It is empty
+        after a violation, because the speed of an incorrect protocol is meaningless.
+    spread : dict
+        The lowest and highest value of each metric, if there were several seeds.
+    runs : tuple of Run
+        The result of each seed.
+    sweep : Sweep or None
+        The steps of the load sweep, if there was one.
     """
 
     protocol: str

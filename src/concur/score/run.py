@@ -17,11 +17,11 @@ from concur.score.setting import SECONDS_MAX, Setting
 from concur.simulate.metrics import Samples, percentile_ns
 
 BINS = 150
-"""Bars of the timeline."""
+"""The number of bars in the timeline."""
 LATENCY_STEPS = 50
 """Steps of the latency histogram for each factor of ten; each is 4.7 % wide."""
 KEEPING_UP = 0.95
-"""The share of the offered load that a protocol must answer not to count as saturated."""
+"""A protocol that answers less than this share of the offered load is saturated."""
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -68,12 +68,12 @@ class Run(msgspec.Struct, frozen=True):
 
     @property
     def operations(self) -> int:
-        """How many checked operations went through the protocol; the load phase did not."""
+        """The number of checked operations, excluding the preloaded records."""
         return self.verdict.operations - self.preloaded
 
     @property
     def valid(self) -> "bool | str":
-        """True if linearizable and no property was violated; "unknown" if the check timed out."""
+        """True if the history is consistent and all properties held; "unknown" if undecided."""
         if self.violations or self.verdict.valid is False:
             return False
         return self.verdict.valid

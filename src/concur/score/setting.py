@@ -22,7 +22,7 @@ CLIENTS = 50
 WORKLOAD = "ycsb-a"
 FAR_S, NEAR_S = 30.0, 5.0
 FAR_NS = 1_000_000
-"""A network whose mean delay reaches this needs a longer run for as many commands."""
+"""From this mean delay on, a run lasts `FAR_S` instead of `NEAR_S`, to see enough commands."""
 
 SEEDS_MAX = 1_000_000
 CLIENTS_MAX = 100_000

@@ -25,7 +25,7 @@ COMMANDS_MIN = 1000
 ROUND_TRIPS_MIN = 3
 ROUND_TRIPS_WARMUP = 2
 SECONDS_MIN = 0.02
-"""A step measures at least so many commands, round trips and seconds, after its warm-up."""
+"""The fewest commands, round trips and seconds that a step measures after its warm-up."""
 
 
 class Point(msgspec.Struct, frozen=True):
@@ -87,7 +87,7 @@ class Sweep(msgspec.Struct, frozen=True):
         knee, beyond = self.knee, self.beyond_knee
         if beyond is None:
             return None
-        if knee is None:  # saturated from the start: go down, but not for ever
+        if knee is None:  # saturated from the start: lower the load, down to a limit
             return _rounded(beyond.offered / 4) if beyond.offered > first / 64 else None
         if beyond.offered <= RESOLUTION * knee.offered:
             return None

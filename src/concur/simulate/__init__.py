@@ -1,1 +1,6 @@
-"""The deterministic simulated world."""
+"""A deterministic discrete-event simulator for consensus protocols.
+
+Start with `simulation`, which runs a workload and checks the result. `world` is the event loop and
+the network, `hosts` models CPUs, disks and timers, and `load` drives the clients. `campaign` runs
+many seeds, `shrink` minimises a failing run, and `trace` records and replays one.
+"""

@@ -1,9 +1,9 @@
-"""Campaigns: run and check many seeds, and report what they covered.
+"""Run and check a protocol under many seeds, and report what the runs covered.
 
-Each seed is one `Simulation.run`, either of the same case or, in a swarm, of settings that the seed
-draws (`concur.simulate.swarm`). A campaign without violations says little unless its faults had an
-effect, so it counts events, and names those that the protocol's tags and the faults call for but
-that never happened.
+Each seed is one `Simulation.run`, either of the same case or, in a swarm, of settings drawn from
+the seed (`concur.simulate.swarm`). A campaign without violations means little unless its faults had
+an effect. It therefore counts events, and reports those that the protocol's tags and the faults
+should have caused but that never occurred.
 """
 
 import time
@@ -28,13 +28,17 @@ from concur.simulate.swarm import FAULTS, draw_case
 SEEDS_MAX = 10_000_000
 JOBS_MAX = 1024
 REQUIRED_FROM = 50
-"""From this many runs on, what never happened in a campaign is a failure of the campaign: a random
-schedule has each kind of fault on in half of the runs, but not every fault of it hits something."""
+"""The number of runs from which missing coverage fails a campaign.
+
+A random schedule enables each kind of fault in half of the runs, and not every fault has an effect.
+"""
 SWARM_REQUIRED_FROM = REQUIRED_FROM * len(FAULTS) // FAULTS.count("all")
-"""The same for a swarm, in which only some of the runs have such a schedule."""
+"""`REQUIRED_FROM` for a swarm, in which only some runs have a random schedule."""
 DOUBLINGS_MAX = 2
-"""How often a seed that completed too few commands is run again, each time twice as long. So runs
-can be as short as most schedules allow, instead of as long as the worst one needs."""
+"""How often a seed that completed too few commands is rerun, each time for twice as long.
+
+Most runs can then be short, instead of as long as the worst schedule needs.
+"""
 
 CRASHES = ("crash", "leader-crash", "blackout", "torn-write", "wipe", "amnesia")
 DEPOSING = (*CRASHES, "leader-isolation", "partition", "pause")
@@ -44,12 +48,14 @@ RENAMED = {
     "snapshot_of_prefix": "rare: snapshots of a prefix of the log",
     "configuration_overwritten": "rare: overwritten configurations",
 }
-"""What nodes observe and how coverage calls it."""
+"""The coverage key of each observation that is reported under another name."""
 
 
 class Found(msgspec.Struct, frozen=True):
-    """A property that broke under one seed, in a run of so many virtual `seconds`, and the line
-    that shows it again."""
+    """A violation under one seed, in a run of `seconds` virtual seconds.
+
+    `replay` is the shell command that reproduces it.
+    """
 
     seed: int
     property: str
@@ -59,14 +65,14 @@ class Found(msgspec.Struct, frozen=True):
 
 
 class Needed(msgspec.Struct, frozen=True):
-    """Something that must happen at least once in a campaign, and why it must."""
+    """A coverage counter that must not stay zero in a campaign, and the reason."""
 
     key: str
     why: str
 
 
 class Run(msgspec.Struct, frozen=True):
-    """What a campaign keeps of one run."""
+    """The summary of one run of a campaign."""
 
     seed: int
     seconds: float
@@ -78,11 +84,28 @@ class Run(msgspec.Struct, frozen=True):
 
 
 class Campaign(msgspec.Struct, frozen=True, kw_only=True):
-    """What came of a campaign. All but `seconds` (wall time) is the same whatever `jobs` was.
+    """The result of a campaign. Only `seconds` depends on the number of jobs.
 
-    `unknown` are seeds whose history could not be decided in time, `too_short` those that completed
-    fewer commands than asked for. `required` are coverage keys that should not be zero, `missing`
-    those of them that are; in a campaign of fewer than `required_from` runs that is only a hint.
+    Attributes
+    ----------
+    runs, commands, deliveries : int
+        The total numbers of runs, completed commands and delivered messages.
+    violations : sequence
+        Every violation, with the command that reproduces it.
+    coverage : dict
+        How often each fault and other event occurred.
+    unknown : tuple of int
+        The seeds whose history could not be decided.
+    too_short : tuple of int
+        The seeds that completed fewer than `commands_min` commands.
+    required : tuple of Needed
+        The coverage counters that should not be zero.
+    missing : tuple of Needed
+        Those of `required` that are zero. They fail a campaign of at least `required_from` runs.
+    interrupted : bool
+        Whether Ctrl-C ended the campaign early.
+    seconds : float
+        The elapsed real time.
     """
 
     runs: int
@@ -100,12 +123,12 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def deliveries_per_second(self) -> float:
-        """Messages handed to handlers per second of wall time, all jobs together."""
+        """Messages delivered per second of real time, over all jobs."""
         return self.deliveries / self.seconds if self.seconds else 0.0
 
     @property
     def exit_status(self) -> int:
-        """The status of the command: 1 violated, 3 undecided, 130 interrupted, else 0."""
+        """The command's exit status: 0 passed, 1 failed, 3 undecided, 130 interrupted."""
         if self.violations or self.too_short:
             return 1
         if self.interrupted:
@@ -115,7 +138,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
         return 3 if self.unknown else 0
 
     def to_json(self) -> dict[str, Any]:
-        """The object that `--json` prints."""
+        """Return the object that `--json` prints."""
         return {
             "runs": self.runs,
             "commands": self.commands,
@@ -141,19 +164,41 @@ def campaign(
     progress: Callable[[Run], None] | None = None,
     **parameters: Any,
 ) -> Campaign:
-    """Run a protocol under many seeds; `parameters` are the other fields of `Case`.
+    """Run and check a protocol once for each seed.
 
-    `jobs` processes share the work; -1 takes one for each core. `commands_min` is how many commands
-    each run must complete: a seed with fewer, and nothing wrong, is run again for twice and then
-    four times as long, and its last run counts. `progress` is called with each run, in order of
-    seeds. Ctrl-C ends a campaign early: it returns what there is, with `interrupted` set. Raises
-    BadInput.
+    On Ctrl-C, return the results so far with `interrupted` set.
 
-    With `swarm`, each seed also draws the settings of its run. What is given stays fixed: the
-    `parameters`, the protocol's parameters that differ from their defaults, and those named in
-    `fixed`. `commands_min` keeps the load, the network and the length of runs fixed too.
+    Parameters
+    ----------
+    protocol : Protocol, class or str
+        A `Protocol`, its class, or its name.
+    seeds : iterable of int
+        From 1 to `SEEDS_MAX` seeds.
+    jobs : int, default 1
+        The number of processes; -1 uses one for each core.
+    commands_min : int, default 0
+        How many commands each run must complete. A seed that passes with fewer is rerun for twice
+        and then four times as long, and its last run counts.
+    swarm : bool, default False
+        Whether each seed also draws the settings of its run. These stay fixed: `parameters`, the
+        protocol's parameters that differ from their defaults, and, with `commands_min`, the load,
+        the network and the length of the run.
+    fixed : collection of str, optional
+        The names of further settings that a swarm must not draw.
+    progress : callable, optional
+        Called with each `Run`, in the order of the seeds.
+    **parameters
+        The other fields of `Case`, such as `replicas` or `faults`.
 
-        campaign(Raft(), range(1000), swarm=True, replicas=3).violations
+    Raises
+    ------
+    BadInput
+        If an argument is invalid.
+
+    Examples
+    --------
+    >>> campaign("raft", range(3), swarm=True, replicas=3).violations
+    ()
     """
     if isinstance(protocol, str):
         fixed = (*fixed, *split_settings(protocol)[1])
@@ -237,7 +282,7 @@ def case_of(case: Case, fixed: Collection[str] | None, seed: int) -> Case:
 
 
 def required(case: Case) -> tuple[Needed, ...]:
-    """What must not stay zero in a campaign of this case, by tags and kinds of fault."""
+    """Return the coverage that the case's faults and the protocol's tags should produce."""
     tags = case.protocol.tags
     members = tuple(f"r{i + 1}" for i in range(case.replicas))
     spares = case.spares if case.spares is not None else spares_for(case.faults, tags)
@@ -273,7 +318,7 @@ def required(case: Case) -> tuple[Needed, ...]:
 
 
 def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
-    """The kinds of fault that are asked for by name; a schedule written by hand asks for none."""
+    """Return the kinds of fault that `faults` names; none for an explicit schedule."""
     if not isinstance(faults, str):
         return ()
     text = faults.strip()
@@ -289,7 +334,7 @@ def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
 
 
 def run_case(case: Case) -> Run:
-    """Run and check one case. What raises, other than BadInput, is a failure of the run."""
+    """Run and check one case. Any exception except BadInput is reported as a failure of the run."""
     try:
         simulation = case.run(recorder=Conditions())
     except BadInput:

@@ -1,4 +1,4 @@
-"""A case: everything one run follows from, as a value, and the shell line that runs it again."""
+"""Describe a simulated run as one value, and give the shell command that reproduces it."""
 
 import shlex
 from typing import TYPE_CHECKING, Any
@@ -18,7 +18,16 @@ if TYPE_CHECKING:
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of `Simulation` and of its `run`; see there."""
+    """All inputs of one simulated run, as an immutable value that can be pickled.
+
+    The fields are the parameters of the same name of `Simulation` and `Simulation.run`.
+
+    Examples
+    --------
+    >>> case = Case(protocol="raft", faults="crash", seconds=2, seed=4)
+    >>> failures(case.run())
+    ()
+    """
 
     protocol: Protocol
     replicas: int = 3
@@ -39,7 +48,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
         msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
 
     def run(self, **options: Any) -> "Simulation":
-        """Run it. Options are those of `Simulation.run` that change nothing: recorder, check."""
+        """Run the case. `options` go to `Simulation.run`, for example `recorder` or `check`."""
         from concur.simulate.simulation import Simulation
 
         return Simulation(
@@ -57,10 +66,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
         ).run(self.workload, faults=self.faults, seconds=self.seconds, **options)
 
     def replay(self, faults: str = "") -> str:
-        """One shell line that runs this case again.
+        """Return the shell command that reproduces this case.
 
-        `faults` names the file of a schedule which is a value. What a command line cannot say, a
-        cost model of one's own for instance, stands behind a `#`.
+        If the case holds a `Schedule`, `faults` names the file in which it is saved. Settings that
+        have no command-line option, such as a custom cost model, follow in a `#` comment.
         """
         spec = faults or (self.faults if isinstance(self.faults, str) else "SCHEDULE.json")
         words = ["concur", "simulate", _name_of(self.protocol)]
@@ -95,7 +104,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def failures(simulation: "Simulation") -> tuple[tuple[str, str], ...]:
-    """What is wrong with a run, as (property, reason); an inconsistent history among it."""
+    """Return (property, reason) for each violation in a finished `simulation`.
+
+    An inconsistent history is included, under the name of the consistency model.
+    """
     found = [(v.property, v.reason) for v in simulation.violations_]
     verdict = simulation.verdict_
     if verdict.valid is False:
@@ -104,7 +116,7 @@ def failures(simulation: "Simulation") -> tuple[tuple[str, str], ...]:
 
 
 def _name_of(protocol: Protocol) -> str:
-    """The name on a command line: Concur's own protocols go by theirs, others by their place."""
+    """Return the command-line name: the short one if built in, otherwise `module:Class`."""
     kind = type(protocol)
     if kind.__module__.startswith("concur.protocols.") and protocol.name:
         return protocol.name

@@ -1,11 +1,11 @@
-"""Executing a command once for all replicas of a simulated cluster.
+"""Memoise command execution, so that the simulator applies a command once for all replicas.
 
 Replicas execute the same commands on the same states. States, session tables and commands are
-immutable and machines are pure (CORE.md, 2 and 7), so for the very same objects the outcome of the
-first replica is that of the others too: they take it, and their states stay one object in memory.
-A replica whose state is another object, after an installed snapshot or a restart, computes its own.
+immutable and machines are pure (docs/contract.md, rules 2 and 7), so identical input objects give
+the same outcome. Later replicas reuse the first replica's outcome, and so share one state object. A
+replica whose state is a different object, after a snapshot transfer or a restart, computes its own.
 
-Some commands are executed again all the same, to notice a machine that is not pure.
+A sample of the commands is executed on every replica anyway, to detect an impure machine.
 """
 
 from typing import Any, Self
@@ -17,14 +17,17 @@ from concur.values import Map
 Outcome = tuple[Any, Sessions, bytes | None]
 
 REMEMBERED_MAX = 512
-"""Executions of which the outcome is kept: replicas lag behind the first by a round trip or so."""
+"""The most outcomes to cache. Replicas usually lag the first one by about a round trip."""
 
 CHECK_EVERY = 32
-"""Commands whose number is divisible by this are executed by every replica, and compared."""
+"""Every replica executes, and compares, the commands whose `seq` is a multiple of this."""
 
 
 class Execution:
-    """What went in, alive so that its id stays its own; what came out; by how many it is wanted."""
+    """A cached outcome, and the number of replicas that have yet to use it.
+
+    It holds references to its inputs, so that their `id` cannot be reused.
+    """
 
     def __init__(
         self, command: Command, state: Any, sessions: Sessions, outcome: Outcome, wanted: int
@@ -34,17 +37,17 @@ class Execution:
 
 
 class Executions:
-    """The latest executions of one world, by the identity of all that goes in."""
+    """A cache of one world's recent executions, keyed by the identity of their inputs."""
 
     def __init__(self, first: Any, replicas: int) -> None:
-        """`first` is the machine's initial state, which so many replicas then share."""
+        """`first` is the machine's initial state, which all `replicas` share."""
         self._first = first
         self._others = replicas - 1
         self._known: dict[int, Execution] = {}
 
     @classmethod
     def of(cls, machine: Any, replicas: int) -> "Self | None":
-        """For the replicas of `machine`; None if its states may change in place."""
+        """Return a cache for `machine`, or None if its states may be mutable."""
         if machine is None or not machine.pure:
             return None
         first = machine.initial()
@@ -55,11 +58,11 @@ class Executions:
         return cls(first, replicas)
 
     def begin(self, state: Any) -> Any:
-        """The initial state of a node: the one object for all."""
+        """Return the shared initial state if it equals `state`, and otherwise `state`."""
         return self._first if same(state, self._first) else state
 
     def execute(self, sessions: Sessions, machine: Any, state: Any, command: Command) -> Outcome:
-        """As `Sessions.execute`."""
+        """Return the outcome of `Sessions.execute`, from the cache if possible."""
         key = id(sessions)
         known = self._known.get(key)
         if known is not None and known.command is command and known.state is state:
@@ -80,7 +83,7 @@ class Executions:
 
 
 def refuse_difference(machine: Any, before: Any, one: Outcome, other: Outcome) -> None:
-    """Raise RuntimeError unless two executions from the state `before` came to the same."""
+    """Raise RuntimeError if two executions from the state `before` had different outcomes."""
     states = one[0], other[0]
     if all(type(state) is Map for state in (before, *states)):
         states = Map.delta(before, one[0]), Map.delta(before, other[0])

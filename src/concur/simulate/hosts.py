@@ -1,4 +1,19 @@
-"""Hosts: CPU, disk, clock and crash fate, shared by the nodes that stand on them."""
+"""Simulated hosts: run the steps of nodes, and model the CPU, disk, clock and timers they use.
+
+A `Host` is one computer. It has a `NodeSlot` for each node that runs on it; these nodes share its
+CPU and disk, and crash together. Rule numbers refer to docs/contract.md.
+
+CPU. A host handles an event at once if its CPU is free, and otherwise queues it. The queued events
+are then handled as one *turn* (rule 14): each step advances the host's clock by its cost, nodes
+receive `TurnEnd`, and one disk sync covers all records of the turn.
+
+Disk. A `Persist` effect joins the write buffer. Every later effect that others could see queues
+behind it, and is released in order once all earlier records are durable (rule 5). A crash keeps a
+random prefix of the unsynced records, and loses the rest of the buffer.
+
+Every message of a run passes through this module, so it is compiled with Cython and uses tuples
+where a class would read better.
+"""
 
 from typing import TYPE_CHECKING, Any
 
@@ -34,25 +49,36 @@ if TYPE_CHECKING:
     from concur.simulate.world import Route, World
 
 Envelope = tuple["Place", Any, Any, str, str]
-"""What is on its way to a node: (place, message, its size, who sent it, the path of the node below
-the root); or (place, event, the timer that rang, "", ""). See `envelope` and `event_of`."""
+"""An event addressed to a node, in one of two forms.
+
+A message is (slot, message, size in bytes, sender, path of the receiving child node). Any other
+event is (slot, event, the timer's entry or None, "", ""). See `NodeSlot.envelope` and `event_of`.
+"""
 
 Held = tuple["Place", Effect, int, Any, int]
-"""A record on its way to the disk with the new values, or something said that waits behind one,
-with its size (None for values); and when the CPU had made it."""
+"""An entry of the write buffer: (slot, effect, message size, field values, time produced).
+
+The field values are those that a `Persist` writes. They are None for any other effect, which only
+waits for the records ahead of it.
+"""
 
 TURN_END = TurnEnd()
 NEVER = 1 << 62
 CLOCK_ERROR_NS = 1_000_000
-"""By how much a healthy clock may be wrong, as its owner knows: a millisecond, as with NTP."""
+"""The error bound that a healthy clock reports: one millisecond, as with NTP."""
 DELTAS_MAX = 512
-"""Journal records after which a place takes a new base for re-checking that they add up."""
+"""The most journal records that a slot keeps for `Host._check_journal` before it checkpoints."""
 MEASURED_BYTES_MAX = 1 << 17
 """Up to this size, every snapshot is encoded to find its size."""
 
 
 class Place:
-    """Where one node lives: its durable image, timers and inputs. Outlives the node's crashes."""
+    """The state of one node that outlives its crashes, and the `effects.Inputs` of its steps.
+
+    `node` is the running incarnation, or None while the host is down. `image` holds the durable
+    fields by (path, field), and `saved` the snapshots by path. `deltas` are the journal records
+    written since the checkpoint `base`; a crash checks that replaying them gives `image`.
+    """
 
     def __init__(self, host: "Host", id: str, role: Role, cpu: Cpu) -> None:
         world = host.world
@@ -72,7 +98,7 @@ class Place:
         self.base: dict[tuple[str, str], Any] = {}
         self.deltas: list[Persist] = []
         self.saved: dict[str, Snapshot] = {}
-        self.saved_at = 0  # when the last save under way will be durable
+        self.saved_at = 0  # when the last pending snapshot will be durable
         self.measured = (0, 0)  # the index and the size of the last snapshot that was measured
         self.timers: dict[tuple[str, TimerName], list[int]] = {}
         self.unsafe = role.node.unsafe_
@@ -94,7 +120,7 @@ class Place:
         )
 
     def create(self, kind: str) -> Start:
-        """A fresh node in this place, and the event that starts it."""
+        """Create a new incarnation of the node from the disk, and return its `Start` event."""
         world = self.host.world
         self.incarnation += 1
         self.base, self.deltas = dict(self.image), []
@@ -114,10 +140,11 @@ class Place:
         return Start(kind, self.incarnation, self.saved.get(""))
 
     def values(self, persist: Persist) -> Any:
-        """What the fields that a step persisted now hold.
+        """Return the current values of the fields that `persist` writes.
 
-        All durable fields at once, which costs nothing, if the node has no children and its step is
-        one record; else a dict by (path, field), with None for a node that was dropped.
+        In the common case, a node without children that writes one record for each step, this is
+        the node's own tuple of all durable fields, which needs no copy. Otherwise it is a dict by
+        (path, field), with None for a child that was dropped.
         """
         node = self.node
         assert node is not None
@@ -131,7 +158,10 @@ class Place:
         }
 
     def write(self, persist: Persist, values: Any) -> None:
-        """A record is durable."""
+        """Apply a record that has become durable.
+
+        A tuple of all fields is only noted, and reaches `image` at the next `update_image`.
+        """
         if self.host.world.crashes:
             self.deltas.append(persist)
         if type(values) is tuple:
@@ -147,7 +177,7 @@ class Place:
             self.base, self.deltas = dict(self.image), []
 
     def settle(self) -> None:
-        """Bring the image up to the newest record."""
+        """Copy the fields of the newest durable record into `image`."""
         if self.newest is not None:
             for field, value in self.newest:
                 self.image["", field] = value
@@ -166,11 +196,11 @@ class Place:
         return size
 
     def envelope(self, event: Event, timer: list[int] | None = None) -> Envelope:
-        """An event other than a message, on its way here."""
+        """Wrap an event other than a message for delivery to this node."""
         return self, event, timer, "", ""
 
     def rings(self, event: Timer, timer: Any) -> bool:
-        """Whether a timer whose time has come is still set; it then no longer is."""
+        """Return True and disarm the timer, unless it was cancelled or replaced."""
         key = (event.path, event.name)
         if self.timers.get(key) is not timer:
             return False
@@ -189,7 +219,7 @@ class Place:
         return host.clock - host.started_at + drifted - host.drifted_at_start
 
     def interval(self) -> tuple[int, int]:
-        # The bound holds, whatever faults have done to the clock: it grows with the error.
+        # The bound grows with the clock's actual error, so it holds under any clock fault.
         now = self.now()
         error = CLOCK_ERROR_NS + abs(now - self.host.clock)
         return now - error, now + error
@@ -208,7 +238,10 @@ class Place:
 
 
 class Host:
-    """One machine. See the world's docstring for what a turn is."""
+    """One computer: a CPU, a disk and a clock, shared by the nodes in `places`.
+
+    `epoch` counts crashes. Scheduled callbacks carry the epoch, and do nothing if it has changed.
+    """
 
     def __init__(self, world: "World", name: str, region: str, kind: str) -> None:
         self.world = world
@@ -218,7 +251,7 @@ class Host:
         self.places: list[Place] = []
         self.up = False
         self.epoch = 0
-        self.clock = 0  # time inside a turn, ahead of world.now by the work done so far
+        self.clock = 0  # time within a turn: world.now plus the CPU time used so far
         self.started_at = 0
         self.sync = ClockError(world.seed, name, world.network.clock_skew_ns)
         self.offset_ns = 0
@@ -236,7 +269,7 @@ class Host:
         self.syncing = False
         self.buffer: list[Held] = []
         self.in_sync: list[Held] = []
-        self.dirty = 0  # records that are not durable yet, and the bytes of those not in a sync
+        self.dirty = 0  # records that are not yet durable
         self.dirty_bytes = 0
         self.tear = False  # crash in the middle of the next sync
         self._draws = Stream(world.seed, "crash", name)
@@ -244,13 +277,13 @@ class Host:
     def add(self, place: Place) -> None:
         self.places.append(place)
 
-    # --- life ---------------------------------------------------------------------------------
+    # --- start, crash and other faults ------------------------------------------------------------
 
     def start(self, kind: str) -> bool:
-        """Begin, with `kind` as in `effects.Start`. False if the host is up already.
+        """Start the host's nodes with `kind`, as in `effects.Start`. Return False if already up.
 
-        A disk that was lost, and on which nothing has become durable since, is still missing: such
-        a restart is `wiped` again, because the node cannot know that it ever was (19).
+        For "restart", each node's disk decides the kind: a node that lost its disk and has written
+        nothing since starts as `wiped` again (docs/contract.md, rule 19).
         """
         if self.up:
             return False
@@ -273,10 +306,10 @@ class Host:
         return True
 
     def crash(self, *, torn: bool = False, wiped: bool = False) -> bool:
-        """Stop. The disk keeps a prefix of what was not synced; the rest, or half of it, is gone.
+        """Stop the host, keeping a random prefix of its unsynced records. Return False if down.
 
-        A torn record fails its checksum and counts as not written; with `torn` it is one of those
-        that were being synced. With `wiped` the whole disk is lost.
+        A torn record fails its checksum, so it counts as not written. With `torn`, at least one
+        record of the sync in progress is lost. With `wiped`, the whole disk is lost.
         """
         if not self.up:
             return False
@@ -312,12 +345,12 @@ class Host:
         return True
 
     def pause(self, for_ns: int) -> None:
-        """Stop the CPU for a while: events queue, memory goes on being served (15)."""
+        """Stop the CPU for `for_ns`. Events queue, but memory nodes still answer (rule 15)."""
         self.free_at = max(self.free_at, self.world.now + for_ns)
         self.world.count["pauses"] += 1
 
     def shift_clock(self, offset_ns: int, drift_ppm: int) -> None:
-        """Set the wall clock, and let all clocks run at another speed from now on."""
+        """Step the wall clock by `offset_ns`, and add `drift_ppm` to the rate of all clocks."""
         self.offset_ns += offset_ns
         at = max(self.clock, self.world.now)
         self.drifted_ns += (at - self.drift_from) * self.drift_ppm // 1_000_000
@@ -325,11 +358,11 @@ class Host:
         self.drift_ppm += drift_ppm
 
     def drifted(self) -> int:
-        """What the clocks have gained by drifting, ns; steady, so that uptime never runs back."""
+        """Return the accumulated drift in ns. It never jumps, so uptime stays monotonic."""
         return self.drifted_ns + (self.clock - self.drift_from) * self.drift_ppm // 1_000_000
 
     def _check_journal(self, place: Place) -> None:
-        """The deltas that were persisted must add up to the durable fields (4)."""
+        """Check that replaying the journal's deltas gives the durable fields (rule 4)."""
         image = dict(place.base)
         for persist in place.deltas:
             patch(image, persist)
@@ -347,7 +380,7 @@ class Host:
     # --- turns --------------------------------------------------------------------------------
 
     def arrive(self, envelope: Envelope) -> None:
-        """An event reaches the host: handled now if the CPU is free, else in the next turn."""
+        """Handle an event now if the CPU is free; otherwise queue it for the next turn."""
         if not self.up:
             self.world.count["dropped: host down"] += 1
             return
@@ -366,7 +399,11 @@ class Host:
         self._end_turn()
 
     def arrive_alone(self, envelope: Envelope) -> None:
-        """Clients are free and memory is served by the network card: neither waits for the CPU."""
+        """Handle an event without waiting for the CPU.
+
+        This serves clients, whose CPU is never the bottleneck, and memory nodes, which run on the
+        network card.
+        """
         if not self.up:
             self.world.count["dropped: host down"] += 1
             return
@@ -381,12 +418,13 @@ class Host:
             self._sync()
 
     def _wake(self, epoch: int) -> None:
+        """Run a turn over the queued events, now that the CPU is free."""
         if epoch != self.epoch:
             return
         self.waking = False
         world = self.world
         inbox = self.inbox
-        if world.now < self.free_at:  # a pause began meanwhile
+        if world.now < self.free_at:  # paused since this call was scheduled
             self.waking = True
             world.at(self.free_at, self._wake, epoch)
             return
@@ -404,6 +442,7 @@ class Host:
             world.at(self.free_at, self._wake, self.epoch)
 
     def _end_turn(self) -> None:
+        """Deliver `TurnEnd`, account for the turn's CPU time, and sync its records."""
         for place in self.places:
             node = place.node
             if node is not None and node.needs_turn_end():
@@ -415,7 +454,7 @@ class Host:
             self._sync()
 
     def _step(self, envelope: Envelope) -> None:
-        """One step of a node, and its effects. Every message of a run passes through here."""
+        """Run one step of a node, and apply its effects."""
         world = self.world
         place, what, detail, source, path = envelope
         node = place.node
@@ -425,13 +464,13 @@ class Host:
             size = detail
             self.clock += (place.receive_ns + size * place.byte_ps // 1000) * self.slow
         elif type(what) is Timer and not place.rings(what, detail):
-            return  # cancelled or replaced while it queued
+            return  # cancelled or replaced while in the inbox
         else:
             world.other_steps += 1
         world.steps += 1
         try:
             effects = Node.deliver(node, source, what, path)
-        except Exception as error:  # a step that raises is a fail-stop of the node (1)
+        except Exception as error:  # a node whose step raises fail-stops (rule 1)
             if world.raise_errors:
                 raise
             reason = f"{type(error).__name__}: {error}"
@@ -446,11 +485,12 @@ class Host:
                 world.violate(name, f"broken by {event_of(envelope)}", place.id)
 
     def _carry_out(self, place: Place, effects: list[Effect]) -> None:
+        """Apply a step's effects in order, holding back those behind an unsynced record."""
         world = self.world
-        hold, waits = self.dirty > 0, True  # whether what is said is held; what follows a record is
+        hold, waits = self.dirty > 0, True  # `waits`: hold effects that follow a Persist
         if place.special:
             if place.memory or "send_before_durable" in place.unsafe:
-                hold = waits = False  # memory is a medium itself, and waits for no disk beside it
+                hold = waits = False  # a memory node does not depend on the host's disk
             elif "release_out_of_order" in place.unsafe:
                 hold = False
         message, size, cost_ns = None, 0, 0
@@ -484,6 +524,7 @@ class Host:
                 world.observe(place, effect, self.clock)  # type: ignore[arg-type]
 
     def _persist(self, place: Place, persist: Persist) -> None:
+        """Append a record to the write buffer. A memory node's write takes effect at once."""
         parts: tuple[Persist, ...] = (persist,)
         if place.special:
             if place.memory:
@@ -497,7 +538,7 @@ class Host:
             self.dirty_bytes += len(encode(part))
 
     def _release(self, place: Place, effect: Effect, size: int, at: int) -> None:
-        """An effect becomes visible."""
+        """Apply a buffered effect whose preceding records are now durable."""
         kind = type(effect)
         if kind is Decide or kind is Complete or kind is Observe:
             self.world.observe(place, effect, at)  # type: ignore[arg-type]
@@ -516,7 +557,7 @@ class Host:
         return (sync_ns + size * byte_ps // 1000) * self.disk_slow
 
     def _sync(self) -> None:
-        """Write what has gathered, in one sync, and hold what depends on it until then."""
+        """Start one sync for the whole write buffer."""
         self.in_sync, self.buffer = self.buffer, []
         size, self.dirty_bytes = self.dirty_bytes, 0
         took = self._writing_ns(size)
@@ -532,6 +573,7 @@ class Host:
             self.world.crash(self.name, torn=True)
 
     def _synced(self, epoch: int) -> None:
+        """Finish a sync: apply its records, release the effects behind them, and start the next."""
         if epoch != self.epoch:
             return
         done, self.in_sync = self.in_sync, []
@@ -547,7 +589,7 @@ class Host:
                 self._release(place, effect, size, now)
                 if epoch != self.epoch or self.world.violations:
                     return
-        ready = 0  # what was said after those records, and before the next one, can leave too
+        ready = 0  # effects buffered during the sync, up to the next record, are free too
         for place, effect, size, values, made in self.buffer:
             if values is not None:
                 break
@@ -558,12 +600,13 @@ class Host:
             self._sync()
 
     def _save(self, place: Place, effect: SaveSnapshot) -> None:
+        """Start saving a snapshot in the background (rule 20)."""
         world = self.world
         world.count["snapshots"] += 1
         size = 0
         if place.node is not None and place.node.machine is not None:
             size = place.snapshot_bytes(place.node.machine, effect.snapshot)
-        # In order, or an older snapshot would take the place of a newer one.
+        # Saves finish in order; otherwise an older snapshot could overwrite a newer one.
         place.saved_at = max(world.now, place.saved_at) + self._writing_ns(size)
         world.at(place.saved_at, self._saved, (place, effect, self.epoch))
 
@@ -577,10 +620,10 @@ class Host:
     # --- timers -------------------------------------------------------------------------------
 
     def _set_timer(self, place: Place, effect: SetTimer) -> None:
-        """Timers are kept as [deadline, when the scheduler will next look].
+        """Set or replace a timer. Its entry is [deadline, time of its scheduled callback].
 
-        Moving a deadline back, which is what heartbeats do to election timers all the time, only
-        notes the new one; the scheduler looks again when it gets to the old one.
+        Postponing a timer, as every heartbeat does to the election timer, only updates the
+        deadline. The callback still runs at the old time, and reschedules itself.
         """
         wait = int(effect.after_ns)
         if self.drift_ppm:
@@ -597,6 +640,7 @@ class Host:
         self.world.set_timer(deadline, self._ring, (place, key, timer))
 
     def _ring(self, argument: tuple[Place, tuple[str, TimerName], list[int]]) -> None:
+        """Fire a timer if it is still set and due; reschedule it if it was postponed."""
         place, key, timer = argument
         if place.timers.get(key) is not timer:
             return
@@ -609,6 +653,6 @@ class Host:
 
 
 def event_of(envelope: Envelope) -> Event:
-    """The event that an envelope holds."""
+    """Return the event in an envelope."""
     _, what, _, source, path = envelope
     return Deliver(source, what, path) if source else what

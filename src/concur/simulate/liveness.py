@@ -1,13 +1,13 @@
 """Decide whether a slow or failed request shows that a protocol is stuck.
 
 The property is `every_command_completes_after_healing`: once all faults are over, a request is
-answered within the liveness bound. Two things explain a failure without blaming the protocol.
+answered within the liveness bound. Two kinds of failure are not the protocol's fault.
 
-* **Overload.** A request that a full queue rejects is no violation. Neither is one that times out
-  while queues are full and other requests are answered.
+* **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
+  out while queues are full and other requests are answered.
 * **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
-  is then in violation only if no request at all is answered for the whole bound. Even that is
-  not judged if the deadline leaves no time to retry at another replica.
+  is then in violation only if no request at all is answered for the whole bound. Even that is not
+  checked if the deadline leaves no time to retry at another replica.
 """
 
 from typing import Any
@@ -62,7 +62,7 @@ class Liveness:
         return silent and self.violation is None
 
     def ended(self, client: str, command: Any, sent_ns: int, outcome: Outcome, time: int) -> None:
-        """Judge a request that failed, or that was answered later than the bound allows."""
+        """Check a request that failed, or that was answered later than the bound allows."""
         if not self.bound_ns or sent_ns < self.healed_ns or is_overload(outcome):
             return
         if is_timeout(outcome) and self._impatient:
@@ -75,7 +75,7 @@ class Liveness:
             self._blame(client, command, sent_ns, what)
 
     def still_waiting(self, client: str, command: Any, sent_ns: int) -> None:
-        """Judge a request that has not ended when the run stops."""
+        """Check a request that has not ended when the run stops."""
         if self.world.now - min(sent_ns, self.answered_ns) < self.bound_ns:
             return
         what = f"has no answer after {_s(self.world.now - sent_ns)}"

@@ -1,9 +1,8 @@
-"""Drive the clients of a simulated run: issue the workload's requests and record the outcomes.
-
-In an open loop a request is due at its arrival time, whatever became of earlier ones. While the
-client is down or has as many requests in flight as it can, the request waits in the client's
-queue, and that wait is part of its latency. So a slow system does not get less load (coordinated
-omission). The queue rejects a request when it is full, or when the request's deadline has passed.
+"""In an open loop a request is due at its arrival time, whether or not earlier ones have completed.
+While the client is down or at its limit of requests in flight, the request waits in the client's
+queue, and that wait is part of its latency. A slow system therefore gets the same load as a fast
+one, which avoids coordinated omission. The queue rejects a request when it is full, or when the
+request's deadline has passed.
 """
 
 from collections import deque
@@ -19,7 +18,7 @@ from concur.simulate.world import World
 from concur.workloads import ClientScript, Workload
 
 CLIENT_QUEUE_MAX = 100_000
-"""Requests that wait at one client."""
+"""The most requests that may wait in one client's queue."""
 
 _InFlight = tuple[Any, Any, int, int, int, int]
 """(command, key, process, number in the history, due ns, sent ns)"""

@@ -125,8 +125,9 @@ class Samples:
         self._end_stall(now_ns if self._waiting else self._idle_from_ns)
 
     def metrics(self) -> dict[str, float]:
-        """Return the metrics of `concur.simulate.named_metrics` by name; a latency is 0 without
-        samples.
+        """Return the metrics of `concur.simulate.named_metrics` by name.
+
+        A latency without samples is 0.
         """
         ordered = sorted(self.latencies)
         count = len(self.ends)

@@ -1,4 +1,4 @@
-"""Metrics by name: the meaning, the unit, and whether higher or lower is better."""
+"""Describe each metric of a run: its meaning, its unit, and whether higher or lower is better."""
 
 from typing import Literal
 
@@ -67,11 +67,11 @@ METRICS: dict[str, Metric] = {
         ),
     )
 }  # fmt: skip
-"""Every metric, in the order in which people read them."""
+"""Every metric by name, in display order."""
 
 
 def metric(name: str) -> Metric:
-    """The metric of that name. Raises BadInput, listing the names, if there is none."""
+    """Return the metric called `name`. Raises BadInput, listing the names, if there is none."""
     known = METRICS.get(name)
     if known is None:
         raise BadInput(f"metric {name!r}: unknown, expected one of {', '.join(METRICS)}")

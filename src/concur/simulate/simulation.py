@@ -1,10 +1,7 @@
-"""`Simulation`: one run of one protocol in the simulated world, and its results.
+"""Run one protocol in the simulator under a workload and faults, and check the result.
 
-    run = Simulation(MultiPaxos(), replicas=5, network="wan-5", seed=7).run("ycsb-a", faults="all")
-    run.verdict_.valid, run.metrics_["latency_ms_p99"], run.history_.operations()
-
-As an estimator of scikit-learn, it takes its parameters as keywords and ends the names of results
-in an underscore. It can also be talked to, one command at a time, with `propose`.
+`Simulation` follows scikit-learn's estimators: it takes its parameters as keywords, and the names
+of its results end in an underscore. `Simulation.propose` runs single commands interactively.
 """
 
 from typing import TYPE_CHECKING, Any, Self
@@ -42,11 +39,14 @@ CLIENTS_MAX = 100_000
 SECONDS_MAX = 1_000_000.0
 LIVENESS_S = 15.0
 OUTAGE_ROUND_TRIPS = 2.25
-"""An outage is longer than a write can take without faults: two of the longest round trips."""
+"""The shortest outage, in the longest round trips. A write without faults may take two."""
 
 
 class Failed(ConcurError):
-    """A command that was proposed interactively did not complete with a result."""
+    """A command passed to `Simulation.propose` ended without a result.
+
+    `outcome` is `Definite` if the command was not executed, and `Indefinite` if it may have been.
+    """
 
     def __init__(self, outcome: Definite | Indefinite) -> None:
         certain = "did not happen" if isinstance(outcome, Definite) else "may have happened"
@@ -55,27 +55,67 @@ class Failed(ConcurError):
 
 
 class Simulation:
-    """A protocol in a simulated world.
+    """One protocol on a simulated cluster. The same parameters and seed give the same run.
 
     Parameters
     ----------
-    protocol: a `Protocol`, its class, or its name, such as "raft" or "raft:reads=lease".
-    replicas, clients: how many. Clients stand where the network puts them.
-    spares: replicas beside those, which may become members. None: two if members are to change.
-    network: a preset's name, a file, or a `Network`.
-    machine: the replicated state machine: a name or a `Machine`.
-    seed: decides everything that is left to chance.
-    costs: what CPU and disk work costs.
-    liveness_s: after healing, every command must complete within this many seconds.
-    check_s_max: how long the history may be checked, in seconds of real time.
-    check_every: local properties are evaluated after every so many steps; 0 switches them off.
-    record: keep the history (False: only metrics, for runs of millions of commands).
+    protocol : Protocol, class or str
+        A `Protocol`, its class, or its name, such as "raft" or "raft:reads=lease".
+    replicas : int, default 3
+        The number of initial members.
+    clients : int, default 10
+        The number of clients. The network assigns their regions.
+    spares : int, optional
+        Additional replicas that may become members. None means two if the faults include membership
+        changes, and otherwise none.
+    network : str or Network, default "lan"
+        A preset's name, the path of a network file, or a `Network`.
+    machine : str or Machine, default "kv"
+        The replicated state machine: a name or a `Machine`.
+    seed : int, default 0
+        Determines every random draw.
+    costs : Costs, optional
+        The simulated cost of CPU and disk work.
+    properties : tuple of Property, optional
+        The global properties to check; by default, those that the protocol declares.
+    liveness_s : float, default 15
+        Once the faults have healed, every command must complete within this many virtual seconds. 0
+        disables the check.
+    check_s_max : float, default 60
+        The time limit for checking the history, in seconds of real time.
+    check_every : int, default 1
+        Evaluate a node's invariants after every so many steps; 0 disables them.
+    record : bool, default True
+        Whether to keep the history. False keeps only metrics, for runs of millions of commands.
 
-    Results after `run`
-    -------------------
-    history_: what clients saw. verdict_: whether that is linearizable. violations_: properties that
-    broke. metrics_: figures by name. coverage_: how often things happened, faults among them.
-    schedule_: the faults that were inflicted. world_: the world as it was at the end.
+    Attributes
+    ----------
+    history_ : History
+        The operations that clients invoked, and their results.
+    verdict_ : Verdict
+        Whether the history satisfies the consistency model that the protocol declares.
+    violations_ : tuple of Violation
+        The invariants and properties that were violated.
+    metrics_ : dict
+        Throughput, latency and cost by name; see `concur.simulate.named_metrics`.
+    samples_ : Samples
+        The measurements from which the metrics were computed.
+    coverage_ : dict
+        How often each fault and other event occurred.
+    schedule_ : Schedule
+        The faults that were injected.
+    preloaded_ : bool
+        Whether the replicas started with the workload's records.
+    world_ : World
+        The `World` at the end of the run.
+
+    Examples
+    --------
+    >>> run = Simulation("multi-paxos", replicas=5, network="wan-5", seed=7)
+    >>> run.run("ycsb-a", faults="all", seconds=3).verdict_.valid
+    True
+    >>> run.metrics_["latency_ms_p99"] > 0
+    True
     """
 
     def __init__(
@@ -123,11 +163,33 @@ class Simulation:
         check: bool = True,
         preload: bool = True,
     ) -> Self:
-        """Run the load for `seconds` of virtual time, inject the faults, and check everything.
+        """Run a workload, inject faults, check the result, and return `self`.
 
-        Clients stop sending at the end, and the run waits for their outstanding requests. Metrics
-        cover the time after `warmup_s`. With `preload`, replicas start with the workload's records
-        (YCSB's load phase). Raises BadInput for invalid arguments.
+        Clients stop sending at the end, and the run waits for their outstanding requests. A
+        violation is reported in `violations_` or `verdict_`, not raised.
+
+        Parameters
+        ----------
+        workload : str or Workload, optional
+            A preset's name, a file or a `Workload`. None selects the machine's default.
+        faults : str or Schedule, default "none"
+            A specification such as "none", "all" or "crash,partition", or a `Schedule`; see
+            docs/faults.md.
+        seconds : float
+            The duration of the load, in virtual time.
+        warmup_s : float, default 0
+            How many of those seconds are excluded from the metrics.
+        recorder : Recorder, optional
+            Receives every step, for example to write a trace.
+        check : bool, default True
+            Whether to check the history. If False, `verdict_.valid` is "unknown".
+        preload : bool, default True
+            Whether replicas start with the workload's records (YCSB's load phase).
+
+        Raises
+        ------
+        BadInput
+            If an argument, or a parameter of the simulation, is invalid.
         """
         where, specification = self._resolve()
         load_of = _workload(workload, specification)
@@ -230,17 +292,33 @@ class Simulation:
         )
 
     def score(self, name: str) -> float:
-        """A figure of the run by name, as `score("latency_ms_p99")`. Raises BadInput."""
+        """Return the metric `name` of the finished run, such as "latency_ms_p99".
+
+        Raises BadInput if there is no such metric.
+        """
         metric(name)
         return self.metrics_[name]
 
     # --- one command at a time ----------------------------------------------------------------
 
     def propose(self, command: Any, *, timeout_s: float = 60.0) -> Any:
-        """Let a client ask for `command` and time pass until it is answered.
+        """Submit one command, advance virtual time until it completes, and return its result.
 
-        Returns the machine's result. Raises `Failed` if the command was refused or its fate is
-        unknown, and `concur.machines.MachineError` results as ConcurError.
+        Successive calls use the same cluster, which `live` exposes. It is independent of `run`.
+
+        Parameters
+        ----------
+        command : object
+            A command of the simulation's machine.
+        timeout_s : float, default 60
+            How long to wait, in virtual seconds.
+
+        Raises
+        ------
+        Failed
+            If the command was rejected, or its outcome is unknown.
+        ConcurError
+            If the machine returned an error, or a property was violated.
         """
         _, specification = self._resolve()
         world = self._live
@@ -276,7 +354,10 @@ class Simulation:
 
     @property
     def live(self) -> World:
-        """The world that `propose` talks to: crash its hosts, block its links, look inside."""
+        """The `World` that `propose` uses, in which to crash hosts, block links or inspect nodes.
+
+        Raises ConcurError before the first call of `propose`.
+        """
         if self._live is None:
             raise ConcurError("nothing has been proposed yet, so there is no live world")
         return self._live

@@ -1,13 +1,13 @@
-"""The simulated world: hosts, links, disks and clocks in virtual time, driving `Node.step`.
+"""The simulator's event loop and network: run hosts in virtual time, and check what they emit.
 
-What is to happen stands in an agenda as (time, order, action, argument); ties are broken by the
-order in which things were scheduled, so a run is a function of its parameters and seed. Chance
-comes from streams keyed by what they are for (`concur._internal.rng`), so that taking one fault
-away leaves the rest alone.
+`World` keeps a priority queue of (time, sequence number, callback, argument). The sequence number
+breaks ties in the order of scheduling, so a run is a function of its parameters and seed. Random
+draws come from streams keyed by purpose (`concur._internal.rng`), so removing one fault leaves all
+other draws unchanged.
 
-A host takes what queued while its CPU was busy as one turn (CORE.md, 14): it handles each message
-at its cost, ends the turn, and syncs its disk once for all of them. What a step makes visible
-waits, first in first out, until every record up to its own is durable (5).
+The world routes messages between hosts, offers the operations with which faults are injected, and
+feeds `Decide` and `Observe` effects to the global properties. `concur.simulate.hosts` runs the
+nodes' steps. Rule numbers refer to docs/contract.md.
 """
 
 from collections import Counter
@@ -54,22 +54,44 @@ if TYPE_CHECKING:
 
 
 Route = tuple[Place, str, Link | None]
-"""Where an address leads: the place, the path below its root, and the link, None on one host."""
+"""A resolved address: the slot, the path of the child node, and the link (None within a host)."""
 
 AFTER_ALL = 1 << 62
-"""The order of what comes after everything else at its time."""
+"""A sequence number that sorts after all other events at the same time."""
 
 STALE_MIN = 256
-"""So many timers that will not fire may be kept before anybody looks."""
+"""The number of cancelled timers that may accumulate before they are purged."""
 
 SOON_NS_LOG2 = 23
-"""Timers further away than the period of 8 ms that is under way wait outside the heap."""
+"""Timers are bucketed by periods of 2**23 ns (8 ms). Only the current period is in the heap."""
 
 
 class World:
-    """Everything that a run is made of, and the verbs that faults use on it.
+    """The hosts, links and virtual clock of one simulated run.
 
-    `on_complete(client, op, outcome, time_ns)` is called when a client operation ends.
+    `Simulation` builds one, and exposes it as `world_` or `live`. It implements
+    `concur.faults.base.FaultTarget`, so a test can call `crash`, `restart` or `block` directly.
+
+    Attributes
+    ----------
+    now : int
+        The virtual time in ns.
+    hosts : dict
+        Each `Host` by name.
+    places : dict
+        Each `NodeSlot` by node id; `places["r1"].node` is the running node, or None.
+    leader : str
+        The host that last reported itself as leader, or "".
+    lost : set of str
+        The replicas that have lost their state and not yet recovered it.
+    count : Counter
+        How often each fault, observation and other event occurred.
+    violations : sequence
+        The properties that were violated. A violation halts `run`.
+    completions : callable or None
+        `on_complete`, called with (client, op, outcome, time_ns) when an operation ends.
+    on_client : callable or None
+        Called with (host, up) when a host crashes or restarts.
     """
 
     def __init__(
@@ -108,7 +130,7 @@ class World:
         self.recorder = recorder
         self.check_every = check_every
         self.raise_errors = False
-        self.crashes = True  # whether any is to be expected, at which journals are replayed
+        self.crashes = True  # False if none is scheduled: journals need not be kept for replay
         properties = checked_properties(protocol, properties)
         self._watching: dict[type, list[tuple[int, Property]]] = {
             kind: [(i, p) for i, p in enumerate(properties) if kind in p.watches]
@@ -141,7 +163,7 @@ class World:
         self._orders: list[Order] = []
         self._build(replicas, clients, spares)
         self.tolerance = protocol.crash_tolerance(len(self.config.members))
-        """How many replicas may be without their memory at a time."""
+        """The most replicas that may be in `lost` at once."""
 
     def _build(self, replicas: int, clients: int, spares: int) -> None:
         roles = self.protocol.roles()
@@ -172,12 +194,12 @@ class World:
     # --- time ---------------------------------------------------------------------------------
 
     def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
-        """Schedule `action(argument)` for a moment, not before now."""
+        """Schedule `action(argument)` for `time`, which must not be in the past."""
         self._ticket += 1
         self._agenda.add(time, self._ticket, action, argument)
 
     def run(self, until_ns: int) -> None:
-        """Let time pass until `until_ns`, or until `halt()`."""
+        """Process events until the virtual time `until_ns`, or until `halt` is called."""
         self._halted = False
         self._until = until_ns
         agenda = self._agenda
@@ -189,13 +211,15 @@ class World:
                 action(agenda.argument)
 
     def _reach(self, until_ns: int) -> None:
-        if until_ns == self._until:  # else the end of an earlier run that halted before it
+        if until_ns == self._until:  # otherwise left over from an earlier `run` that halted early
             self._halted = True
 
     def set_timer(self, time: int, ring: Callable[[Any], None], timer: Any) -> None:
-        """Schedule what will most likely be cancelled or put off: at first not in the heap, which
-        stays small, but with those of the same period, in no order. A timer's place among what
-        happens at the same time is settled here all the same, by its ticket."""
+        """Schedule a timer callback, which will probably be cancelled or postponed.
+
+        To keep the heap small, the timer waits in an unsorted bucket until its period begins. It
+        takes its sequence number now, so ties are broken as if it had been in the heap all along.
+        """
         period = time >> SOON_NS_LOG2
         later = self._later.get(period)
         if later is None:
@@ -213,7 +237,7 @@ class World:
                 self._agenda.add(time, ticket, ring, timer)
 
     def forget_timer(self) -> None:
-        """A timer was cancelled or replaced; drop such when they abound."""
+        """Count a cancelled or replaced timer, and purge the buckets once there are many."""
         self._stale += 1
         if self._stale > self._stale_max:
             for later in self._later.values():
@@ -222,27 +246,28 @@ class World:
             self._stale_max = STALE_MIN + len(self._later) + sum(map(len, self._later.values()))
 
     def halt(self) -> None:
+        """Make `run` return after the current event."""
         self._halted = True
 
     def start(self) -> None:
-        """All nodes begin, initialised for the first time."""
+        """Start all nodes for the first time."""
         for host in self.hosts.values():
             host.start("new")
 
     def invoke(self, client: str, op: int, body: bytes) -> None:
-        """A client application asks for a command, now."""
+        """Submit the encoded command `body` to a client node as operation `op`."""
         place = self.places[client]
         place.arrive(place.envelope(Invoke(op, body)))
 
     # --- the network --------------------------------------------------------------------------
 
     def multicast(self, place: Place, effect: Multicast, size: int, at: int) -> None:
-        """Put one message on the links to all its receivers at time `at`."""
+        """Send one message to each of its recipients at time `at`."""
         for to in recipients(self.config, place.id, effect):
             self.transmit(place, to, effect, size, at)
 
     def transmit(self, place: Place, to: str, effect: Send | Multicast, size: int, at: int) -> None:
-        """Put a message on the link to its receiver at time `at`."""
+        """Send a message of `size` bytes to the address `to` at time `at`."""
         self._transmit(place, to, effect, size, at)
         if self.on_transmit is not None:
             self.on_transmit(place, to, effect, size, at)
@@ -263,11 +288,11 @@ class World:
         path = effect.path
         source = f"{place.id}/{path}" if path else place.id
         letter = (target, effect.message, size, source, below)
-        if link is None:  # the same host: reliable, first in first out, free (15)
+        if link is None:  # within a host: reliable, ordered and instant (rule 15)
             self.at(at, target.arrive, letter)
         elif link.plain:
             byte_ps = link.byte_ps
-            if byte_ps:  # as Link.queue does
+            if byte_ps:  # Link.queue, inlined
                 free_at = link.free_at
                 at = link.free_at = (free_at if free_at > at else at) + size * byte_ps // 1000
             draw = next(link.draws)
@@ -289,6 +314,7 @@ class World:
         return route
 
     def link(self, source: str, target: str, stream: bool) -> Link:
+        """Return the stream or datagram link from one host to another, creating it if needed."""
         key = (source, target, stream)
         link = self._links.get(key)
         if link is None:
@@ -300,11 +326,11 @@ class World:
             self._configure(link)
             crashed = ends[1].epoch and not ends[1].up
             if stream and (crashed or link.blocked or self._blocked[target, source]):
-                self.break_stream(link)  # it is found out by trying to connect
+                self.break_stream(link)  # the first attempt to connect fails
         return link
 
     def _configure(self, link: Link) -> None:
-        """Let a link be as the faults of the moment have it."""
+        """Apply the currently active faults to a link."""
         pair = link.source, link.target
         link.blocked = self._blocked[pair] > 0
         link.extra_ns = self._extra[pair]
@@ -313,13 +339,14 @@ class World:
         link.configure(self.loss, self.duplicate, reorder, late_ns)
 
     def block(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Let nothing pass from the first host of each pair to the second. Calls add up."""
+        """Drop all messages from the first host of each pair to the second. Calls nest."""
         for source, target in pairs:
             self._blocked[source, target] += 1
             if self._blocked[source, target] == 1:
                 self._set_blocked(source, target)
 
     def unblock(self, pairs: Iterable[tuple[str, str]]) -> None:
+        """Undo one call of `block` for each pair."""
         for source, target in pairs:
             self._blocked[source, target] -= 1
             if self._blocked[source, target] == 0:
@@ -330,14 +357,17 @@ class World:
             link = self._links.get((source, target, stream))
             if link is not None:
                 self._configure(link)
-        # A connection needs both ways, also if only one end has ever said anything.
+        # A connection needs both directions, even if only one end has sent anything.
         link = self._links.get((source, target, True)) or self._links.get((target, source, True))
         if link is not None:
             self.break_stream(link)
 
     def break_stream(self, link: Link) -> None:
-        """Lose what is on the way on a stream, and tell both ends whether it works from now on, if
-        that has changed: once for both ways (17)."""
+        """Drop the messages in flight on a stream link (rule 17).
+
+        If the connection has gone up or down, both ends receive `LinkUp` or `LinkDown`, once for
+        the two directions together.
+        """
         link.epoch += 1
         pair = min(link.source, link.target), max(link.source, link.target)
         up = all(self.hosts[end].up for end in pair) and not (
@@ -357,8 +387,11 @@ class World:
                     self.at(self.now, place.arrive, place.envelope(event))
 
     def streams_of(self, host: str) -> None:
-        """Break, or bring back, the streams of a host, which has crashed or is up again. Of those
-        that stay broken it is told then, for it has forgotten."""
+        """Reset the stream links of a host that has just crashed or restarted.
+
+        A restarted host has no record of its links, so it receives `LinkDown` for those that are
+        still broken.
+        """
         for link in tuple(self._links.values()):
             if link.stream and host in (link.source, link.target) and not link.blocked:
                 self.break_stream(link)
@@ -368,9 +401,9 @@ class World:
                     self._tell(host, other if host == one else one, up=False)
 
     def add_rates(self, loss: float, duplicate: float, reorder: float, late_ns: int = 0) -> None:
-        """Add to the probabilities with which links lose, double and delay messages.
+        """Add to the probabilities with which all links lose, duplicate and reorder messages.
 
-        Copies and reordered messages come up to `late_ns` later than they otherwise would.
+        Duplicated and reordered messages arrive up to `late_ns` later than they otherwise would.
         """
         self.loss = round(self.loss + loss, 9)
         self.duplicate = round(self.duplicate + duplicate, 9)
@@ -380,7 +413,7 @@ class World:
             self._configure(link)
 
     def add_delay(self, pairs: Iterable[tuple[str, str]], extra_ns: int) -> None:
-        """Add to the time that messages take from the first host of each pair to the second."""
+        """Add `extra_ns` to the delay from the first host of each pair to the second."""
         if extra_ns > 0:
             self.count["slow links"] += 1
         for source, target in pairs:
@@ -391,7 +424,7 @@ class World:
                     self._configure(link)
 
     def add_strays(self, host: str, percent: int, late_ns: int) -> None:
-        """Add to the share of a host's messages that go astray, and arrive up to so much later."""
+        """Delay another `percent` of a host's messages, by up to another `late_ns`."""
         self._strays[host] += percent
         self._stray_ns[host] += late_ns
         for link in self._links.values():
@@ -401,9 +434,9 @@ class World:
     # --- faults on hosts ----------------------------------------------------------------------
 
     def may_lose(self, host: str, *, disk: bool) -> bool:
-        """Whether a host can lose its memory, and with `disk` its disk, and nothing committed goes.
+        """Return whether a host can crash without the risk of losing committed commands.
 
-        `concur.faults.schedule` argues the bound.
+        With `disk`, the crash also wipes the disk. `concur.faults.schedule` explains the bound.
         """
         tags = self.protocol.tags
         if host not in self.config.universe or not loses_state(tags, wiped=disk):
@@ -411,7 +444,11 @@ class World:
         return tags.recovers_wiped and len(self.lost | {host}) <= self.tolerance
 
     def crash(self, host: str, *, torn: bool = False, wiped: bool = False) -> bool:
-        """Stop a host. Volatile state is lost, a suffix of what was not synced, all if `wiped`."""
+        """Crash a host, and return False if it was already down.
+
+        It loses its volatile state and a random suffix of its unsynced records. With `torn`, the
+        sync in progress is incomplete. With `wiped`, the whole disk is lost.
+        """
         done = self.hosts[host].crash(torn=torn, wiped=wiped)
         if done and loses_state(self.protocol.tags, wiped=wiped) and host in self.config.universe:
             self.lost.add(host)
@@ -422,7 +459,7 @@ class World:
         return done
 
     def restart(self, host: str, *, wiped: bool = False) -> bool:
-        """Start a stopped host with what its disk holds, or with an empty disk."""
+        """Restart a crashed host, with an empty disk if `wiped`. Return False if it was up."""
         self.hosts[host].tear = False
         done = self.hosts[host].start("wiped" if wiped else "restart")
         if done and wiped and host in self.config.universe:
@@ -432,7 +469,7 @@ class World:
         return done
 
     def forget(self, host: str) -> bool:
-        """Let a host lose its memory and its disk, and go on at once as one that knows nothing."""
+        """Crash a host, wipe its disk and restart it at once. Return False if it was down."""
         done = self.crash(host, wiped=True)
         if done:
             self.count["amnesias"] += 1
@@ -440,7 +477,7 @@ class World:
         return done
 
     def order(self, order: Order) -> bool:
-        """Let the operator ask for something. False if there is none, or it is down."""
+        """Submit an admin command to the operator node. Return False if none is running."""
         operator = next(iter(self.config.role(OPERATOR.name)), "")
         if not operator or not self.places[operator].host.up:
             return False
@@ -452,13 +489,15 @@ class World:
         return self.hosts[host].up
 
     def tear(self, host: str) -> None:
-        """Crash a host in the middle of its next sync; a restart takes that back."""
+        """Make a host crash in the middle of its next sync, unless `restart` is called first."""
         self.hosts[host].tear = True
 
     def pause(self, host: str, for_ns: int) -> None:
+        """Stop a host's CPU for `for_ns`."""
         self.hosts[host].pause(for_ns)
 
     def add_slowness(self, host: str, cpu: int, disk: int) -> None:
+        """Add to the factors by which a host's CPU and disk are slowed down."""
         self.hosts[host].slow += cpu
         self.hosts[host].disk_slow += disk
         if cpu > 0:
@@ -467,6 +506,7 @@ class World:
             self.count["slow disks"] += 1
 
     def shift_clock(self, host: str, offset_ns: int, drift_ppm: int) -> None:
+        """Step a host's wall clock by `offset_ns`, and add `drift_ppm` to its clock rate."""
         self.hosts[host].shift_clock(offset_ns, drift_ppm)
         self.count["clock faults"] += 1
 
@@ -486,7 +526,7 @@ class World:
         return longest + self.costs.disk.sync_ns
 
     def apply(self, schedule: "Schedule") -> None:
-        """Let every fault of a schedule begin and end at its time, and heal at the last."""
+        """Schedule the start and end of every fault. All faults end before `heal_at_s`."""
         heal = seconds(schedule.heal_at_s)
         self.tolerance = schedule.tolerance(self.protocol, len(self.config.members))
         for fault in schedule.faults:
@@ -514,17 +554,17 @@ class World:
         fault.end(self, begun)
 
     def _heal(self, core: tuple[str, ...]) -> None:
-        """What is in the core works from now on; the other replicas are gone for good."""
+        """Restart the replicas in `core` (all, if it is empty), and crash the others for good."""
         for host in self.replica_hosts:
             if core and host not in core:
                 self.crash(host)
             else:
                 self.restart(host)
 
-    # --- what becomes visible -----------------------------------------------------------------
+    # --- properties and the history ---------------------------------------------------------------
 
     def observe(self, place: Place, effect: Decide | Observe | Complete, at: int) -> None:
-        """Feed an effect that has become visible to properties and to the history."""
+        """Pass a visible effect to the global properties, or a `Complete` to the history."""
         if self.on_observe is not None:
             self.on_observe(place, effect, at)
         if type(effect) is Complete:
@@ -552,7 +592,7 @@ class World:
                 self.violate(known.name, str(broken), place.id)
 
     def violate(self, name: str, reason: str, node: str) -> None:
-        """Record that a property does not hold, the first time that it does not, and stop."""
+        """Record the first violation of the property `name`, and halt the run."""
         if any(violation.property == name for violation in self.violations):
             return
         self.violations.append(Violation(name, reason, node, self.now, self.steps))
@@ -562,15 +602,15 @@ class World:
 
     @property
     def deliveries(self) -> int:
-        """How many messages nodes have taken: all steps but those of other events."""
+        """The number of messages delivered to nodes."""
         return self.steps - self.other_steps
 
     def cpu_ns(self) -> int:
-        """CPU time used by all nodes but the clients."""
+        """Return the CPU time used by all hosts except clients."""
         return sum(h.cpu_ns for h in self.hosts.values() if h.kind != "client")
 
 
 def stale(argument: tuple[Place, tuple[str, TimerName], list[int]]) -> bool:
-    """Whether a timer on its way to its host was cancelled or replaced."""
+    """Return whether a scheduled timer has been cancelled or replaced."""
     place, key, timer = argument
     return place.timers.get(key) is not timer

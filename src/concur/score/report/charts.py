@@ -1,4 +1,4 @@
-"""The charts of a comparison."""
+"""Draw the charts of a comparison with matplotlib, for the HTML report and for notebooks."""
 
 from bisect import bisect_left
 from collections.abc import Callable
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
 
 
 def appearance(found: Comparison) -> dict[str, Look]:
-    """How each protocol looks, by its label."""
+    """Return the colour, dash pattern and marker of each row, by label."""
     chosen = looks([row.baseline for row in found.rows])
     return {row.protocol: look for row, look in zip(found.rows, chosen, strict=True)}
 
 
 def drawable(found: Comparison) -> list[Row]:
-    """The rows that have figures."""
+    """Return the rows that have metrics."""
     return [row for row in found.rows if row.figures]
 
 
@@ -44,7 +44,7 @@ def drawable(found: Comparison) -> list[Row]:
 
 
 def timeline(found: Comparison) -> Chart:
-    """Completed commands over time, one panel for each protocol, faults shaded."""
+    """Draw throughput over time, with one panel for each protocol and the faults shaded."""
     rows = drawable(found)
     seconds = max(row.runs[0].seconds or found.setting.seconds for row in rows)
     told = found.stories[found.seeds[0]]
@@ -117,7 +117,7 @@ def _tags(axes: "Axes", spans: "list[tuple[float, float]]", seconds: float) -> N
 
 
 def latencies(found: Comparison) -> Chart:
-    """The distribution of latency: all commands on the left, the slowest tenth on the right."""
+    """Draw the latency distribution: all commands on the left, the slowest tenth on the right."""
     rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
     look = appearance(found)
     height = max(3.3, 0.6 + 0.17 * len(rows))
@@ -173,7 +173,7 @@ def _cumulated(row: Row) -> tuple[list[float], list[float]]:
 
 
 def _limits(whole: "Axes", tail: "Axes", curves: "list[list[float]]") -> None:
-    """Both panels show the same latencies."""
+    """Give both panels the same latency range."""
     least = min((x[0] for x in curves), default=1.0)
     most = max((x[-1] for x in curves), default=10.0)
     for axes in (whole, tail):
@@ -198,7 +198,7 @@ QUANTILES = (0.1, 0.5, 0.9, 0.99, 0.999)
 
 
 def ladder(found: Comparison) -> Chart:
-    """Quantiles of latency, a line for each protocol: what stays readable where curves do not."""
+    """Draw latency quantiles on one line for each protocol, when there are too many for curves."""
     rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
     rows.sort(key=lambda row: _number(row, "latency_ms_p50"))
     look = appearance(found)
@@ -232,13 +232,13 @@ def ladder(found: Comparison) -> Chart:
 
 
 def _quantiles(row: Row) -> list[float]:
-    """The latencies in ms within which those shares of the commands were answered."""
+    """Return the latency in ms at each of `QUANTILES`."""
     latency, shares = _cumulated(row)
     return [latency[min(bisect_left(shares, share), len(latency) - 1)] for share in QUANTILES]
 
 
 CURVES_MAX = 8
-"""With more protocols, curves of their latencies could not be told apart."""
+"""The most latency curves that remain distinguishable in one chart."""
 
 REGION_ROW_IN = 0.17
 
@@ -341,14 +341,13 @@ def _share(names: list[str]) -> float:
 
 
 NAME_MAX = 36
-"""Longer names are cut in charts; the tables have them whole. The longest of Concur's own fits,
-with a number behind it."""
+"""Charts truncate longer names. Every built-in name fits, with a row number after it."""
 
 
 def bars(found: Comparison, name: str, title: str, unit: str) -> Chart:
-    """One bar for each protocol, with its figure and, over several seeds, its spread.
+    """Draw one bar for each protocol, with its value and its spread over the seeds.
 
-    Two handfuls and more are sorted, least first.
+    More than `CURVES_MAX` bars are sorted in ascending order.
     """
     rows = [row for row in drawable(found) if row.figures[name] is not None]
     if len(rows) > CURVES_MAX:

@@ -1,7 +1,7 @@
-"""The HTML report of a comparison: one self-contained file.
+"""Render a comparison as a self-contained HTML report.
 
-It is well-formed XML as well as HTML, loads nothing from anywhere, holds no date and no wall time
-(equal comparisons give equal files), and appears under its name only once it is whole.
+The report is well-formed XML as well as HTML, and loads no external resources. It contains no date
+or wall time, so equal comparisons give identical files.
 """
 
 from html import escape
@@ -39,13 +39,17 @@ COLUMNS = (
 
 
 def write_report(found: Comparison, path: str | Path, *, command: str = "") -> None:
-    """Write the report of a comparison; `command` is how to make it again."""
+    """Write the report of the comparison `found` to `path`, atomically.
+
+    `command` is the command line that reproduces it. Raises BadInput if matplotlib is missing or
+    the file cannot be written.
+    """
     require_matplotlib()
     write_whole("report", path, html(found, command=command))
 
 
 def html(found: Comparison, *, command: str = "") -> str:
-    """The report as text. Needs matplotlib."""
+    """Return the report that `write_report` writes. Needs matplotlib."""
     found, meant = numbered(found)
     parts = [
         _header(found),
@@ -72,7 +76,7 @@ def html(found: Comparison, *, command: str = "") -> str:
     )
 
 
-# --- the top --------------------------------------------------------------------------------------
+# --- header and findings --------------------------------------------------------------------------
 
 
 def _title(found: Comparison) -> str:
@@ -206,7 +210,7 @@ def _mark(row: Row) -> str:
 
 
 def _best(found: Comparison, name: str) -> str:
-    """The protocol that leads the others beyond the spread, or ""."""
+    """Return the protocol that leads all others by more than the noise, or ""."""
     rows = [r for r in found.rows if not r.baseline and has_rank(r, name)]
     if len(rows) < 2 or not ranks(found, name):
         return ""
