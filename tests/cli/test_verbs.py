@@ -88,7 +88,7 @@ def test_a_parameter_goes_to_the_protocol_that_it_names() -> None:
 
 
 def test_an_inconsistent_history_gives_status_1(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Simulation, "_judge", lambda *_: verdict(False, "a read from nowhere"))
+    monkeypatch.setattr(Simulation, "_check", lambda *_: verdict(False, "a read from nowhere"))
     found = concur_json("compare", "unreplicated", *TINY, "--jobs", "1", status=1)
     assert found["rows"][0]["valid"] is False
     assert found["rows"][0]["throughput"] is None
@@ -99,7 +99,7 @@ def test_an_inconsistent_history_gives_status_1(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_an_undecided_history_gives_status_3(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Simulation, "_judge", lambda *_: verdict("unknown", "out of steps"))
+    monkeypatch.setattr(Simulation, "_check", lambda *_: verdict("unknown", "out of steps"))
     done = concur("compare", "unreplicated", *TINY, "--jobs", "1")
     assert done.exit_code == 3
     assert "undecided" in done.stdout
@@ -192,7 +192,7 @@ def test_a_long_campaign_says_now_and_then_how_far_it_is(monkeypatch: pytest.Mon
 def test_a_violation_prints_its_replay_line_and_gives_status_1(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Simulation, "_judge", lambda *_: verdict(False, "a read from nowhere"))
+    monkeypatch.setattr(Simulation, "_check", lambda *_: verdict(False, "a read from nowhere"))
     arguments = ("simulate", "multi-paxos", *TINY, "-p", "batch_max=4", "--seed", "9")
     done = concur(*arguments)
     assert done.exit_code == 1
@@ -209,7 +209,7 @@ def test_a_shrunk_violation_leaves_a_schedule_that_shows_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Simulation, "_judge", lambda *_: verdict(False, "a read from nowhere"))
+    monkeypatch.setattr(Simulation, "_check", lambda *_: verdict(False, "a read from nowhere"))
     done = concur("simulate", "unreplicated", *TINY, "--faults", "crash=2", "--shrink")
     assert done.exit_code == 1
     assert [f.name for f in tmp_path.iterdir()] == ["unreplicated-0.json"]

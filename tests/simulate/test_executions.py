@@ -7,7 +7,7 @@ from concur.machines.adaptor import Adaptor
 from concur.machines.kv import KeyValue, KvCommand, KvState
 from concur.messages import Command, decode
 from concur.sessions import Sessions, opening
-from concur.simulate.executions import REMEMBERED_MAX, Executions
+from concur.simulate.executions import CACHED_MAX, Executions
 from concur.values import Map
 
 KV = KeyValue()
@@ -77,9 +77,9 @@ def test_only_the_latest_executions_are_remembered() -> None:
     shared = Executions(Map(), 5)
     state, sessions, result = shared.execute(Sessions(), KV, Map(), opening("c", 1))
     name = decode(result or b"", str)
-    for seq in range(1, 2 * REMEMBERED_MAX):
+    for seq in range(1, 2 * CACHED_MAX):
         state, sessions, _ = shared.execute(sessions, KV, state, put(name, seq, seq))
-    assert len(shared._known) == REMEMBERED_MAX
+    assert len(shared._cache) == CACHED_MAX
 
 
 def test_a_machine_that_is_not_pure_is_noticed() -> None:

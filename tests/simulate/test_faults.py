@@ -238,10 +238,10 @@ def test_a_wipe_takes_disk_and_snapshot() -> None:
     simulation = run(protocol=Solo())
     cluster = simulation.world_
     place = cluster.places["r1"]
-    place.settle()
-    assert place.image
+    place.update_stored()
+    assert place.stored
     cluster.crash("r1", wiped=True)
-    assert not place.image
+    assert not place.stored
     assert not place.saved
 
 

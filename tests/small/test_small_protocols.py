@@ -135,7 +135,7 @@ def test_loglets_are_sealed_opened_and_dropped_from_the_journal() -> None:
         place = run.world_.places[name]
         node = place.node
         assert isinstance(node, Replica)
-        assert {path for path, _ in place.image if path} <= {node.active}
+        assert {path for path, _ in place.stored if path} <= {node.active}
 
 
 def test_children_come_back_from_the_journal_of_their_host() -> None:

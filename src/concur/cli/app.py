@@ -57,7 +57,7 @@ class Group(_PlainHelp, TyperGroup):
     """A group of commands."""
 
 
-class Verbs(Group):
+class Commands(Group):
     """The top-level group. It reports bad input as one line on stderr and exit status 2."""
 
     def list_commands(self, ctx: Any) -> "Any":
@@ -75,9 +75,9 @@ class Verbs(Group):
             with _notes():
                 status = super().main(*args, **extra | {"standalone_mode": False})
         except UsageError as error:
-            status = _refuse(_usage(error))
+            status = _fail(_usage(error))
         except BadInput as error:
-            status = _refuse(_one_line(str(error)))
+            status = _fail(_one_line(str(error)))
         if extra.get("standalone_mode", True):
             sys.exit(status or 0)
         return status
@@ -103,7 +103,7 @@ def _notes() -> Iterator[None]:
 
 
 app = typer.Typer(
-    cls=Verbs,
+    cls=Commands,
     name="concur",
     rich_markup_mode="rich",
     add_completion=False,
@@ -183,10 +183,10 @@ def main() -> None:
             raise
         sys.stdout = None  # its buffer would fail to flush again at exit
         where = f" {error.filename}" if error.filename else ""
-        sys.exit(_refuse(f"cannot write{where}: {error.strerror}, expected room for the output"))
+        sys.exit(_fail(f"cannot write{where}: {error.strerror}, expected room for the output"))
     except Exception:
         traceback.print_exc()
-        _refuse("internal error; please report it with the command and the traceback above")
+        _fail("internal error; please report it with the command and the traceback above")
         sys.exit(INTERNAL_ERROR)
     finally:
         _flush()
@@ -201,7 +201,7 @@ def _flush() -> None:
         sys.stdout = None
 
 
-def _refuse(line: str) -> int:
+def _fail(line: str) -> int:
     try:
         print(f"concur: {line}", file=sys.stderr)
     except OSError:  # for example a full disk; the exit status must still be set

@@ -35,7 +35,7 @@ def print_comparison(found: "Comparison") -> None:
     from concur.score import conditions
     from concur.score.formatting import numbered
 
-    found, meant = numbered(found)
+    found, legend = numbered(found)
     console, given, seeds = out(), found.setting, found.seeds
     for line in found.findings():
         _paragraph(console, f"- {line}")
@@ -53,7 +53,7 @@ def print_comparison(found: "Comparison") -> None:
     _regions(console, found)
     _sweeps(console, found)
     console.print()
-    notes = [f"{name}: {changed}" for name, changed in meant.items()]
+    notes = [f"{name}: {changed}" for name, changed in legend.items()]
     if len(seeds) > 1:
         notes.append("Each metric is the median over the seeds; below it is their spread.")
     notes += [conditions.modelled(found), *given.workload.notes()]

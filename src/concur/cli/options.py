@@ -126,13 +126,13 @@ def with_settings(protocols: "list[Protocol]", settings: list[str] | None) -> No
     for text in settings or ():
         left = text.partition("=")[0]
         label, dot, rest = text.partition(".") if "." in left else ("", "", text)
-        meant = [p for p in protocols if not dot or p.label == label]
-        if not meant:
+        targets = [p for p in protocols if not dot or p.label == label]
+        if not targets:
             names = ", ".join(p.label for p in protocols)
             raise BadInput(f"parameter {text!r}: no protocol {label!r} here, expected {names}")
         outer = rest.partition("=")[0].partition("__")[0]
-        knowing = [p for p in meant if outer in type(p).parameters]
-        for protocol in knowing or meant[:1]:
+        declaring = [p for p in targets if outer in type(p).parameters]
+        for protocol in declaring or targets[:1]:
             name, value = parse_parameter(type(protocol), rest)
             protocol.set_params(**{name: value})
 

@@ -192,10 +192,10 @@ def simulate(
     return found.exit_status
 
 
-def _stopped(found: "Campaign", asked: int) -> str:
-    if asked == 1:
+def _stopped(found: "Campaign", planned: int) -> str:
+    if planned == 1:
         return "stopped before the end of the run, nothing was checked"
-    return f"stopped after {found.runs:,} of {asked:,} runs"
+    return f"stopped after {found.runs:,} of {planned:,} runs"
 
 
 def _load(workload: str | None, machine: str | None) -> tuple[str | None, str]:
@@ -288,7 +288,7 @@ def _campaign(
 # --- output ---------------------------------------------------------------------------------------
 
 
-MEANT = {
+COVERAGE_NOTES = {
     "operations: fail": "certainly changed nothing, as a compare-and-set that found another value, "
     "or a command that was refused",
     "operations: info": "nobody knows whether they happened: the client crashed or gave up waiting",
@@ -318,7 +318,7 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
             table.add_row(key, f"{count:,}")
         console.print()
         console.print(table)
-        for key, meaning in MEANT.items():
+        for key, meaning in COVERAGE_NOTES.items():
             if found.coverage.get(key):
                 console.print(f"{key}: {meaning}", style="dim")
     console.print()

@@ -116,7 +116,7 @@ def ticking(what: str) -> Iterator[Callable[[str], None]]:
     """
     console = err()
     if not console.is_terminal:
-        yield _Lines(what).say
+        yield _Lines(what).report
         return
     with console.status(Text(what), refresh_per_second=4) as status:
         yield lambda text: status.update(Text(printable(text, console.encoding)))
@@ -131,15 +131,15 @@ class _Lines:
 
     def __init__(self, what: str) -> None:
         self._what = what
-        self._said_s = time.monotonic()
+        self._reported_s = time.monotonic()
 
     def advance(self, done: int, total: int, last: str) -> None:
         if done:
-            self.say(f"{done:,} of {total:,}: {last}")
+            self.report(f"{done:,} of {total:,}: {last}")
 
-    def say(self, text: str) -> None:
+    def report(self, text: str) -> None:
         now_s = time.monotonic()
-        if now_s - self._said_s < LINE_EVERY_S:
+        if now_s - self._reported_s < LINE_EVERY_S:
             return
-        self._said_s = now_s
+        self._reported_s = now_s
         print(f"concur: {self._what}, {text}", file=sys.stderr, flush=True)

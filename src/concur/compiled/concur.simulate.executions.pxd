@@ -3,12 +3,12 @@ cimport cython
 @cython.final
 cdef class Execution:
     cdef object command, state, sessions, outcome
-    cdef long wanted
+    cdef long uses_left
 
 @cython.final
 cdef class Executions:
     cdef object _first, _others
-    cdef readonly dict _known
+    cdef readonly dict _cache
 
-    @cython.locals(known=Execution)
+    @cython.locals(cached=Execution)
     cpdef execute(self, sessions, machine, state, command)

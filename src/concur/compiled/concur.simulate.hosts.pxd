@@ -4,11 +4,11 @@ from concur.node cimport Node
 from concur.simulate.world cimport World
 
 @cython.final
-cdef class Place:
+cdef class NodeSlot:
     cdef dict __dict__
     cdef public Host host
     cdef public Node node
-    cdef public object id, role, arrive, unsafe, newest
+    cdef public object id, role, arrive, unsafe, newest_fields
     cdef public dict routes, timers
     cdef public list deltas
     cdef public long long receive_ns, send_ns, byte_ps
@@ -32,22 +32,22 @@ cdef class Host:
     cdef public bint up, waking, syncing, tear
 
     cpdef arrive(self, tuple envelope)
-    @cython.locals(place=Place)
-    cpdef arrive_alone(self, tuple envelope)
-    @cython.locals(most=Py_ssize_t)
+    @cython.locals(slot=NodeSlot)
+    cpdef arrive_unqueued(self, tuple envelope)
+    @cython.locals(events_max=Py_ssize_t)
     cpdef _wake(self, long long epoch)
-    @cython.locals(place=Place)
+    @cython.locals(slot=NodeSlot)
     cdef _end_turn(self)
-    @cython.locals(place=Place, size=cython.longlong)
+    @cython.locals(slot=NodeSlot, size=cython.longlong)
     cdef _step(self, tuple envelope)
-    cdef _carry_out(self, Place place, list effects)
-    cdef _persist(self, Place place, persist)
-    cdef _release(self, Place place, effect, long long size, long long at)
+    cdef _apply_effects(self, NodeSlot slot, list effects)
+    cdef _persist(self, NodeSlot slot, persist)
+    cdef _release(self, NodeSlot slot, effect, long long size, long long at)
     @cython.locals(sync_ns=cython.longlong, byte_ps=cython.longlong)
     cdef long long _writing_ns(self, long long size)
     @cython.locals(begins=cython.longlong)
     cdef _sync(self)
-    @cython.locals(place=Place, made=cython.longlong)
+    @cython.locals(slot=NodeSlot, produced_at=cython.longlong)
     cpdef _synced(self, long long epoch)
     @cython.locals(timer=list, wait=object)
-    cdef _set_timer(self, Place place, effect)
+    cdef _set_timer(self, NodeSlot slot, effect)

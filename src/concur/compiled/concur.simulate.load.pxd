@@ -4,7 +4,7 @@ from concur.simulate.world cimport World
 
 @cython.final
 cdef class _Client:
-    cdef public object id, index, script, asked_ns, ops, life, queue
+    cdef public object id, index, script, due_ns, ops, epoch, queue
     cdef public dict outstanding
     cdef public list idle
 
@@ -20,9 +20,9 @@ cdef class Load:
 
     cdef _next(self, _Client client, now, result)
     @cython.locals(client=_Client)
-    cpdef _ask(self, tuple argument)
+    cpdef _on_due(self, tuple argument)
     cdef _has_room(self, _Client client)
     cdef _send(self, _Client client, command, due_ns)
     @cython.locals(client=_Client)
     cpdef completed(self, id, op, outcome, time)
-    cdef _close(self, _Client client, tuple known, outcome, result, time)
+    cdef _close(self, _Client client, tuple request, outcome, result, time)

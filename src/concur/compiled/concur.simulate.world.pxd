@@ -1,7 +1,7 @@
 cimport cython
 
 from concur.simulate.event_queue cimport EventQueue
-from concur.simulate.hosts cimport Host, Place
+from concur.simulate.hosts cimport Host, NodeSlot
 from concur.simulate.links cimport Link
 
 cdef int SOON_NS_LOG2
@@ -13,23 +13,23 @@ cdef class World:
     cdef public object costs, count, recorder, completions, on_transmit, on_observe
     cdef public list violations
     cdef public dict places
-    cdef long long _ticket, _stale, _stale_max
-    cdef EventQueue _agenda
+    cdef long long _sequence, _stale, _stale_max
+    cdef EventQueue _queue
     cdef list _folds
-    cdef dict _later, _watching
+    cdef dict _buckets, _watchers
     cdef bint _halted
     cdef public bint crashes
 
     cpdef at(self, long long time, action, argument=*)
-    cdef set_timer(self, long long time, ring, timer)
+    cdef set_timer(self, long long time, fire, timer)
     cpdef forget_timer(self)
-    @cython.locals(place=Place)
+    @cython.locals(slot=NodeSlot)
     cpdef invoke(self, client, op, body)
-    @cython.locals(target=Place, link=Link, draw=cython.longlong, delay=cython.longlong)
-    cdef _transmit(self, Place place, to, effect, long long size, long long at)
-    cpdef transmit(self, Place place, to, effect, long long size, long long at)
+    @cython.locals(target=NodeSlot, link=Link, draw=cython.longlong, delay=cython.longlong)
+    cdef _transmit(self, NodeSlot slot, to, effect, long long size, long long at)
+    cpdef transmit(self, NodeSlot slot, to, effect, long long size, long long at)
     @cython.locals(i=Py_ssize_t)
-    cpdef observe(self, Place place, effect, long long at)
+    cpdef observe(self, NodeSlot slot, effect, long long at)
 
-@cython.locals(place=Place)
-cdef bint stale(tuple argument) except -1
+@cython.locals(slot=NodeSlot)
+cdef bint is_stale(tuple argument) except -1

@@ -34,7 +34,7 @@ from concur.manual.render import Renderer
 from concur.simulate.trace import Recorder
 
 if TYPE_CHECKING:
-    from concur.simulate.hosts import Envelope, Place
+    from concur.simulate.hosts import Envelope, NodeSlot
     from concur.simulate.world import World
 
 NEVER = 1 << 62
@@ -216,7 +216,7 @@ class DiagramRecorder(Recorder):
         super().end(simulation)
         self._ended = True
 
-    def step(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
+    def step(self, world: "World", place: "NodeSlot", event: Event, effects: list[Effect]) -> None:
         self._record_step(world, place, event, effects)
         super().step(world, place, event, effects)  # raises at the step where a replay stops
 
@@ -233,7 +233,7 @@ class DiagramRecorder(Recorder):
             self._steps[1] = number
 
     def _record_step(
-        self, world: "World", place: "Place", event: Event, effects: list[Effect]
+        self, world: "World", place: "NodeSlot", event: Event, effects: list[Effect]
     ) -> None:
         number, at = world.steps, place.host.clock
         self._advance_to(number, at)
@@ -270,7 +270,7 @@ class DiagramRecorder(Recorder):
     # --- messages ---------------------------------------------------------------------------------
 
     def _on_transmit(
-        self, place: "Place", to: str, effect: Send | Multicast, size: int, at: int
+        self, place: "NodeSlot", to: str, effect: Send | Multicast, size: int, at: int
     ) -> None:
         message, path = effect.message, effect.path
         count = self._world.count
@@ -336,7 +336,7 @@ class DiagramRecorder(Recorder):
 
     # --- node events ------------------------------------------------------------------------------
 
-    def _on_observe(self, place: "Place", effect: Any, at: int) -> None:
+    def _on_observe(self, place: "NodeSlot", effect: Any, at: int) -> None:
         self._on_effect(place.id, effect, at)
 
     def _on_effect(self, node: str, effect: Any, at: int) -> None:

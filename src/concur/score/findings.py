@@ -48,7 +48,7 @@ def findings(found: Comparison) -> list[str]:
     ]
 
 
-def favours_the_near(found: Comparison) -> bool:
+def favours_near_clients(found: Comparison) -> bool:
     """Return whether clients near the leader send more requests than distant ones."""
     given = found.setting
     return not given.workload.open_loop and len(given.network.regions) > 1
@@ -98,10 +98,10 @@ def _violations(found: Comparison) -> list[str]:
 
 
 def _verdict(found: Comparison) -> list[str]:
-    right = [row for row in found.rows if row.valid is True]
+    passed = [row for row in found.rows if row.valid is True]
     lines = []
-    for model in dict.fromkeys(row.consistency for row in right):
-        rows = [row for row in right if row.consistency == model]
+    for model in dict.fromkeys(row.consistency for row in passed):
+        rows = [row for row in passed if row.consistency == model]
         operations = counted(sum(run.operations for row in rows for run in row.runs), "operation")
         runs = counted(sum(len(row.runs) for row in rows), "run")
         which = "Every history" if len(rows) == len(found.rows) else f"The history of {names(rows)}"
@@ -294,7 +294,7 @@ def _against_baseline(found: Comparison, contenders: list[Row]) -> list[str]:
     rows = [row for row in contenders if row.figures[name] is not None]
     if base is None or not rows:
         return []
-    if favours_the_near(found):
+    if favours_near_clients(found):
         return [
             f"{base.protocol} is not comparable here: in a closed loop, the clients next to its "
             "server send most of the requests. Offer a fixed load, as in ycsb-a:rate_total=200."

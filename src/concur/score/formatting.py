@@ -22,7 +22,7 @@ def numbered(found: Comparison) -> tuple[Comparison, dict[str, str]]:
     become `multi-paxos #3`.
     """
     bases = [re.split(r" \(|:(?=\w+=)", row.protocol)[0] for row in found.rows]
-    rows, meant = [], {}
+    rows, legend = [], {}
     for row, base in zip(found.rows, bases, strict=True):
         same = [r.protocol for r, b in zip(found.rows, bases, strict=True) if b == base]
         derived = [label for label in same if label.startswith(f"{base} (")]
@@ -31,10 +31,10 @@ def numbered(found: Comparison) -> tuple[Comparison, dict[str, str]]:
             name = f"{base} #{same.index(row.protocol) + 1}"
             changed = ", ".join(f"{key}={value!r}" for key, value in row.parameters.items())
             typed = row.protocol.startswith(f"{base}:")
-            meant[name] = row.protocol[len(base) + 1 :] if typed else changed or "defaults"
+            legend[name] = row.protocol[len(base) + 1 :] if typed else changed or "defaults"
             row = msgspec.structs.replace(row, protocol=name)
         rows.append(row)
-    return msgspec.structs.replace(found, rows=tuple(rows)), meant
+    return msgspec.structs.replace(found, rows=tuple(rows)), legend
 
 
 def figure(value: float | None) -> str:

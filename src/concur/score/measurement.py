@@ -139,10 +139,10 @@ class Measurement(Simulation):
 
     def _run_closed_trace(self, world: World, load: Load) -> None:
         """Run until the clients have no more requests, or none has ended for a long time."""
-        patience_ns = 2 * load.bound_ns + round(load.workload.think_s * SECOND)
+        timeout_ns = 2 * load.bound_ns + round(load.workload.think_s * SECOND)
         due, clients = self.samples_.due, world.config.role("client")
         while load.busy() or not all(map(world.is_up, clients)):
             last_ns = max(load.liveness.healed_ns, self.samples_.from_ns, *due[-1:])
-            if world.violations or world.now > last_ns + patience_ns:
+            if world.violations or world.now > last_ns + timeout_ns:
                 return
             world.run(world.now + SECOND // 100)

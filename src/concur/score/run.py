@@ -110,7 +110,7 @@ def run(task: Task) -> Run:
     writes = samples.writes_answered
     slow = task.protocol.slow_paths(samples.observed, writes) if writes else None
     unloaded_ns = 2 * done.world_.round_trip_max_ns()
-    calm_from_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
+    healed_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
     requests = max(len(samples.latencies), 1)
     return Run(
         index=task.index,
@@ -127,7 +127,7 @@ def run(task: Task) -> Run:
         leader_at_faults=tuple(done.leader_at_faults_),
         slow_paths=None if slow is None else {path: n / writes for path, n in slow.items()},
         queued_share=samples.queued / max(len(samples.due), 1),
-        saturated_at=_saturation(samples, calm_from_ns) if given.workload.open_loop else None,
+        saturated_at=_saturation(samples, healed_ns) if given.workload.open_loop else None,
         limited_by_clients=bool(samples.queued)
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
@@ -135,7 +135,7 @@ def run(task: Task) -> Run:
     )
 
 
-def _saturation(samples: Samples, calm_from_ns: int) -> float | None:
+def _saturation(samples: Samples, healed_ns: int) -> float | None:
     """Return the rate of answers if it stays below the offered load when no fault is active.
 
     Both halves of that period must fall short by more than Poisson noise, so that a single burst
@@ -145,7 +145,7 @@ def _saturation(samples: Samples, calm_from_ns: int) -> float | None:
         return None
     if samples.rejected and not (samples.queued or samples.observed["overloaded"]):
         return None  # requests miss a short deadline, but no queue grows
-    start = max(samples.from_ns, calm_from_ns, *(end for _, end in samples.outages))
+    start = max(samples.from_ns, healed_ns, *(end for _, end in samples.outages))
     end = samples.due[-1]
     if end <= start:
         return None

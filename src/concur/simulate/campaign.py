@@ -217,7 +217,7 @@ def campaign(
     unknown, too_short = [], []
     runs = commands = deliveries = 0
     interrupted = False
-    begun = time.perf_counter()
+    started_s = time.perf_counter()
     work = partial(_long_enough, draw, commands_min)
     stream = in_processes(work, numbers, 1 if len(numbers) == 1 else jobs, ordered=True)
     try:
@@ -230,7 +230,7 @@ def campaign(
                 coverage["runs made longer"] += 1
             if run.failures:
                 replay = msgspec.structs.replace(draw(run.seed), seconds=run.seconds).replay()
-                found += [Found(run.seed, *wrong, replay, run.seconds) for wrong in run.failures]
+                found += [Found(run.seed, *one, replay, run.seconds) for one in run.failures]
             elif run.valid == "unknown":
                 unknown.append(run.seed)
             elif run.commands < commands_min:
@@ -254,7 +254,7 @@ def campaign(
         required=needed,
         missing=tuple(need for need in needed if not coverage[need.key]),
         interrupted=interrupted,
-        seconds=time.perf_counter() - begun,
+        seconds=time.perf_counter() - started_s,
         required_from=SWARM_REQUIRED_FROM if swarm else REQUIRED_FROM,
     )
 
@@ -286,7 +286,7 @@ def required(case: Case) -> tuple[Needed, ...]:
     tags = case.protocol.tags
     members = tuple(f"r{i + 1}" for i in range(case.replicas))
     spares = case.spares if case.spares is not None else spares_for(case.faults, tags)
-    cast = Topology(
+    topology = Topology(
         members=members,
         spares=tuple(f"r{case.replicas + i + 1}" for i in range(spares)),
         others=(),
@@ -295,7 +295,7 @@ def required(case: Case) -> tuple[Needed, ...]:
         tags=tags,
         switches=tuple(f"{r.prefix}1" for r in case.protocol.roles() if r.place == "network"),
     )
-    kinds = [kind for kind in _kinds(case.faults) if not kind_named(kind).obstacle(cast)]
+    kinds = [kind for kind in _kinds(case.faults) if not kind_named(kind).obstacle(topology)]
     why: dict[str, str] = {}
     for kind in kinds:
         why.setdefault(kind_named(kind).key, f"the faults include {kind}")
@@ -306,7 +306,7 @@ def required(case: Case) -> tuple[Needed, ...]:
         if tags.durable:
             why["lost unsynced records"] = f"the faults include {crashes}, and a disk is written"
     deposing = next((kind for kind in kinds if kind in DEPOSING), "")
-    if tags.leader and cast.tolerance and deposing:
+    if tags.leader and topology.tolerance and deposing:
         why["leader changes"] = f"the protocol has a leader, and the faults include {deposing}"
     if "wipe" in kinds:
         why["wiped replicas recovered"] = "the protocol recovers wiped replicas, and some are wiped"
@@ -340,8 +340,8 @@ def run_case(case: Case) -> Run:
     except BadInput:
         raise
     except Exception as error:
-        wrong = (("no_run_raises", f"{type(error).__name__}: {error}"),)
-        return Run(case.seed, case.seconds, 0, 0, "unknown", wrong, {})
+        failure = (("no_run_raises", f"{type(error).__name__}: {error}"),)
+        return Run(case.seed, case.seconds, 0, 0, "unknown", failure, {})
     coverage = {RENAMED.get(key, key): n for key, n in simulation.coverage_.items()}
     coverage["leader changes"] = max(0, coverage.pop("leader", 0) - 1)
     return Run(

@@ -85,9 +85,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
             words += ["--workload", _label(self.workload)]
         words += ["--machine", _label(self.machine), "--faults", spec]
         words += ["--seconds", f"{self.seconds:.12g}", "--seed", str(self.seed)]
-        return shlex.join(words) + self._unsaid()
+        return shlex.join(words) + self._comment()
 
-    def _unsaid(self) -> str:
+    def _comment(self) -> str:
         default = Case(protocol=self.protocol)
         names = [
             name
@@ -99,8 +99,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
             for name in ("network", "workload", "machine")
             if not isinstance(getattr(self, name), str | None)
         ]
-        said = ", ".join(f"{name}={getattr(self, name)!r}" for name in names)
-        return f"  # {said}" if said else ""
+        settings = ", ".join(f"{name}={getattr(self, name)!r}" for name in names)
+        return f"  # {settings}" if settings else ""
 
 
 def failures(simulation: "Simulation") -> tuple[tuple[str, str], ...]:

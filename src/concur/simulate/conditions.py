@@ -12,7 +12,7 @@ from concur.parts.reads import QuorumReads
 from concur.simulate.trace import Recorder
 
 if TYPE_CHECKING:
-    from concur.simulate.hosts import Place
+    from concur.simulate.hosts import NodeSlot
     from concur.simulate.simulation import Simulation
     from concur.simulate.world import World
 
@@ -30,7 +30,7 @@ class Conditions(Recorder):
     def begin(self, simulation: "Simulation", *_: Any, **__: Any) -> None:
         simulation.world_.on_observe = self._observe
 
-    def _observe(self, place: "Place", effect: Any, at: int) -> None:
+    def _observe(self, place: "NodeSlot", effect: Any, at: int) -> None:
         if type(effect) is not Observe:
             return
         if effect.name == "leader":
@@ -38,7 +38,7 @@ class Conditions(Recorder):
         elif effect.name in ("stepped_down", "campaign", "gave_up"):
             self._leaders.discard(place.id)
 
-    def step(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
+    def step(self, world: "World", place: "NodeSlot", event: Event, effects: list[Effect]) -> None:
         if type(event) is Deliver:
             kind = type(event.message)
             if kind is not Read and kind is not Request:

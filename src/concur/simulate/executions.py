@@ -16,7 +16,7 @@ from concur.values import Map
 
 Outcome = tuple[Any, Sessions, bytes | None]
 
-REMEMBERED_MAX = 512
+CACHED_MAX = 512
 """The most outcomes to cache. Replicas usually lag the first one by about a round trip."""
 
 CHECK_EVERY = 32
@@ -30,10 +30,10 @@ class Execution:
     """
 
     def __init__(
-        self, command: Command, state: Any, sessions: Sessions, outcome: Outcome, wanted: int
+        self, command: Command, state: Any, sessions: Sessions, outcome: Outcome, uses_left: int
     ) -> None:
         self.command, self.state, self.sessions = command, state, sessions
-        self.outcome, self.wanted = outcome, wanted
+        self.outcome, self.uses_left = outcome, uses_left
 
 
 class Executions:
@@ -43,7 +43,7 @@ class Executions:
         """`first` is the machine's initial state, which all `replicas` share."""
         self._first = first
         self._others = replicas - 1
-        self._known: dict[int, Execution] = {}
+        self._cache: dict[int, Execution] = {}
 
     @classmethod
     def of(cls, machine: Any, replicas: int) -> "Self | None":
@@ -64,25 +64,25 @@ class Executions:
     def execute(self, sessions: Sessions, machine: Any, state: Any, command: Command) -> Outcome:
         """Return the outcome of `Sessions.execute`, from the cache if possible."""
         key = id(sessions)
-        known = self._known.get(key)
-        if known is not None and known.command is command and known.state is state:
-            outcome = known.outcome
-            known.wanted -= 1
-            if not known.wanted:
-                del self._known[key]
+        cached = self._cache.get(key)
+        if cached is not None and cached.command is command and cached.state is state:
+            outcome = cached.outcome
+            cached.uses_left -= 1
+            if not cached.uses_left:
+                del self._cache[key]
             if command.seq % CHECK_EVERY == 0:
-                refuse_difference(
+                check_same_outcome(
                     machine, state, outcome, sessions.execute(machine, state, command)
                 )
             return outcome
         outcome = sessions.execute(machine, state, command)
-        if len(self._known) == REMEMBERED_MAX:
-            del self._known[next(iter(self._known))]
-        self._known[key] = Execution(command, state, sessions, outcome, self._others)
+        if len(self._cache) == CACHED_MAX:
+            del self._cache[next(iter(self._cache))]
+        self._cache[key] = Execution(command, state, sessions, outcome, self._others)
         return outcome
 
 
-def refuse_difference(machine: Any, before: Any, one: Outcome, other: Outcome) -> None:
+def check_same_outcome(machine: Any, before: Any, one: Outcome, other: Outcome) -> None:
     """Raise RuntimeError if two executions from the state `before` had different outcomes."""
     states = one[0], other[0]
     if all(type(state) is Map for state in (before, *states)):

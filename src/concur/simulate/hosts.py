@@ -48,14 +48,14 @@ from concur.simulate.costs import Cpu
 if TYPE_CHECKING:
     from concur.simulate.world import Route, World
 
-Envelope = tuple["Place", Any, Any, str, str]
+Envelope = tuple["NodeSlot", Any, Any, str, str]
 """An event addressed to a node, in one of two forms.
 
 A message is (slot, message, size in bytes, sender, path of the receiving child node). Any other
 event is (slot, event, the timer's entry or None, "", ""). See `NodeSlot.envelope` and `event_of`.
 """
 
-Held = tuple["Place", Effect, int, Any, int]
+Buffered = tuple["NodeSlot", Effect, int, Any, int]
 """An entry of the write buffer: (slot, effect, message size, field values, time produced).
 
 The field values are those that a `Persist` writes. They are None for any other effect, which only
@@ -72,12 +72,12 @@ MEASURED_BYTES_MAX = 1 << 17
 """Up to this size, every snapshot is encoded to find its size."""
 
 
-class Place:
+class NodeSlot:
     """The state of one node that outlives its crashes, and the `effects.Inputs` of its steps.
 
-    `node` is the running incarnation, or None while the host is down. `image` holds the durable
+    `node` is the running incarnation, or None while the host is down. `stored` holds the durable
     fields by (path, field), and `saved` the snapshots by path. `deltas` are the journal records
-    written since the checkpoint `base`; a crash checks that replaying them gives `image`.
+    written since the checkpoint `base`; a crash checks that replaying them gives `stored`.
     """
 
     def __init__(self, host: "Host", id: str, role: Role, cpu: Cpu) -> None:
@@ -87,14 +87,14 @@ class Place:
         self.role = role
         self.receive_ns, self.send_ns, self.byte_ps = cpu.receive_ns, cpu.send_ns, cpu.byte_ps
         self.stream = role.links == "stream"
-        self.own_time = role.cost in ("client", "memory")
+        self.bypasses_cpu = role.cost in ("client", "memory")
         self.memory = role.cost == "memory"
-        self.arrive = host.arrive_alone if self.own_time else host.arrive
+        self.arrive = host.arrive_unqueued if self.bypasses_cpu else host.arrive
         self.routes: dict[str, Route] = {}
         self.node: Node[Any] | None = None
         self.incarnation = 0
-        self.began = "new"
-        self.image: dict[tuple[str, str], Any] = {}
+        self.initial_kind = "new"
+        self.stored: dict[tuple[str, str], Any] = {}
         self.base: dict[tuple[str, str], Any] = {}
         self.deltas: list[Persist] = []
         self.saved: dict[str, Snapshot] = {}
@@ -104,29 +104,31 @@ class Place:
         self.unsafe = role.node.unsafe_
         self.special = self.memory or bool(self.unsafe)
         self.turn_end = False
-        self.newest: tuple[Any, ...] | None = None
+        self.newest_fields: tuple[Any, ...] | None = None
         self._jitter = Stream(world.seed, "jitter", id)
         self._choices = Stream(world.seed, "choose", id)
 
     def wipe(self) -> None:
         """Replace the disk with an empty one."""
-        self.image, self.base, self.saved, self.deltas, self.began = {}, {}, {}, [], "wiped"
+        self.stored, self.base, self.saved, self.deltas = {}, {}, {}, []
+        self.initial_kind = "wiped"
 
     def restart_kind(self) -> str:
         """Return the `Start.kind` that the contents of the disk imply."""
         durable = self.host.world.protocol.tags.durable
+        records, snapshot = bool(self.stored), bool(self.saved)
         return start_kind(
-            self.began, durable=durable, has_records=bool(self.image), has_snapshot=bool(self.saved)
+            self.initial_kind, durable=durable, has_records=records, has_snapshot=snapshot
         )
 
     def create(self, kind: str) -> Start:
         """Create a new incarnation of the node from the disk, and return its `Start` event."""
         world = self.host.world
         self.incarnation += 1
-        self.base, self.deltas = dict(self.image), []
+        self.base, self.deltas = dict(self.stored), []
         self.timers = {}
         self.saved_at = 0
-        durable = restored(self.image, self.saved)
+        durable = restored(self.stored, self.saved)
         self.node = self.role.node(
             self.id, world.protocol, world.config, world.machine, durable=durable
         )
@@ -160,28 +162,28 @@ class Place:
     def write(self, persist: Persist, values: Any) -> None:
         """Apply a record that has become durable.
 
-        A tuple of all fields is only noted, and reaches `image` at the next `update_image`.
+        A tuple of all fields is only noted, and reaches `stored` at the next `update_stored`.
         """
         if self.host.world.crashes:
             self.deltas.append(persist)
         if type(values) is tuple:
-            self.newest = values
+            self.newest_fields = values
             if len(self.deltas) <= DELTAS_MAX:
                 return
-        self.settle()
+        self.update_stored()
         if type(values) is dict:
-            self.image.update(values)
+            self.stored.update(values)
             drops = tuple([change for change in persist.changes if not change.field])
-            apply_record(self.image, self.saved, Persist(drops))
+            apply_record(self.stored, self.saved, Persist(drops))
         if len(self.deltas) > DELTAS_MAX:
-            self.base, self.deltas = dict(self.image), []
+            self.base, self.deltas = dict(self.stored), []
 
-    def settle(self) -> None:
-        """Copy the fields of the newest durable record into `image`."""
-        if self.newest is not None:
-            for field, value in self.newest:
-                self.image["", field] = value
-            self.newest = None
+    def update_stored(self) -> None:
+        """Copy the fields of the newest durable record into `stored`."""
+        if self.newest_fields is not None:
+            for field, value in self.newest_fields:
+                self.stored["", field] = value
+            self.newest_fields = None
 
     def snapshot_bytes(self, machine: Any, snapshot: Snapshot) -> int:
         """Return the size of a snapshot, which decides how long it takes to save.
@@ -199,7 +201,7 @@ class Place:
         """Wrap an event other than a message for delivery to this node."""
         return self, event, timer, "", ""
 
-    def rings(self, event: Timer, timer: Any) -> bool:
+    def disarm(self, event: Timer, timer: Any) -> bool:
         """Return True and disarm the timer, unless it was cancelled or replaced."""
         key = (event.path, event.name)
         if self.timers.get(key) is not timer:
@@ -211,7 +213,7 @@ class Place:
 
     def now(self) -> int:
         host = self.host
-        return host.clock + host.offset_ns + host.drifted() + host.sync.error_ns(host.clock)
+        return host.clock + host.offset_ns + host.drifted() + host.clock_error.error_ns(host.clock)
 
     def uptime(self) -> int:
         host = self.host
@@ -248,12 +250,12 @@ class Host:
         self.name = name
         self.region = region
         self.kind = kind
-        self.places: list[Place] = []
+        self.places: list[NodeSlot] = []
         self.up = False
         self.epoch = 0
         self.clock = 0  # time within a turn: world.now plus the CPU time used so far
         self.started_at = 0
-        self.sync = ClockError(world.seed, name, world.network.clock_skew_ns)
+        self.clock_error = ClockError(world.seed, name, world.network.clock_skew_ns)
         self.offset_ns = 0
         self.drift_ppm = 0
         self.drift_from = 0
@@ -267,15 +269,15 @@ class Host:
         self.slow = 1
         self.disk_slow = 1
         self.syncing = False
-        self.buffer: list[Held] = []
-        self.in_sync: list[Held] = []
+        self.buffer: list[Buffered] = []
+        self.in_sync: list[Buffered] = []
         self.dirty = 0  # records that are not yet durable
         self.dirty_bytes = 0
         self.tear = False  # crash in the middle of the next sync
-        self._draws = Stream(world.seed, "crash", name)
+        self._crash_rng = Stream(world.seed, "crash", name)
 
-    def add(self, place: Place) -> None:
-        self.places.append(place)
+    def add(self, slot: NodeSlot) -> None:
+        self.places.append(slot)
 
     # --- start, crash and other faults ------------------------------------------------------------
 
@@ -292,15 +294,15 @@ class Host:
         self.clock = self.started_at = world.now
         self.drifted_at_start = self.drifted()
         self.free_at = world.now
-        for place in self.places if kind == "wiped" else ():
-            place.wipe()
-        kinds = [place.restart_kind() if kind == "restart" else kind for place in self.places]
+        for slot in self.places if kind == "wiped" else ():
+            slot.wipe()
+        kinds = [slot.restart_kind() if kind == "restart" else kind for slot in self.places]
         if set(kinds) == {"wiped"}:
             world.count["wiped"] += 1
         elif kind == "restart":
             world.count["client restarts" if self.kind == "client" else "restarts"] += 1
-        for place, its_kind in zip(self.places, kinds, strict=True):
-            place.arrive(place.envelope(place.create(its_kind)))
+        for slot, slot_kind in zip(self.places, kinds, strict=True):
+            slot.arrive(slot.envelope(slot.create(slot_kind)))
         if kind != "new":
             world.streams_of(self.name)
         return True
@@ -320,11 +322,11 @@ class Host:
         world.count["client crashes" if self.kind == "client" else "crashes"] += 1
         in_sync = sum(type(r[1]) is Persist for r in self.in_sync)
         records = [r for r in (*self.in_sync, *self.buffer) if type(r[1]) is Persist]
-        kept = self._draws.below(len(records) + 1)
+        kept = self._crash_rng.below(len(records) + 1)
         if torn and in_sync:
             kept = min(kept, in_sync - 1)
-        for place, persist, _, values, _ in records[:kept]:
-            place.write(persist, values)  # type: ignore[arg-type]
+        for slot, persist, _, values, _ in records[:kept]:
+            slot.write(persist, values)  # type: ignore[arg-type]
         if kept < len(records):
             world.count["lost unsynced records"] += len(records) - kept
             if torn:
@@ -333,14 +335,14 @@ class Host:
         self.buffer, self.in_sync = [], []
         self.dirty = self.dirty_bytes = 0
         self.syncing = self.waking = False
-        for place in self.places:
-            place.timers = {}
-            place.settle()
+        for slot in self.places:
+            slot.timers = {}
+            slot.update_stored()
             if world.crashes:
-                self._check_journal(place)
-            place.node = None
+                self._check_journal(slot)
+            slot.node = None
             if wiped:
-                place.wipe()
+                slot.wipe()
         world.streams_of(self.name)
         return True
 
@@ -361,20 +363,20 @@ class Host:
         """Return the accumulated drift in ns. It never jumps, so uptime stays monotonic."""
         return self.drifted_ns + (self.clock - self.drift_from) * self.drift_ppm // 1_000_000
 
-    def _check_journal(self, place: Place) -> None:
+    def _check_journal(self, slot: NodeSlot) -> None:
         """Check that replaying the journal's deltas gives the durable fields (rule 4)."""
-        image = dict(place.base)
-        for persist in place.deltas:
-            patch(image, persist)
-        kind = place.role.node
+        replayed = dict(slot.base)
+        for persist in slot.deltas:
+            patch(replayed, persist)
+        kind = slot.role.node
         wrong = [
             key
-            for key, value in place.image.items()
-            if (image[key] if key in image else kind.defaults_.get(key[1])) != value
+            for key, value in slot.stored.items()
+            if (replayed[key] if key in replayed else kind.defaults_.get(key[1])) != value
         ]
         if wrong:
             self.world.violate(
-                "journal_adds_up_to_the_durable_fields", f"{wrong} differ after replay", place.id
+                "journal_adds_up_to_the_durable_fields", f"{wrong} differ after replay", slot.id
             )
 
     # --- turns --------------------------------------------------------------------------------
@@ -398,7 +400,7 @@ class Host:
         self._step(envelope)
         self._end_turn()
 
-    def arrive_alone(self, envelope: Envelope) -> None:
+    def arrive_unqueued(self, envelope: Envelope) -> None:
         """Handle an event without waiting for the CPU.
 
         This serves clients, whose CPU is never the bottleneck, and memory nodes, which run on the
@@ -407,12 +409,12 @@ class Host:
         if not self.up:
             self.world.count["dropped: host down"] += 1
             return
-        place = envelope[0]
+        slot = envelope[0]
         self.clock = now = self.world.now
         self._step(envelope)
-        if place.turn_end:
-            self._step((place, TURN_END, None, "", ""))
-        if not place.memory:
+        if slot.turn_end:
+            self._step((slot, TURN_END, None, "", ""))
+        if not slot.memory:
             self.cpu_ns += self.clock - now
         if self.dirty and not self.syncing:
             self._sync()
@@ -429,9 +431,9 @@ class Host:
             world.at(self.free_at, self._wake, epoch)
             return
         self.clock = world.now
-        most = world.costs.turn_events_max
-        self.inbox = inbox[most:]
-        del inbox[most:]
+        events_max = world.costs.turn_events_max
+        self.inbox = inbox[events_max:]
+        del inbox[events_max:]
         for envelope in inbox:
             self._step(envelope)
             if world.violations:
@@ -443,10 +445,10 @@ class Host:
 
     def _end_turn(self) -> None:
         """Deliver `TurnEnd`, account for the turn's CPU time, and sync its records."""
-        for place in self.places:
-            node = place.node
+        for slot in self.places:
+            node = slot.node
             if node is not None and node.needs_turn_end():
-                self._step((place, TURN_END, None, "", ""))
+                self._step((slot, TURN_END, None, "", ""))
         self.cpu_ns += self.clock - self.world.now
         if self.clock > self.free_at:
             self.free_at = self.clock
@@ -456,42 +458,42 @@ class Host:
     def _step(self, envelope: Envelope) -> None:
         """Run one step of a node, and apply its effects."""
         world = self.world
-        place, what, detail, source, path = envelope
-        node = place.node
+        slot, payload, detail, source, path = envelope
+        node = slot.node
         if node is None:
             return
         if source:
             size = detail
-            self.clock += (place.receive_ns + size * place.byte_ps // 1000) * self.slow
-        elif type(what) is Timer and not place.rings(what, detail):
+            self.clock += (slot.receive_ns + size * slot.byte_ps // 1000) * self.slow
+        elif type(payload) is Timer and not slot.disarm(payload, detail):
             return  # cancelled or replaced while in the inbox
         else:
             world.other_steps += 1
         world.steps += 1
         try:
-            effects = Node.deliver(node, source, what, path)
+            effects = Node.deliver(node, source, payload, path)
         except Exception as error:  # a node whose step raises fail-stops (rule 1)
             if world.raise_errors:
                 raise
             reason = f"{type(error).__name__}: {error}"
-            world.violate("no_step_raises", f"{reason} in {event_of(envelope)}", place.id)
+            world.violate("no_step_raises", f"{reason} in {event_of(envelope)}", slot.id)
             return
         if world.recorder is not None:
-            world.recorder.step(world, place, event_of(envelope), effects)
+            world.recorder.step(world, slot, event_of(envelope), effects)
         if effects:
-            self._carry_out(place, effects)
+            self._apply_effects(slot, effects)
         if world.check_every and world.steps % world.check_every == 0:
             for name in node.broken_invariants():
-                world.violate(name, f"broken by {event_of(envelope)}", place.id)
+                world.violate(name, f"broken by {event_of(envelope)}", slot.id)
 
-    def _carry_out(self, place: Place, effects: list[Effect]) -> None:
+    def _apply_effects(self, slot: NodeSlot, effects: list[Effect]) -> None:
         """Apply a step's effects in order, holding back those behind an unsynced record."""
         world = self.world
         hold, waits = self.dirty > 0, True  # `waits`: hold effects that follow a Persist
-        if place.special:
-            if place.memory or "send_before_durable" in place.unsafe:
+        if slot.special:
+            if slot.memory or "send_before_durable" in slot.unsafe:
                 hold = waits = False  # a memory node does not depend on the host's disk
-            elif "release_out_of_order" in place.unsafe:
+            elif "release_out_of_order" in slot.unsafe:
                 hold = False
         message, size, cost_ns = None, 0, 0
         for effect in effects:
@@ -500,54 +502,54 @@ class Host:
                 if effect.message is not message:  # type: ignore[union-attr]
                     message = effect.message  # type: ignore[union-attr]
                     size = len(encode(message))
-                    cost_ns = (place.send_ns + size * place.byte_ps // 1000) * self.slow
+                    cost_ns = (slot.send_ns + size * slot.byte_ps // 1000) * self.slow
                 self.clock = clock = self.clock + cost_ns
                 if hold:
-                    self.buffer.append((place, effect, size, None, clock))
+                    self.buffer.append((slot, effect, size, None, clock))
                 elif kind is Send:
-                    world.transmit(place, effect.to, effect, size, clock)  # type: ignore[union-attr,arg-type]
+                    world.transmit(slot, effect.to, effect, size, clock)  # type: ignore[union-attr,arg-type]
                 else:
-                    world.multicast(place, effect, size, clock)  # type: ignore[arg-type]
+                    world.multicast(slot, effect, size, clock)  # type: ignore[arg-type]
             elif kind is Persist:
-                self._persist(place, effect)  # type: ignore[arg-type]
+                self._persist(slot, effect)  # type: ignore[arg-type]
                 hold = waits
             elif kind is SetTimer:
-                self._set_timer(place, effect)  # type: ignore[arg-type]
+                self._set_timer(slot, effect)  # type: ignore[arg-type]
             elif kind is CancelTimer:
-                if place.timers.pop((effect.path, effect.name), None) is not None:  # type: ignore[union-attr]
+                if slot.timers.pop((effect.path, effect.name), None) is not None:  # type: ignore[union-attr]
                     world.forget_timer()
             elif hold:
-                self.buffer.append((place, effect, 0, None, self.clock))
+                self.buffer.append((slot, effect, 0, None, self.clock))
             elif kind is SaveSnapshot:
-                self._save(place, effect)  # type: ignore[arg-type]
+                self._save(slot, effect)  # type: ignore[arg-type]
             else:
-                world.observe(place, effect, self.clock)  # type: ignore[arg-type]
+                world.observe(slot, effect, self.clock)  # type: ignore[arg-type]
 
-    def _persist(self, place: Place, persist: Persist) -> None:
+    def _persist(self, slot: NodeSlot, persist: Persist) -> None:
         """Append a record to the write buffer. A memory node's write takes effect at once."""
         parts: tuple[Persist, ...] = (persist,)
-        if place.special:
-            if place.memory:
-                place.write(persist, place.values(persist))
+        if slot.special:
+            if slot.memory:
+                slot.write(persist, slot.values(persist))
                 return
-            if "persist_separately" in place.unsafe:
+            if "persist_separately" in slot.unsafe:
                 parts = tuple([Persist((change,)) for change in persist.changes])
         for part in parts:
-            self.buffer.append((place, part, 0, place.values(part), self.clock))
+            self.buffer.append((slot, part, 0, slot.values(part), self.clock))
             self.dirty += 1
             self.dirty_bytes += len(encode(part))
 
-    def _release(self, place: Place, effect: Effect, size: int, at: int) -> None:
+    def _release(self, slot: NodeSlot, effect: Effect, size: int, at: int) -> None:
         """Apply a buffered effect whose preceding records are now durable."""
         kind = type(effect)
         if kind is Decide or kind is Complete or kind is Observe:
-            self.world.observe(place, effect, at)  # type: ignore[arg-type]
+            self.world.observe(slot, effect, at)  # type: ignore[arg-type]
         elif kind is Send:
-            self.world.transmit(place, effect.to, effect, size, at)  # type: ignore[union-attr,arg-type]
+            self.world.transmit(slot, effect.to, effect, size, at)  # type: ignore[union-attr,arg-type]
         elif kind is Multicast:
-            self.world.multicast(place, effect, size, at)  # type: ignore[arg-type]
+            self.world.multicast(slot, effect, size, at)  # type: ignore[arg-type]
         else:
-            self._save(place, effect)  # type: ignore[arg-type]
+            self._save(slot, effect)  # type: ignore[arg-type]
 
     # --- disk ---------------------------------------------------------------------------------
 
@@ -560,13 +562,13 @@ class Host:
         """Start one sync for the whole write buffer."""
         self.in_sync, self.buffer = self.buffer, []
         size, self.dirty_bytes = self.dirty_bytes, 0
-        took = self._writing_ns(size)
+        duration_ns = self._writing_ns(size)
         self.syncing = True
         self.world.count["syncs"] += 1
         begins = max(self.in_sync[-1][4], self.world.now)
-        self.world.at(begins + took, self._synced, self.epoch)
+        self.world.at(begins + duration_ns, self._synced, self.epoch)
         if self.tear:
-            self.world.at(begins + took // 2, self._torn, self.epoch)
+            self.world.at(begins + duration_ns // 2, self._torn, self.epoch)
 
     def _torn(self, epoch: int) -> None:
         if epoch == self.epoch and self.tear:
@@ -579,47 +581,47 @@ class Host:
         done, self.in_sync = self.in_sync, []
         self.syncing = False
         now = self.world.now
-        for place, effect, size, values, _ in done:
+        for slot, effect, size, values, _ in done:
             if values is not None:
-                place.write(effect, values)  # type: ignore[arg-type]
+                slot.write(effect, values)  # type: ignore[arg-type]
                 self.dirty -= 1
             elif type(effect) is Send:
-                self.world.transmit(place, effect.to, effect, size, now)
+                self.world.transmit(slot, effect.to, effect, size, now)
             else:
-                self._release(place, effect, size, now)
+                self._release(slot, effect, size, now)
                 if epoch != self.epoch or self.world.violations:
                     return
         ready = 0  # effects buffered during the sync, up to the next record, are free too
-        for place, effect, size, values, made in self.buffer:
+        for slot, effect, size, values, produced_at in self.buffer:
             if values is not None:
                 break
-            self._release(place, effect, size, made if made > now else now)
+            self._release(slot, effect, size, produced_at if produced_at > now else now)
             ready += 1
         del self.buffer[:ready]
         if self.dirty:
             self._sync()
 
-    def _save(self, place: Place, effect: SaveSnapshot) -> None:
+    def _save(self, slot: NodeSlot, effect: SaveSnapshot) -> None:
         """Start saving a snapshot in the background (rule 20)."""
         world = self.world
         world.count["snapshots"] += 1
         size = 0
-        if place.node is not None and place.node.machine is not None:
-            size = place.snapshot_bytes(place.node.machine, effect.snapshot)
+        if slot.node is not None and slot.node.machine is not None:
+            size = slot.snapshot_bytes(slot.node.machine, effect.snapshot)
         # Saves finish in order; otherwise an older snapshot could overwrite a newer one.
-        place.saved_at = max(world.now, place.saved_at) + self._writing_ns(size)
-        world.at(place.saved_at, self._saved, (place, effect, self.epoch))
+        slot.saved_at = max(world.now, slot.saved_at) + self._writing_ns(size)
+        world.at(slot.saved_at, self._saved, (slot, effect, self.epoch))
 
-    def _saved(self, argument: tuple[Place, SaveSnapshot, int]) -> None:
-        place, effect, epoch = argument
-        node = place.node
+    def _saved(self, argument: tuple[NodeSlot, SaveSnapshot, int]) -> None:
+        slot, effect, epoch = argument
+        node = slot.node
         if epoch == self.epoch and node is not None and node.descendant_at(effect.path) is not None:
-            place.saved[effect.path] = effect.snapshot
-            place.arrive(place.envelope(SnapshotSaved(effect.snapshot.index, effect.path)))
+            slot.saved[effect.path] = effect.snapshot
+            slot.arrive(slot.envelope(SnapshotSaved(effect.snapshot.index, effect.path)))
 
     # --- timers -------------------------------------------------------------------------------
 
-    def _set_timer(self, place: Place, effect: SetTimer) -> None:
+    def _set_timer(self, slot: NodeSlot, effect: SetTimer) -> None:
         """Set or replace a timer. Its entry is [deadline, time of its scheduled callback].
 
         Postponing a timer, as every heartbeat does to the election timer, only updates the
@@ -630,29 +632,29 @@ class Host:
             wait -= wait * self.drift_ppm // 1_000_000
         deadline = self.clock + (0 if wait < 0 else wait if wait < NEVER else NEVER)
         key = (effect.path, effect.name)
-        timer = place.timers.get(key)
+        timer = slot.timers.get(key)
         if timer is not None:
             if timer[1] <= deadline:
                 timer[0] = deadline
                 return
             self.world.forget_timer()
-        timer = place.timers[key] = [deadline, deadline]
-        self.world.set_timer(deadline, self._ring, (place, key, timer))
+        timer = slot.timers[key] = [deadline, deadline]
+        self.world.set_timer(deadline, self._fire_timer, (slot, key, timer))
 
-    def _ring(self, argument: tuple[Place, tuple[str, TimerName], list[int]]) -> None:
+    def _fire_timer(self, argument: tuple[NodeSlot, tuple[str, TimerName], list[int]]) -> None:
         """Fire a timer if it is still set and due; reschedule it if it was postponed."""
-        place, key, timer = argument
-        if place.timers.get(key) is not timer:
+        slot, key, timer = argument
+        if slot.timers.get(key) is not timer:
             return
         if timer[0] > self.world.now:
             timer[1] = timer[0]
-            self.world.set_timer(timer[0], self._ring, argument)
+            self.world.set_timer(timer[0], self._fire_timer, argument)
             return
         timer[1] = NEVER
-        place.arrive(place.envelope(Timer(key[1], key[0]), timer))
+        slot.arrive(slot.envelope(Timer(key[1], key[0]), timer))
 
 
 def event_of(envelope: Envelope) -> Event:
     """Return the event in an envelope."""
-    _, what, _, source, path = envelope
-    return Deliver(source, what, path) if source else what
+    _, payload, _, source, path = envelope
+    return Deliver(source, payload, path) if source else payload

@@ -51,7 +51,7 @@ class Liveness:
         deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
         self.deadline_ns = min(deadline_ns, bound_ns or deadline_ns)
         """How long a request may wait in its client's queue; the run must outlast it."""
-        self._impatient = deadline_ns < min(bound_ns, seconds(LogProtocol.deadline_s))
+        self._short_deadline = deadline_ns < min(bound_ns, seconds(LogProtocol.deadline_s))
         retries_ns = 2 * seconds(getattr(protocol, "retry_s", 0.0))
         self._can_retry = deadline_ns >= retries_ns + ROUND_TRIPS_TO_RETRY * round_trip_ns
         self._silent_from_ns: int | None = None
@@ -65,21 +65,21 @@ class Liveness:
         """Check a request that failed, or that was answered later than the bound allows."""
         if not self.bound_ns or sent_ns < self.healed_ns or is_overload(outcome):
             return
-        if is_timeout(outcome) and self._impatient:
+        if is_timeout(outcome) and self._short_deadline:
             self._timed_out_early(client, sent_ns, time)
         elif isinstance(outcome, Ok):
-            self._blame(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")
+            self._report(client, command, sent_ns, f"was answered after {_s(time - sent_ns)}")
         elif not isinstance(outcome, Definite) or self.world.protocol.tags.runs_machine:
             # Where a single value is decided, a definite "another one won" is an answer.
             what = f"failed after {_s(time - sent_ns)}: {outcome.error}"
-            self._blame(client, command, sent_ns, what)
+            self._report(client, command, sent_ns, what)
 
     def still_waiting(self, client: str, command: Any, sent_ns: int) -> None:
         """Check a request that has not ended when the run stops."""
         if self.world.now - min(sent_ns, self.answered_ns) < self.bound_ns:
             return
         what = f"has no answer after {_s(self.world.now - sent_ns)}"
-        self._blame(client, command, sent_ns, what)
+        self._report(client, command, sent_ns, what)
 
     def _timed_out_early(self, client: str, sent_ns: int, time: int) -> None:
         if not self._can_retry or sent_ns <= self.answered_ns or self.violation is not None:
@@ -92,7 +92,7 @@ class Liveness:
                 client,
             )
 
-    def _blame(self, client: str, command: Any, sent_ns: int, what: str) -> None:
+    def _report(self, client: str, command: Any, sent_ns: int, what: str) -> None:
         if self.violation is None and not (self.answered_ns > sent_ns and self._full(sent_ns)):
             self.violation = f"{command}, sent at {_s(sent_ns)}, {what}", client
 

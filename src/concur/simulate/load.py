@@ -29,15 +29,15 @@ _CRASHED = Indefinite("the client crashed")
 class _Client:
     """One client application. Each of its concurrent requests is a process in the history."""
 
-    __slots__ = ("asked_ns", "id", "idle", "index", "life", "ops", "outstanding", "queue", "script")
+    __slots__ = ("due_ns", "epoch", "id", "idle", "index", "ops", "outstanding", "queue", "script")
 
     def __init__(self, id: str, index: int, script: ClientScript) -> None:
         self.id = id
         self.index = index
         self.script = script
         self.ops = 0
-        self.life = 0
-        self.asked_ns = -1
+        self.epoch = 0  # counts crashes and restarts
+        self.due_ns = -1  # when the latest request was due
         self.outstanding: dict[int, _InFlight] = {}
         self.queue: deque[tuple[Any, int]] = deque()
         self.idle: list[int] = []
@@ -97,22 +97,22 @@ class Load:
             # The load is over, but every client must be served once after the faults have healed.
             liveness = self.liveness
             if self.open_loop:
-                if client.asked_ns >= liveness.healed_ns:
+                if client.due_ns >= liveness.healed_ns:
                     return
                 at = max(self.until_ns + 1, now)
-            elif client.asked_ns >= liveness.healed_ns and not liveness.needs_more_requests():
+            elif client.due_ns >= liveness.healed_ns and not liveness.needs_more_requests():
                 return
             at = max(at, liveness.healed_ns)
         self.pending += 1
-        self.world.at(at, self._ask, (client, due[1], client.life))
+        self.world.at(at, self._on_due, (client, due[1], client.epoch))
 
-    def _ask(self, argument: tuple[_Client, Any, int]) -> None:
+    def _on_due(self, argument: tuple[_Client, Any, int]) -> None:
         """Send or queue a request that is due now."""
-        client, command, life = argument
-        if life != client.life and not self.open_loop:
+        client, command, epoch = argument
+        if epoch != client.epoch and not self.open_loop:
             self.pending -= 1
             return
-        now = client.asked_ns = self.world.now
+        now = client.due_ns = self.world.now
         self.samples.add_due(now)
         if not self.open_loop:
             self._send(client, command, now)
@@ -180,11 +180,11 @@ class Load:
     def completed(self, id: str, op: int, outcome: Outcome, time: int) -> None:
         """Record the outcome of a request (`World.completions`)."""
         client = self._clients[id]
-        known = client.outstanding.pop(op, None)
-        if known is None:
+        request = client.outstanding.pop(op, None)
+        if request is None:
             self.world.violate("every_operation_ends_once", f"operation {op} ended again", id)
             return
-        command, _, _, _, due_ns, sent_ns = known
+        command, _, _, _, due_ns, sent_ns = request
         read = self.machine.read_only(command)
         encoded: bytes | None = None
         result: Any = None
@@ -202,7 +202,7 @@ class Load:
                 due_ns, time, client.index, read, rejected=rejected, waited=not full
             )
             self.liveness.ended(id, command, sent_ns, outcome, time)
-        self._close(client, known, outcome, result, time)
+        self._close(client, request, outcome, result, time)
         if not self.open_loop:
             self._next(client, time, encoded)
         elif client.queue:  # not at once: the client node's effects are still being carried out
@@ -210,9 +210,9 @@ class Load:
         self.pending -= 1
 
     def _close(
-        self, client: _Client, known: _InFlight, outcome: Outcome, result: Any, time: int
+        self, client: _Client, request: _InFlight, outcome: Outcome, result: Any, time: int
     ) -> None:
-        command, key, process, recorded, _, _ = known
+        command, key, process, recorded, _, _ = request
         others = self._busy.pop(key) - 1
         if others:
             self._busy[key] = others
@@ -234,13 +234,13 @@ class Load:
         client = self._clients.get(id)
         if client is None:
             return
-        client.life += 1
+        client.epoch += 1
         now = self.world.now
         if not up:
-            for known in client.outstanding.values():
-                read = self.machine.read_only(known[0])
-                self.samples.add_unanswered(known[4], now, client.index, read, waited=False)
-                self._close(client, known, _CRASHED, None, now)
+            for request in client.outstanding.values():
+                read = self.machine.read_only(request[0])
+                self.samples.add_unanswered(request[4], now, client.index, read, waited=False)
+                self._close(client, request, _CRASHED, None, now)
             self.pending -= len(client.outstanding)
             client.outstanding.clear()
         elif self.open_loop:

@@ -149,7 +149,7 @@ class Simulation:
         self.check_every = check_every
         self.record = record
         self._live: World | None = None
-        self._answers: dict[int, Outcome] = {}
+        self._outcomes: dict[int, Outcome] = {}
         self._awaited = 0
 
     def run(
@@ -191,8 +191,8 @@ class Simulation:
         BadInput
             If an argument, or a parameter of the simulation, is invalid.
         """
-        where, specification = self._resolve()
-        load_of = _workload(workload, specification)
+        net, specification = self._resolve()
+        requests = _workload(workload, specification)
         between("seconds", seconds, 0.0, SECONDS_MAX)
         between("warmup_s", warmup_s, 0.0, seconds)
         whole("clients", self.clients, 1, CLIENTS_MAX)
@@ -201,21 +201,21 @@ class Simulation:
         spares = self.spares
         if spares is None:
             spares = spares_for(faults, self.protocol.tags)
-        if regions := load_of.client_regions(self.clients):  # a trace places its clients
-            where = structs.replace(where, client_regions=tuple(map(where.region, regions)))
-        replicated = preloaded(specification, load_of, history) if preload else specification
+        if regions := requests.client_regions(self.clients):  # a trace places its clients
+            net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
+        replicated = preloaded(specification, requests, history) if preload else specification
         self.preloaded_ = replicated is not specification
-        world = self.world_ = self._world(where, replicated, recorder, spares)
+        world = self.world_ = self._world(net, replicated, recorder, spares)
         self.schedule_ = schedule(
             faults,
             seed=self.seed,
             world=world,
             seconds=seconds,
             tags=self.protocol.tags,
-            region=where.region,
+            region=net.region,
         )
         if recorder is not None:
-            recorder.begin(self, load_of, self.schedule_, seconds, warmup_s)
+            recorder.begin(self, requests, self.schedule_, seconds, warmup_s)
         world.crashes = bool(self.schedule_.faults or self.schedule_.core)
         self._start(world)
         origin_ns, round_trip_ns = world.now, world.round_trip_max_ns()
@@ -227,7 +227,7 @@ class Simulation:
         healed_ns, bound_ns = round(faults.heal_at_s * SECOND), round(self.liveness_s * SECOND)
         load = Load(
             world,
-            load_of,
+            requests,
             specification,
             until_ns=end_ns,
             history=history,
@@ -241,7 +241,7 @@ class Simulation:
             wait_ns = bound_ns or round(LIVENESS_S * SECOND)
             converged = check_convergence(world, specification, self.history_, origin_ns, wait_ns)
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
-        self.verdict_ = self._judge(specification, check)
+        self.verdict_ = self._check(specification, check)
         if converged is not None and self.verdict_.valid is True:
             self.verdict_ = structs.replace(converged, operations=self.verdict_.operations)
         self.coverage_ = load.coverage() | dict(world.count)
@@ -275,7 +275,7 @@ class Simulation:
             if late is not None:
                 world.violate(PROPERTY, *late)
 
-    def _judge(self, specification: "Machine[Any, Any]", wanted: bool) -> Verdict:
+    def _check(self, specification: "Machine[Any, Any]", wanted: bool) -> Verdict:
         consistency = self.protocol.tags.consistency
         if not (wanted and self.record):
             return Verdict(
@@ -324,13 +324,13 @@ class Simulation:
         world = self._live
         if world is None:
             whole("clients", self.clients, 1, CLIENTS_MAX)
-            where, _ = self._resolve()
-            world = self._live = self._world(where, specification, None, self.spares or 0)
-            world.completions = self._answered
+            net, _ = self._resolve()
+            world = self._live = self._world(net, specification, None, self.spares or 0)
+            world.completions = self._on_complete
             world.start()
         client = world.config.role("client")[0]
-        op = len(self._answers) + 1
-        self._answers[op] = Indefinite("no answer")
+        op = len(self._outcomes) + 1
+        self._outcomes[op] = Indefinite("no answer")
         world.invoke(client, op, specification.encode(command))
         self._awaited = op
         end = world.now + seconds(timeout_s)
@@ -338,7 +338,7 @@ class Simulation:
             world.run(end)
         for violation in world.violations:
             raise ConcurError(f"{violation.property}: {violation.reason}")
-        outcome = self._answers[op]
+        outcome = self._outcomes[op]
         if not isinstance(outcome, Ok):
             raise Failed(outcome)
         result = specification.decode_result(outcome.result)
@@ -346,10 +346,10 @@ class Simulation:
             raise ConcurError(str(result))
         return result
 
-    def _answered(self, client: str, op: int, outcome: Outcome, time: int) -> None:
+    def _on_complete(self, client: str, op: int, outcome: Outcome, time: int) -> None:
         if op == self._awaited and self._live is not None:
             self._awaited = 0
-            self._answers[op] = outcome
+            self._outcomes[op] = outcome
             self._live.halt()
 
     @property
@@ -374,13 +374,13 @@ class Simulation:
 
     def _resolve(self) -> "tuple[Network, Machine[Any, Any]]":
         needs_registers(self.protocol.tags.consistency)  # rejects an unknown model before the run
-        where = network(self.network)
+        net = network(self.network)
         found = machine(self.machine) if isinstance(self.machine, str) else self.machine
-        return where, found
+        return net, found
 
     def _world(
         self,
-        where: Network,
+        net: Network,
         specification: "Machine[Any, Any]",
         recorder: "Recorder | None",
         spares: int,
@@ -392,7 +392,7 @@ class Simulation:
             replicas=self.replicas,
             clients=self.clients,
             spares=spares,
-            network=where,
+            network=net,
             machine=specification,
             seed=self.seed,
             costs=self.costs,

@@ -54,7 +54,7 @@ from concur.workloads import (
 )
 
 if TYPE_CHECKING:
-    from concur.simulate.hosts import Place
+    from concur.simulate.hosts import NodeSlot
     from concur.simulate.simulation import Simulation
     from concur.simulate.world import World
 
@@ -121,7 +121,7 @@ class Recorder:
     ) -> None:
         self._take(_encoder.encode(header(simulation, workload, schedule, seconds, warmup_s)))
 
-    def step(self, world: "World", place: "Place", event: Event, effects: list[Effect]) -> None:
+    def step(self, world: "World", place: "NodeSlot", event: Event, effects: list[Effect]) -> None:
         self.steps = world.steps
         line = _encoder.encode(
             {

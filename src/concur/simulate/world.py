@@ -44,7 +44,7 @@ from concur.runtime.durable import loses_state
 from concur.simulate.costs import Costs
 from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
-from concur.simulate.hosts import Host, Place
+from concur.simulate.hosts import Host, NodeSlot
 from concur.simulate.links import Link
 from concur.simulate.networks import Network
 from concur.status import LEADER, OVERLOADED, RECOVERED
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from concur.simulate.trace import Recorder
 
 
-Route = tuple[Place, str, Link | None]
+Route = tuple[NodeSlot, str, Link | None]
 """A resolved address: the slot, the path of the child node, and the link (None within a host)."""
 
 AFTER_ALL = 1 << 62
@@ -125,21 +125,21 @@ class World:
         self.violations: list[Violation] = []
         self.completions = on_complete
         self.on_client: Callable[[str, bool], None] | None = None
-        self.on_transmit: Callable[[Place, str, Send | Multicast, int, int], None] | None = None
-        self.on_observe: Callable[[Place, Decide | Observe | Complete, int], None] | None = None
+        self.on_transmit: Callable[[NodeSlot, str, Send | Multicast, int, int], None] | None = None
+        self.on_observe: Callable[[NodeSlot, Decide | Observe | Complete, int], None] | None = None
         self.recorder = recorder
         self.check_every = check_every
         self.raise_errors = False
         self.crashes = True  # False if none is scheduled: journals need not be kept for replay
         properties = checked_properties(protocol, properties)
-        self._watching: dict[type, list[tuple[int, Property]]] = {
+        self._watchers: dict[type, list[tuple[int, Property]]] = {
             kind: [(i, p) for i, p in enumerate(properties) if kind in p.watches]
             for kind in (Decide, Observe)
         }
         self._folds = [p.initial() for p in properties]
-        self._agenda = EventQueue()
-        self._ticket = 0
-        self._later: dict[int, list[tuple[int, int, Any, Any]]] = {}
+        self._queue = EventQueue()
+        self._sequence = 0
+        self._buckets: dict[int, list[tuple[int, int, Any, Any]]] = {}
         self._stale = 0
         self._stale_max = STALE_MIN
         self._halted = False
@@ -149,7 +149,7 @@ class World:
         self.reorder = network.reorder
         self.late_ns = 0
         self._links: dict[tuple[str, str, bool], Link] = {}
-        self._cut: set[tuple[str, str]] = set()
+        self._broken_streams: set[tuple[str, str]] = set()
         self._blocked: Counter[tuple[str, str]] = Counter()
         self._extra: Counter[tuple[str, str]] = Counter()
         self._strays: Counter[str] = Counter()
@@ -158,7 +158,7 @@ class World:
         self.leader: str = ""
         self.overloaded_ns = -1
         """When a replica last reported a full queue."""
-        self.places: dict[str, Place] = {}
+        self.places: dict[str, NodeSlot] = {}
         self.hosts: dict[str, Host] = {}
         self._orders: list[Order] = []
         self._build(replicas, clients, spares)
@@ -183,10 +183,10 @@ class World:
                 host = self.hosts.get(home)
                 if host is None:
                     host = self.hosts[home] = Host(self, home, region, role.cost)
-                host.add(Place(host, name, role, self.costs.of(role.cost)))
+                host.add(NodeSlot(host, name, role, self.costs.of(role.cost)))
         for host in self.hosts.values():
-            for place in host.places:
-                self.places[place.id] = place
+            for slot in host.places:
+                self.places[slot.id] = slot
         self.replica_hosts = tuple(
             h.name for h in self.hosts.values() if any(p.role.place != "client" for p in h.places)
         )
@@ -195,55 +195,55 @@ class World:
 
     def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
         """Schedule `action(argument)` for `time`, which must not be in the past."""
-        self._ticket += 1
-        self._agenda.add(time, self._ticket, action, argument)
+        self._sequence += 1
+        self._queue.add(time, self._sequence, action, argument)
 
     def run(self, until_ns: int) -> None:
         """Process events until the virtual time `until_ns`, or until `halt` is called."""
         self._halted = False
         self._until = until_ns
-        agenda = self._agenda
-        agenda.add(until_ns, AFTER_ALL, self._reach, until_ns)
+        queue = self._queue
+        queue.add(until_ns, AFTER_ALL, self._end_run, until_ns)
         with gc_paused():
             while not self._halted:
-                action = agenda.take()
-                self.now = agenda.time
-                action(agenda.argument)
+                action = queue.take()
+                self.now = queue.time
+                action(queue.argument)
 
-    def _reach(self, until_ns: int) -> None:
+    def _end_run(self, until_ns: int) -> None:
         if until_ns == self._until:  # otherwise left over from an earlier `run` that halted early
             self._halted = True
 
-    def set_timer(self, time: int, ring: Callable[[Any], None], timer: Any) -> None:
+    def set_timer(self, time: int, fire: Callable[[Any], None], timer: Any) -> None:
         """Schedule a timer callback, which will probably be cancelled or postponed.
 
         To keep the heap small, the timer waits in an unsorted bucket until its period begins. It
         takes its sequence number now, so ties are broken as if it had been in the heap all along.
         """
         period = time >> SOON_NS_LOG2
-        later = self._later.get(period)
-        if later is None:
+        bucket = self._buckets.get(period)
+        if bucket is None:
             if period <= self.now >> SOON_NS_LOG2:
-                self.at(time, ring, timer)
+                self.at(time, fire, timer)
                 return
             self.at(period << SOON_NS_LOG2, self._begin_period, period)
-            later = self._later[period] = []
-        self._ticket += 1
-        later.append((time, self._ticket, ring, timer))
+            bucket = self._buckets[period] = []
+        self._sequence += 1
+        bucket.append((time, self._sequence, fire, timer))
 
     def _begin_period(self, period: int) -> None:
-        for time, ticket, ring, timer in self._later.pop(period):
-            if not stale(timer):
-                self._agenda.add(time, ticket, ring, timer)
+        for time, sequence, fire, timer in self._buckets.pop(period):
+            if not is_stale(timer):
+                self._queue.add(time, sequence, fire, timer)
 
     def forget_timer(self) -> None:
         """Count a cancelled or replaced timer, and purge the buckets once there are many."""
         self._stale += 1
         if self._stale > self._stale_max:
-            for later in self._later.values():
-                later[:] = [item for item in later if not stale(item[3])]
+            for bucket in self._buckets.values():
+                bucket[:] = [item for item in bucket if not is_stale(item[3])]
             self._stale = 0
-            self._stale_max = STALE_MIN + len(self._later) + sum(map(len, self._later.values()))
+            self._stale_max = STALE_MIN + len(self._buckets) + sum(map(len, self._buckets.values()))
 
     def halt(self) -> None:
         """Make `run` return after the current event."""
@@ -256,29 +256,31 @@ class World:
 
     def invoke(self, client: str, op: int, body: bytes) -> None:
         """Submit the encoded command `body` to a client node as operation `op`."""
-        place = self.places[client]
-        place.arrive(place.envelope(Invoke(op, body)))
+        slot = self.places[client]
+        slot.arrive(slot.envelope(Invoke(op, body)))
 
     # --- the network --------------------------------------------------------------------------
 
-    def multicast(self, place: Place, effect: Multicast, size: int, at: int) -> None:
+    def multicast(self, slot: NodeSlot, effect: Multicast, size: int, at: int) -> None:
         """Send one message to each of its recipients at time `at`."""
-        for to in recipients(self.config, place.id, effect):
-            self.transmit(place, to, effect, size, at)
+        for to in recipients(self.config, slot.id, effect):
+            self.transmit(slot, to, effect, size, at)
 
-    def transmit(self, place: Place, to: str, effect: Send | Multicast, size: int, at: int) -> None:
+    def transmit(
+        self, slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at: int
+    ) -> None:
         """Send a message of `size` bytes to the address `to` at time `at`."""
-        self._transmit(place, to, effect, size, at)
+        self._transmit(slot, to, effect, size, at)
         if self.on_transmit is not None:
-            self.on_transmit(place, to, effect, size, at)
+            self.on_transmit(slot, to, effect, size, at)
 
     def _transmit(
-        self, place: Place, to: str, effect: Send | Multicast, size: int, at: int
+        self, slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at: int
     ) -> None:
         try:
-            target, below, link = place.routes[to]
+            target, below, link = slot.routes[to]
         except KeyError:
-            route = self._route(place, to)
+            route = self._route(slot, to)
             if route is None:
                 self.count["dropped: no such node"] += 1
                 return
@@ -286,10 +288,10 @@ class World:
         self.messages_sent += 1
         self.bytes_sent += size
         path = effect.path
-        source = f"{place.id}/{path}" if path else place.id
-        letter = (target, effect.message, size, source, below)
+        source = f"{slot.id}/{path}" if path else slot.id
+        envelope = (target, effect.message, size, source, below)
         if link is None:  # within a host: reliable, ordered and instant (rule 15)
-            self.at(at, target.arrive, letter)
+            self.at(at, target.arrive, envelope)
         elif link.plain:
             byte_ps = link.byte_ps
             if byte_ps:  # Link.queue, inlined
@@ -297,20 +299,20 @@ class World:
                 at = link.free_at = (free_at if free_at > at else at) + size * byte_ps // 1000
             draw = next(link.draws)
             delay = link.table[draw & 1023]
-            self.at(at + delay, target.arrive, letter)
+            self.at(at + delay, target.arrive, envelope)
         else:
             for arrival in link.arrivals(self, at, size):
-                self.at(arrival, link.deliver, (letter, link.epoch))
+                self.at(arrival, link.deliver, (envelope, link.epoch))
 
-    def _route(self, place: Place, to: str) -> Route | None:
+    def _route(self, slot: NodeSlot, to: str) -> Route | None:
         name, _, below = to.partition("/")
         target = self.places.get(name)
         if target is None:
             return None
         link = None
-        if target.host is not place.host:
-            link = self.link(place.host.name, target.host.name, place.stream)
-        route = place.routes[to] = (target, below, link)
+        if target.host is not slot.host:
+            link = self.link(slot.host.name, target.host.name, slot.stream)
+        route = slot.routes[to] = (target, below, link)
         return route
 
     def link(self, source: str, target: str, stream: bool) -> Link:
@@ -373,18 +375,18 @@ class World:
         up = all(self.hosts[end].up for end in pair) and not (
             self._blocked[pair] or self._blocked[pair[::-1]]
         )
-        if up != (pair in self._cut):
+        if up != (pair in self._broken_streams):
             return
-        self._cut ^= {pair}
-        self._tell(link.source, link.target, up=up)
-        self._tell(link.target, link.source, up=up)
+        self._broken_streams ^= {pair}
+        self._notify_link(link.source, link.target, up=up)
+        self._notify_link(link.target, link.source, up=up)
 
-    def _tell(self, here: str, there: str, *, up: bool) -> None:
-        for place in self.hosts[here].places:
+    def _notify_link(self, here: str, there: str, *, up: bool) -> None:
+        for slot in self.hosts[here].places:
             for peer in self.hosts[there].places:
-                if place.stream:
+                if slot.stream:
                     event: Event = LinkUp(peer.id) if up else LinkDown(peer.id)
-                    self.at(self.now, place.arrive, place.envelope(event))
+                    self.at(self.now, slot.arrive, slot.envelope(event))
 
     def streams_of(self, host: str) -> None:
         """Reset the stream links of a host that has just crashed or restarted.
@@ -396,9 +398,9 @@ class World:
             if link.stream and host in (link.source, link.target) and not link.blocked:
                 self.break_stream(link)
         if self.hosts[host].up:
-            for one, other in sorted(self._cut):
+            for one, other in sorted(self._broken_streams):
                 if host in (one, other):
-                    self._tell(host, other if host == one else one, up=False)
+                    self._notify_link(host, other if host == one else one, up=False)
 
     def add_rates(self, loss: float, duplicate: float, reorder: float, late_ns: int = 0) -> None:
         """Add to the probabilities with which all links lose, duplicate and reorder messages.
@@ -520,9 +522,9 @@ class World:
         """Return the longest mean round trip between a server and any host, with one disk sync."""
         index = {region: i for i, region in enumerate(self.network.regions)}
         servers = {index[self.region_of(host)] for host in self.replica_hosts}
-        everyone = {index[host.region] for host in self.hosts.values()}
+        all_regions = {index[host.region] for host in self.hosts.values()}
         delay = self.network.one_way_ns
-        longest = max([delay[a][b] + delay[b][a] for a in servers for b in everyone])
+        longest = max([delay[a][b] + delay[b][a] for a in servers for b in all_regions])
         return longest + self.costs.disk.sync_ns
 
     def apply(self, schedule: "Schedule") -> None:
@@ -563,33 +565,33 @@ class World:
 
     # --- properties and the history ---------------------------------------------------------------
 
-    def observe(self, place: Place, effect: Decide | Observe | Complete, at: int) -> None:
+    def observe(self, slot: NodeSlot, effect: Decide | Observe | Complete, at: int) -> None:
         """Pass a visible effect to the global properties, or a `Complete` to the history."""
         if self.on_observe is not None:
-            self.on_observe(place, effect, at)
+            self.on_observe(slot, effect, at)
         if type(effect) is Complete:
-            if place.role.name == OPERATOR.name:
+            if slot.role.name == OPERATOR.name:
                 order = self._orders[effect.op - 1]
-                what = "membership changes" if order.members else "leadership transfers"
-                self.count[what if type(effect.outcome) is Ok else f"{what} given up"] += 1
+                counter = "membership changes" if order.members else "leadership transfers"
+                self.count[counter if type(effect.outcome) is Ok else f"{counter} given up"] += 1
             elif self.completions is not None:
-                self.completions(place.id, effect.op, effect.outcome, at)
+                self.completions(slot.id, effect.op, effect.outcome, at)
             return
         if type(effect) is Observe:
             self.count[effect.name] += 1
             if effect.name == LEADER:
-                self.leader = place.host.name
+                self.leader = slot.host.name
             elif effect.name == OVERLOADED:
                 self.overloaded_ns = at
-            elif effect.name == RECOVERED and place.host.name in self.lost:
-                self.lost.discard(place.host.name)
+            elif effect.name == RECOVERED and slot.host.name in self.lost:
+                self.lost.discard(slot.host.name)
                 self.count["wiped replicas recovered"] += 1
         folds = self._folds
-        for i, known in self._watching[type(effect)]:
+        for i, prop in self._watchers[type(effect)]:
             try:
-                folds[i] = known.after(folds[i], place.id, effect)  # type: ignore[arg-type]
+                folds[i] = prop.after(folds[i], slot.id, effect)  # type: ignore[arg-type]
             except Broken as broken:
-                self.violate(known.name, str(broken), place.id)
+                self.violate(prop.name, str(broken), slot.id)
 
     def violate(self, name: str, reason: str, node: str) -> None:
         """Record the first violation of the property `name`, and halt the run."""
@@ -610,7 +612,7 @@ class World:
         return sum(h.cpu_ns for h in self.hosts.values() if h.kind != "client")
 
 
-def stale(argument: tuple[Place, tuple[str, TimerName], list[int]]) -> bool:
+def is_stale(argument: tuple[NodeSlot, tuple[str, TimerName], list[int]]) -> bool:
     """Return whether a scheduled timer has been cancelled or replaced."""
-    place, key, timer = argument
-    return place.timers.get(key) is not timer
+    slot, key, timer = argument
+    return slot.timers.get(key) is not timer

@@ -47,20 +47,20 @@ def timeline(found: Comparison) -> Chart:
     """Draw throughput over time, with one panel for each protocol and the faults shaded."""
     rows = drawable(found)
     seconds = max(row.runs[0].seconds or found.setting.seconds for row in rows)
-    told = found.stories[found.seeds[0]]
+    spans = found.stories[found.seeds[0]]
     each = 0.85 if len(rows) <= 6 else 0.6 if len(rows) <= 12 else 0.42
     with canvas(WIDE_IN, 0.75 + each * len(rows)) as (drawn, size):
         panels = drawn.subplots(len(rows), 1, sharex=True, squeeze=False)[:, 0]
         for axes, row in zip(panels, rows, strict=True):
             _panel(axes, row, appearance(found)[row.protocol], seconds, zero=each > 0.5)
-            for fault in told:
+            for fault in spans:
                 axes.axvspan(
                     fault.from_s, fault.to_s, color=FAULT, alpha=0.22, linewidth=0, zorder=0.5
                 )
             if found.setting.warmup_s:
                 axes.axvspan(0, found.setting.warmup_s, color=MUTED, alpha=0.12, linewidth=0,
                              zorder=0.5)  # fmt: skip
-        _tags(panels[0], [(fault.from_s, fault.to_s) for fault in told], seconds)
+        _tags(panels[0], [(fault.from_s, fault.to_s) for fault in spans], seconds)
         panels[-1].set_xlabel("seconds of the run")
         panels[-1].set_xlim(0, seconds)
         drawn.subplots_adjust(
@@ -123,7 +123,7 @@ def latencies(found: Comparison) -> Chart:
     height = max(3.3, 0.6 + 0.17 * len(rows))
     with canvas(WIDE_IN, height) as (drawn, size):
         whole, tail = drawn.subplots(1, 2)
-        curves = {row.protocol: _cumulated(row) for row in rows}
+        curves = {row.protocol: _cdf(row) for row in rows}
         for row in rows:
             chosen = look[row.protocol]
             x, shares = curves[row.protocol]
@@ -152,7 +152,7 @@ def latencies(found: Comparison) -> Chart:
             bottom=0.45 / size,
             wspace=0.2,
         )
-        _key(drawn, rows, look, size)
+        _legend(drawn, rows, look, size)
         what = "; ".join(
             f"{row.protocol}: median {figure(row.figures['latency_ms_p50'])} ms, "
             f"99 % within {figure(row.figures['latency_ms_p99'])} ms"
@@ -161,7 +161,7 @@ def latencies(found: Comparison) -> Chart:
         return Chart(drawn, "latency", "Latency distribution", what)
 
 
-def _cumulated(row: Row) -> tuple[list[float], list[float]]:
+def _cdf(row: Row) -> tuple[list[float], list[float]]:
     counts: dict[int, int] = {}
     for run in row.runs:
         for step, count in run.latencies.items():
@@ -181,7 +181,7 @@ def _limits(whole: "Axes", tail: "Axes", curves: "list[list[float]]") -> None:
         plain_numbers(axes.xaxis)
 
 
-def _key(drawn: "Figure", rows: "list[Row]", look: dict[str, Look], size: float) -> None:
+def _legend(drawn: "Figure", rows: "list[Row]", look: dict[str, Look], size: float) -> None:
     """Draw a legend in the margin on the right."""
     from matplotlib.lines import Line2D
 
@@ -197,7 +197,7 @@ def _key(drawn: "Figure", rows: "list[Row]", look: dict[str, Look], size: float)
 QUANTILES = (0.1, 0.5, 0.9, 0.99, 0.999)
 
 
-def ladder(found: Comparison) -> Chart:
+def quantiles(found: Comparison) -> Chart:
     """Draw latency quantiles on one line for each protocol, when there are too many for curves."""
     rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
     rows.sort(key=lambda row: _number(row, "latency_ms_p50"))
@@ -233,7 +233,7 @@ def ladder(found: Comparison) -> Chart:
 
 def _quantiles(row: Row) -> list[float]:
     """Return the latency in ms at each of `QUANTILES`."""
-    latency, shares = _cumulated(row)
+    latency, shares = _cdf(row)
     return [latency[min(bisect_left(shares, share), len(latency) - 1)] for share in QUANTILES]
 
 
@@ -268,7 +268,7 @@ def regions(found: Comparison) -> Chart:
         drawn.subplots_adjust(
             left=_share(names) + 0.02, right=1 - _room(rows) - 0.05, top=0.98, bottom=0.45 / size
         )
-        _key(drawn, rows, look, size)
+        _legend(drawn, rows, look, size)
         what = "; ".join(f"{row.protocol}: {len(row.latency_ms_by_region)} regions" for row in rows)
         return Chart(drawn, "regions", "Median latency by client region", what)
 
@@ -302,7 +302,7 @@ def sweep(found: Comparison) -> Chart:
         axes.set_ylabel("mean latency, ms")
         axes.grid(True)
         drawn.subplots_adjust(left=0.07, right=1 - _room(rows) - 0.05, top=0.97, bottom=0.45 / size)
-        _key(drawn, rows, look, size)
+        _legend(drawn, rows, look, size)
         return Chart(drawn, "sweep", "Throughput against latency", "; ".join(described))
 
 
@@ -318,7 +318,7 @@ def figure_of(found: Comparison, name: str) -> "Figure":
     if not any(row.figures.get("latency_ms_p50") for row in found.rows):
         raise BadInput(f"plot_{name}: no protocol has metrics, expected a valid run with answers")
     draw: dict[str, Callable[[Comparison], Chart]] = {
-        "latency": ladder if len(drawable(found)) > CURVES_MAX else latencies,
+        "latency": quantiles if len(drawable(found)) > CURVES_MAX else latencies,
         "regions": regions,
         "timeline": timeline,
         "sweep": sweep,

@@ -15,7 +15,7 @@ from concur._internal.output import write_whole
 from concur.plot.canvas import Chart, require_matplotlib, svg
 from concur.properties import STANDARD
 from concur.score import conditions
-from concur.score.findings import favours_the_near, findings, has_rank, ranks
+from concur.score.findings import favours_near_clients, findings, has_rank, ranks
 from concur.score.formatting import figure, listed, names, numbered, spread
 from concur.score.report import charts
 from concur.score.results import Comparison, Row
@@ -50,17 +50,17 @@ def write_report(found: Comparison, path: str | Path, *, command: str = "") -> N
 
 def html(found: Comparison, *, command: str = "") -> str:
     """Return the report that `write_report` writes. Needs matplotlib."""
-    found, meant = numbered(found)
+    found, legend = numbered(found)
     parts = [
         _header(found),
         "<main>",
         _verdict(found),
-        _table(found, meant),
+        _table(found, legend),
         _regions(found),
         _charts(found),
         _checked(found),
         _conditions(found),
-        _again(command),
+        _reproduce(command),
         "</main>",
     ]
     style = style_of("report.css")
@@ -124,7 +124,7 @@ def _verdict(found: Comparison) -> str:
 # --- the table ------------------------------------------------------------------------------------
 
 
-def _table(found: Comparison, meant: dict[str, str]) -> str:
+def _table(found: Comparison, legend: dict[str, str]) -> str:
     look = charts.appearance(found)
     headings = ["Protocol", "history", *(label for _, label in COLUMNS)]
     text = {0, 1}
@@ -136,7 +136,7 @@ def _table(found: Comparison, meant: dict[str, str]) -> str:
     best = {name: _best(found, name) for name, _ in COLUMNS}
     most = {name: max(row.figures.get(name) or 0.0 for row in found.rows) for name in best}
     body = "\n".join(
-        _row(row, look[row.protocol], best, most, meant.get(row.protocol)) for row in found.rows
+        _row(row, look[row.protocol], best, most, legend.get(row.protocol)) for row in found.rows
     )
     several = (
         f" Each metric is the median of {len(found.seeds)} seeds, with their spread below it; "
@@ -167,7 +167,7 @@ def _class(name: str) -> str:
 
 
 def _row(
-    row: Row, look: Look, best: dict[str, str], most: dict[str, float], meant: str | None
+    row: Row, look: Look, best: dict[str, str], most: dict[str, float], legend: str | None
 ) -> str:
     cells = []
     for name, _ in COLUMNS:
@@ -182,9 +182,9 @@ def _row(
         bar = f' style="--share: {100 * (value or 0.0) / (most[name] or 1.0):.1f}%"'
         cells.append(f'<td data-value="{key}"{hint}{bar}>{text}</td>')
     tag = '<span class="tag">baseline</span>' if row.baseline else ""
-    if meant is None:
-        meant = ", ".join(f"{name}={value!r}" for name, value in row.parameters.items())
-    changed = f'<span class="spread">{escape(meant)}</span>' if meant else ""
+    if legend is None:
+        legend = ", ".join(f"{name}={value!r}" for name, value in row.parameters.items())
+    changed = f'<span class="spread">{escape(legend)}</span>' if legend else ""
     return (
         f'<tr><th scope="row" data-value="{escape(row.protocol)}"><span class="name">'
         f"{_swatch(look)}{escape(row.protocol)}{tag}</span>{changed}</th>"
@@ -271,7 +271,7 @@ TIMELINE = (
     "amber and the warm-up grey."
 )
 CURVES = "The share of commands answered within a latency. The slowest tenth shows the faults."
-LADDER = (
+QUANTILES = (
     "Fastest first. The mark is the median, the thick part holds the middle 80 %, and the ticks "
     "are at 99 % and 99.9 %."
 )
@@ -290,9 +290,9 @@ def _charts(found: Comparison) -> str:
     timeline = TIMELINE.format(seed=found.seeds[0])
     parts.append(_drawn(charts.timeline(found), timeline, below=_faults(found)))
     if any(row.figures["latency_ms_p50"] is not None for row in rows):
-        near = NEAR if favours_the_near(found) else ""
+        near = NEAR if favours_near_clients(found) else ""
         if len(rows) > charts.CURVES_MAX:
-            parts.append(_drawn(charts.ladder(found), LADDER + near))
+            parts.append(_drawn(charts.quantiles(found), QUANTILES + near))
         else:
             parts.append(_drawn(charts.latencies(found), CURVES + near))
         for name, title, caption, unit in BARS:
@@ -308,13 +308,13 @@ def _drawn(chart: Chart, caption: str, *, full: bool = True, below: str = "") ->
 
 
 def _faults(found: Comparison) -> str:
-    told = found.stories[found.seeds[0]]
-    if not told:
+    spans = found.stories[found.seeds[0]]
+    if not spans:
         return '<p class="note">No faults in this run.</p>'
     items = "".join(
         f"<li><b>{tag}</b> <span>{fault.from_s:.1f}–{fault.to_s:.1f} s</span> "  # noqa: RUF001
         f"{escape(fault.what)}</li>"
-        for tag, fault in zip(letters(len(told)), told, strict=False)
+        for tag, fault in zip(letters(len(spans)), spans, strict=False)
     )
     return f'<ol class="faults" aria-label="Faults">{items}</ol>'
 
@@ -403,7 +403,7 @@ def _capital(text: str) -> str:
     return text[:1].upper() + text[1:]
 
 
-def _again(command: str) -> str:
+def _reproduce(command: str) -> str:
     if not command:
         return ""
     return (
