@@ -1,8 +1,8 @@
 # Everything runs inside .venv, which the first target that needs it creates. Works with GNU make
-# 3.81 (macOS) and newer, and needs Python 3.11 or newer, pip and git besides.
+# 3.81 (macOS) and newer, and also needs Python 3.11 or newer, pip and git.
 #
-#   make test PYTHON=/opt/python3.12/bin/python3    another Python
-#   make test PYTEST_ARGS="tests/tidy -x"           some of the tests
+#   make test PYTHON=/opt/python3.12/bin/python3    use another Python
+#   make test PYTEST_ARGS="tests/tidy -x"           run some of the tests
 
 PYTEST_ARGS ?=
 BIN := .venv/bin
@@ -29,7 +29,7 @@ demo: env-plots
 	$(BIN)/concur compare --network wan-5 --workload ycsb-a:rate_total=200 \
 	  --faults leader-crash --seconds 20 --seeds 0:4 --html concur-report.html
 
-# Tests that must not run side by side share @pytest.mark.xdist_group("processes").
+# Tests that must not run concurrently share @pytest.mark.xdist_group("processes").
 # Many tests start processes, so compile the sources once even if PYTHONDONTWRITEBYTECODE is set.
 test: env-dev
 	@$(BIN)/python -m compileall -q src tests
@@ -38,7 +38,8 @@ test: env-dev
 test-long: env-dev
 	CONCUR_TEST_LONG=1 $(BIN)/python -m pytest -n auto --dist loadgroup -m 'not campaign' $(PYTEST_ARGS)
 
-# In a virtualenv of its own. The oldest Python by default: old releases have no wheels for new ones.
+# Uses a separate virtualenv and, by default, the oldest supported Python, because old releases of
+# the dependencies have no wheels for newer ones.
 test-lowest:
 	@"$(or $(PYTHON),python3.11)" -m venv --clear $(LOWEST) || { \
 	  echo "error: name a Python 3.11: make test-lowest PYTHON=/path/to/python3.11" >&2; exit 1; }
@@ -61,7 +62,8 @@ fix: env-dev
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
 
-# One after the other, so that they do not slow each other down; a failure does not hide the rest.
+# The benchmarks run one at a time, so that they do not slow each other down. If one fails, the
+# others still run.
 BENCHMARKS = $(subst /,.,$(basename $(shell grep -l __main__ benchmarks/*/*.py)))
 bench: env-dev
 	@failed=; \
@@ -70,7 +72,7 @@ bench: env-dev
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
 
-# A swarm of short runs for each protocol; docs/campaigns.md has the results.
+# Many short runs with random faults for each protocol; docs/campaigns.md has the results.
 CAMPAIGN_SEEDS ?= 0:4000
 CAMPAIGN_PROTOCOLS ?= raft multi-paxos viewstamped-replication viewstamped-replication-on-disk \
   mu nopaxos hydra mrtom jit-paxos nezha paxos unreplicated
@@ -86,12 +88,11 @@ clean:
 
 # --- the virtualenv ---------------------------------------------------------------------------
 #
-# A stamp, written last, says where and from what .venv was installed. So a repeat is quick, and a
-# changed pyproject.toml, constraints.txt or module that is translated to C installs again.
-# A .venv that is half made, was moved
-# (its scripts hold absolute paths) or has another Python than PYTHON asks for is made anew.
-# pip shows errors only (-qq), and is told nothing about where packages come from: your own
-# configuration decides.
+# A stamp file, written last, records the directory and a checksum of the inputs of the install.
+# Concur is reinstalled only if pyproject.toml, constraints.txt or a compiled module has changed.
+# .venv is recreated if it is incomplete, has moved (its scripts contain absolute paths) or has a
+# different Python version than PYTHON. pip prints errors only (-qq), and takes the package index
+# from your own pip configuration.
 
 PYTHONS := $(if $(PYTHON),$(PYTHON),python3 python3.13 python3.12 python3.11 python)
 OLD := import sys; sys.exit(sys.version_info < (3, 11))
@@ -100,7 +101,7 @@ TRANSLATED := $(TYPED) $(wildcard src/concur/compiled/*.pyx src/concur/compiled/
   $(patsubst %/pxd,src/%.py,$(subst .,/,$(notdir $(TYPED))))
 VERSION := import sys; print("%d.%d" % sys.version_info[:2])
 
-# $(call install,extra,stamps of installs that contain it)
+# $(call install,extra,stamps of the installs that include this extra)
 define install
 @want="$$(pwd -P) $$(cat pyproject.toml constraints.txt $(TRANSLATED) | cksum)$$CONCUR_PURE"; \
 usable() { \

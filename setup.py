@@ -1,7 +1,7 @@
-"""Builds Concur: everything is in pyproject.toml but the translation of its hottest modules to C.
+"""Compile Concur's hottest modules with Cython. All other build settings are in pyproject.toml.
 
-`concur.compiled` says what that is for. It is optional: without a compiler, or with CONCUR_PURE=1,
-Concur is installed all the same.
+`concur.compiled` explains the design. Compilation is optional: without a C compiler, or with
+CONCUR_PURE=1, Concur is installed as pure Python.
 """
 
 import ast
@@ -21,9 +21,9 @@ MODULES = {f"concur.compiled.{stem}": module for module, stem in COMPILED["stems
 
 DIRECTIVES = {
     "language_level": 3,
-    "annotation_typing": False,  # annotations are for mypy, C types stand in the .pxd files
+    "annotation_typing": False,  # annotations are for mypy; C types are in the .pxd files
     "infer_types": True,
-    "overflowcheck": True,  # an error, never another trace
+    "overflowcheck": True,  # overflow must raise, not silently change a trace
     "nonecheck": True,
     "binding": False,
     "embedsignature": True,
@@ -34,13 +34,17 @@ SHORT_CUTS = {
     "tp->tp_getattro(obj, attr_name)": "get_attribute(obj, attr_name)",
     "tp->tp_setattro(obj, attr_name, value)": "set_attribute(obj, attr_name, value)",
 }
-"""In the C that Cython writes. Should it write something else, that is only slower."""
+"""Replacements that speed up attribute access in the generated C. A pattern that no longer matches
+costs speed, not correctness."""
 SUBSCRIPTS = "    __class_getitem__ = classmethod(__import__('types').GenericAlias)"
 
 
 def without_typing(source: str, types: str) -> str:
-    """`source` without what a class that becomes a C type cannot have: `Generic` for a base,
-    overloads, slots and bare annotations. Every line keeps its number, for tracebacks."""
+    """Return `source` without the constructs that an extension type cannot have.
+
+    Removes `Generic` bases, overloads, `__slots__` and bare annotations from the classes that the
+    .pxd text `types` declares. Line numbers are preserved, for tracebacks.
+    """
     lines = source.splitlines()
     names = re.findall(r"cdef class (\w+)", types)
     for kind in ast.parse(source).body:
@@ -59,7 +63,7 @@ def without_typing(source: str, types: str) -> str:
 
 
 def copy_for_cython(module: str, folder: Path) -> Path:
-    """Put a module and its C types side by side in packages below `folder`."""
+    """Copy a module and its .pxd file into a package tree under `folder`, and return its path."""
     types = COMPILED["MODULES"][module]
     copy = folder.joinpath(*module.split(".")).with_suffix(".py")
     copy.parent.mkdir(parents=True, exist_ok=True)
@@ -73,7 +77,7 @@ def copy_for_cython(module: str, folder: Path) -> Path:
 
 
 def with_short_cuts(translated: str) -> str:
-    """The name of a copy of a C file, with SHORT_CUTS."""
+    """Apply `C_REPLACEMENTS` to a copy of a generated C file, and return the path to compile."""
     text = Path(translated).read_text("utf-8")
     if '#include "Python.h"' not in text:
         return translated
@@ -85,12 +89,12 @@ def with_short_cuts(translated: str) -> str:
 
 
 class Translate(build_ext):
-    """Python to C in a folder of the build, then as ever."""
+    """A `build_ext` that first runs Cython on copies of the modules in the build directory."""
 
     def run(self) -> None:
         if self.inplace:
             if COMPILED["IN_USE"]:
-                return  # up to date; after a change to this file, `make clean`
+                return  # up to date; run `make clean` after changing this file
             for other in COMPILED["HERE"].glob("*.so"):
                 if f"concur.compiled.{other.name.partition('.')[0]}" not in MODULES:
                     other.unlink()

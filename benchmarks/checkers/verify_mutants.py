@@ -1,19 +1,17 @@
-"""How soon `concur.verify` finds what is wrong, and that it finds nothing else.
+"""Measure how quickly `concur.verify` finds injected bugs, and check that it raises no false alarm.
 
-    python benchmarks/verify_mutants.py                      all, five seeds each
-    python benchmarks/verify_mutants.py --quick              those that take seconds
-    python benchmarks/verify_mutants.py mutant-v1 ...        some
-    python benchmarks/verify_mutants.py --seeds 3 --states 500000 mutant-r1
-    python benchmarks/verify_mutants.py --right              what is right, instead
+A mutant is a protocol with one injected bug. `tests/verify/mutants_found.py` lists the mutants with
+their bounds and search strategies. The columns are:
 
-Each mutant is a protocol with one thing broken; which, within which bounds and by which strategy,
-is in `tests/verify/mutants_found.py`. A row has the seeds with which it was found within so many
-different states, which does not depend on the machine; the median of processor time and of states
-over these; and how many events the stories had as found, after the prologue (the median), and the
-shortest of them from the very beginning, once none can be left out. With `--right`, the protocols
-that nothing is broken in, and benign changes of them, have the same bounds, and nothing may be
-found. P4 and P5 are models (`tests/verify/fast_paxos.py`): breadth-first gives their shortest
-stories. `canary` is a fixed pure-Python loop in the same process.
+* found: how many seeds found the bug within `--states` unique states. This does not depend on the
+  machine.
+* CPU s, states: medians over those seeds.
+* events: the median length of the counterexamples as found, excluding the initial prefix; then the
+  length of the shortest one from the initial state, after minimisation.
+
+With `--right`, the unmodified protocols and benign variants of them run with the same bounds, and
+the search must find nothing. P4 and P5 are abstract models (`tests/verify/fast_paxos.py`), for
+which breadth-first search gives the shortest counterexamples.
 """
 
 import argparse
@@ -33,13 +31,13 @@ from tests.verify.mutants_found import BENIGN, DEPTH, MUTANTS, Found, Way
 SEEDS, STATES = 5, 1_000_000
 RIGHT_STATES = 50_000
 APART = 1_000_000
-"""Between the first seeds of two hunts: no walk of one is a walk of another."""
+"""Distance between the first seeds of two searches, so that they share no random walk."""
 COLUMNS = "{:4} {:32} {:10} {:>5} {:>8} {:>10}  {:9} {}"
 HEADING = ("bug", "protocol", "way", "found", "CPU s", "states", "events", "breaks")
 
 
 def looked_for(scenario: Scenario, way: Way, states: int, seed: int) -> tuple[Verification, float]:
-    """What a search comes to, and its processor time."""
+    """Run one search, and return its result and its CPU time in seconds."""
     begin = process_time()
     answer = verify_scenario(
         scenario, strategy=way, budget=Budget(states=states), seed=seed, bug_depth=DEPTH
@@ -48,7 +46,7 @@ def looked_for(scenario: Scenario, way: Way, states: int, seed: int) -> tuple[Ve
 
 
 def hunted(found: Found, seeds: int, states: int) -> bool:
-    """One row. Whether every seed found it."""
+    """Print the row for one mutant, and return whether every seed found the bug."""
     took: list[tuple[float, int, int]] = []
     shortest: Counterexample | None = None
     for number in range(seeds):
@@ -70,7 +68,7 @@ def hunted(found: Found, seeds: int, states: int) -> bool:
 
 
 def right(protocol: Protocol, bounds: dict[str, Any], way: Way, states: int) -> bool:
-    """One row for a protocol in which nothing is wrong. Whether nothing was found."""
+    """Print the row for a correct protocol, and return whether the search found no violation."""
     scenario = Scenario(protocol=protocol, **bounds)
     answer, cpu = looked_for(scenario, way, states, 0)
     verdict = "WRONG" if answer.verdict == "violated" else "-"
@@ -81,7 +79,7 @@ def right(protocol: Protocol, bounds: dict[str, Any], way: Way, states: int) -> 
 
 
 def modelled(bug: str, *, is_right: bool) -> bool:
-    """One row for a model. Whether it came out as it must."""
+    """Print the row for an abstract model, and return whether the verdict is the expected one."""
     model, begin = MODELS[bug][1] if is_right else MODELS[bug][0], process_time()
     answer = explore(model)
     cells = f"{process_time() - begin:.2f}", f"{answer.unique_states:,}", str(len(answer.trace[1:]))

@@ -1,16 +1,16 @@
-"""What fingerprints save and what several processes gain in `concur.verify`.
+"""Measure the memory that fingerprints save, and the speed-up from parallel search.
 
-    python benchmarks/verify_parallel.py                 some minutes
-    python benchmarks/verify_parallel.py paxos-2 ...     some models: see the first column
-    python benchmarks/verify_parallel.py --times 3       each measurement so often, in turn
+Each model is explored breadth-first in three modes, each in its own process and with its state
+count asserted. `exact` stores every state in full. `fingerprints` gets about half of the memory
+that `exact` needs, and switches to fingerprints when that is used up. The third mode uses several
+processes. The columns are:
 
-Three ways to go through the same states breadth-first, each in a process of its own and with its
-counts asserted: `exact` keeps every state whole; `fingerprints` has about half of the memory that
-`exact` took, and goes on with fingerprints when it is used up; then several processes. `CPU` is
-processor time of all processes, `wall` what passed, `MB` the most memory that any one process had,
-`bytes` of memory for each state that it kept, without what the interpreter takes. `canary` is a
-fixed loop, right before and after, and `load` how many processes wanted a core in the last minute:
-with more of them than cores, `wall` says nothing about what several processes gain.
+* CPU s, wall s: CPU time of all processes together, and wall-clock time.
+* MB: peak memory of the largest process.
+* bytes: memory per state that this process stored, excluding the interpreter.
+* calib: seconds for the calibration loop, before and after the search.
+* load: the one-minute load average. If it exceeds the number of cores, the wall-clock time does not
+  show the real speed-up.
 """
 
 import argparse

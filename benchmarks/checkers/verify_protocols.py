@@ -1,19 +1,16 @@
-"""How far `concur verify` gets on the protocols of the house, and what each reduction brings.
+"""Measure how far `concur verify` gets on the built-in protocols, and what each reduction saves.
 
-    python benchmarks/verify_protocols.py                     every row, at most 60 s each
-    python benchmarks/verify_protocols.py --budget-s 600      the same, ten minutes each
-    python benchmarks/verify_protocols.py --only raft         some: by a part of the first column
-    python benchmarks/verify_protocols.py --factors           what each reduction brings
-    python benchmarks/verify_protocols.py --rates             states a second, of every protocol
+Every scenario has three replicas. "holds" means that the search covered every state within the
+row's bounds. Messages may be reordered, delayed or lost, with up to three copies of each in flight,
+and messages between replicas may be delivered any number of times. Timers fire only as often as the
+row specifies. The commands are puts from one client, which opens its session first.
 
-Three replicas everywhere. "holds" stands where all was explored within the bounds of the row: any
-order of messages, any of them late or lost, up to three copies of each on their way; what replicas
-send each other may also be delivered any number of times. Timers ring as often as the row says and
-others never; commands are puts of one client, which opens its session first. "r1 leads, then any"
-begins when r1 has won an election and everybody has heard of it; one more may follow, of anybody.
-"r1 and r2 lead" begins at the very beginning: each of them campaigns once, at any time.
-Each row runs in a process of its own; `MB` is the most memory that it had, `canary` a fixed
-pure-Python loop in it, right after. Seconds are those of the processor; the budget is in real time.
+"r1 leads, then any" starts after r1 has won an election and all replicas know it; any replica may
+then start one more election. "r1 and r2 lead" starts from the initial state; each of the two
+campaigns once, at any time.
+
+Each row runs in its own process. `MB` is its peak memory, and `calib` the time of the calibration
+loop right after the search. Reported times are CPU time; the budget is wall-clock time.
 """
 
 import argparse
@@ -52,7 +49,7 @@ UNIT = 1 if sys.platform == "darwin" else 1024
 
 
 def of(protocol: Any, commands: int, timeouts: Any, faults: str = "", **more: Any) -> Scenario:
-    """A scenario with one client that puts so many different values, one after the other."""
+    """Return a scenario in which one client puts `commands` distinct values, one at a time."""
     puts = tuple(Put("x", f"v{at}") for at in range(commands))
     return Scenario(
         protocol=protocol,
@@ -78,7 +75,7 @@ CRASH = f"{SERVERS},crash=1"
 
 
 def rows_of(name: str, protocol: Any) -> dict[str, Scenario]:
-    """For a protocol with elections: smaller bounds first."""
+    """Return the scenarios for a protocol with elections, smallest bounds first."""
     rows = {}
     for commands, leaders, timeouts, prologue in (
         (2, "1 leader", "election=1", ()),
@@ -126,7 +123,7 @@ FACTORS: dict[str, Scenario] = {
 
 
 def run(name: str, budget_s: float) -> None:
-    """One row, in this process."""
+    """Verify one scenario in this process and print its row."""
     begin = process_time()
     answer = verify_scenario(
         ROWS[name], strategy="breadth-first", budget=Budget(budget_s, bytes=12 << 30)
@@ -144,10 +141,10 @@ def run(name: str, budget_s: float) -> None:
 
 
 def factors(name: str, budget_s: float) -> None:
-    """One scenario with all reductions, without any, and, if that was decided, with each of them.
+    """Verify one scenario with all reductions and with none, then with each if both finished.
 
-    The second line is the plain search, which is quicker for each state than the one with
-    reductions is when all of them are off.
+    "none" uses the plain search, which is faster per state than the reducing search with every
+    reduction turned off.
     """
     print(f"\n{name}  (canary {calibration.loop_s():.3f} s)")
     budget = Budget(budget_s, bytes=12 << 30)
@@ -171,7 +168,7 @@ def factors(name: str, budget_s: float) -> None:
 
 
 def rates() -> None:
-    """Unique states a second of the plain search, for each protocol with its defaults."""
+    """Print the plain search's unique states per second, for each protocol with its defaults."""
     print(f"the first {RATE_STATES:,} states: 3 replicas, 2 clients, 2 commands, 2 timeouts")
     for kind in all_protocols():
         clock_max = int("synchronized_clock" in kind.tags.needs)

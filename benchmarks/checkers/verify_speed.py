@@ -1,13 +1,11 @@
-"""How fast `concur.verify` explores: seconds to a verdict, states a second, megabytes.
+"""Measure how fast `concur.verify` explores: time to a verdict, states per second and memory.
 
-    python benchmarks/verify_speed.py                 every row; about a minute
-    python benchmarks/verify_speed.py paxos-3 ...     some: see the first column
+The models come from `tests/verify`, and each row asserts its known state count. Each row runs in
+its own process, with no reductions unless it says "symmetry". Handler purity is checked by
+sampling.
 
-The models are those of `tests/verify`, whose counts are known; each row asserts its own. Each runs
-in a process of its own, without reductions except where the row says symmetry, and with the purity
-of handlers checked by sampling. `CPU` is processor time and `wall` what passed: they differ on a
-busy machine. `MB` is the most memory that the process ever had, interpreter with it. `canary` is a
-fixed pure-Python loop in the same process, right after.
+CPU time and wall-clock time differ on a busy machine. `MB` is the peak memory of the process,
+including the interpreter. `calib` is the time of the calibration loop, right after the search.
 """
 
 import argparse

@@ -1,16 +1,12 @@
-"""Time without service after kill -9 of the leader: `concur up` and the peers, as they come.
+"""Measure the outage after kill -9 of the leader, for Concur and its peers with default settings.
 
-    python benchmarks/cluster_failover.py                   20 rounds of each
-    python benchmarks/cluster_failover.py raft etcd --rounds 5
-    python benchmarks/cluster_failover.py raft --calm 600   false elections in 10 minutes of load
+Each round kills the leader while it is serving. From then on, every surviving node receives a new
+put every 10 ms, each on a new connection. The outage is the time until the first put is
+acknowledged. The killed node is then restarted, and the cluster gets a few seconds to settle. The
+systems alternate. PySyncObj's puts are issued inside its surviving processes.
 
-A round: the leader is killed while it serves, and from that moment every node that is left is asked
-for a new put every 10 ms, on a connection of its own; the time until the first is acknowledged is
-the time without service. Then the node is started again, and all have a few seconds to settle. The
-systems take turns. PySyncObj is asked inside the processes that are left.
-
-`--calm` kills nobody: it loads the leader of ours and counts how often one began to lead, while
-snapshots are taken and logs cut. If there was one, it shows what the nodes' logs say of it.
+`--calm` kills no node. It puts Concur's leader under load, with snapshots and log compaction
+running, and counts spurious elections. If there are any, it prints the relevant log lines.
 """
 
 import argparse
@@ -68,7 +64,7 @@ async def run(given: argparse.Namespace) -> int:
             await asyncio.sleep(max((system.settle_s for system in systems), default=0.0))
             for number in range(given.rounds):
                 for system in systems:
-                    if len(gaps[system.name]) == number:  # after a failure it is not whole
+                    if len(gaps[system.name]) == number:  # skip a system after a failed round
                         await one(system, number, gaps[system.name], given.dir)
         finally:
             show(gaps)
@@ -76,11 +72,11 @@ async def run(given: argparse.Namespace) -> int:
 
 
 async def one(system: System, number: int, gaps: list[float], folder: Path) -> None:
-    """Kill the leader once."""
+    """Run one round: kill the leader, append the outage to `gaps`, and restart the node."""
     canary = look(folder)
     try:
         leader = system.wait_for_leader()
-        await system.served(without=-1)  # the leader serves
+        await system.served(without=-1)  # wait until the leader serves
         begin = time.monotonic()
         system.nodes[leader].kill()
         gap = await system.served(without=leader) - begin
@@ -109,7 +105,7 @@ def show(gaps: dict[str, list[float]]) -> None:
 
 
 async def calm(system: Ours, seconds: float, folder: Path) -> int:
-    """Full load, nobody killed: nobody should begin to lead. -> how often somebody did."""
+    """Run puts at full load with no faults. Return the number of elections, which should be 0."""
     names = "leader", "snapshots saved", "log_cut", "slow syncs", "stalls"
     before = [system.counted(name) for name in names]
     canary = look(folder)

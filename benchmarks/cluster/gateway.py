@@ -1,10 +1,9 @@
-"""What a command costs in the Redis gateway, layer by layer: microseconds each, on one core.
+"""Measure the cost of a command in each layer of the Redis gateway, in microseconds on one core.
 
-SET and GET with values of 128 bytes over 10,000 keys, in batches of 64 and of 1; then what an idle
-connection holds; then, with Debian's redis-benchmark, a whole gateway on a socket with a machine
-and without a cluster. Beside each part a canary.
-
-    python benchmarks/gateway_speed.py [--connections 10000] [--requests 200000]
+The first part times SET and GET with 128-byte values over 10,000 keys, in batches of 64 and of 1.
+The second measures the memory of an idle connection. The third runs redis-benchmark (Debian:
+redis-tools) against a whole gateway that applies commands to a local state machine, without a
+cluster. A calibration precedes each part.
 """
 
 import argparse
@@ -36,7 +35,7 @@ encode = msgspec.msgpack.Encoder().encode
 
 
 def microseconds(action: Callable[[], Any], commands: int, times: int = 30) -> float:
-    """The best of some rounds: what the code costs when the neighbours are quiet."""
+    """Return the microseconds per command in the fastest round, which was disturbed least."""
     best = float("inf")
     for _ in range(ROUNDS):
         begin = time.perf_counter()
@@ -51,7 +50,7 @@ def request(*parts: bytes) -> bytes:
 
 
 class Nowhere:
-    """A transport that forgets what is written."""
+    """A transport that discards all writes."""
 
     def write(self, data: bytes) -> None:
         pass
@@ -176,7 +175,7 @@ async def serve(use: Callable[[Gateway, int], Any]) -> None:
 
 
 async def idle(gateway: Gateway, port: int, count: int) -> None:
-    """What `count` connections hold in this process, which is at both ends of them."""
+    """Print the memory per idle connection. Both ends of each connection are in this process."""
     count = min(count, (resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 200) // 2)
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]

@@ -1,12 +1,12 @@
-"""How fast records become durable, and what that costs the CPU.
+"""Measure how fast the journal makes records durable, and how much CPU time that takes.
 
-Groups of records, each group made durable before the next one, as a turn of a node does: our
-journal, and sqlite with a write-ahead log that it syncs at every commit (`synchronous=FULL`),
-interleaved. The canary is a bare append with fdatasync of as many bytes. The CPU beside the sync is
-measured with a sync that does nothing. Then how long a turn is held up while the journal begins
-anew from a large image, and by the fork that saves a snapshot.
+In each turn, a writer appends a group of records and syncs it, as a node does. Three writers are
+interleaved: Concur's journal, SQLite with a write-ahead log that is synced at every commit
+(`synchronous=FULL`), and, as a baseline, a bare append and fdatasync of the same number of bytes.
 
-    python benchmarks/journal_speed.py [--seconds 3.0]
+CPU time is measured with fdatasync replaced by a no-op. The benchmark also reports how long a turn
+stalls when a new segment starts with a large copy of the durable state, and when the process forks
+to save a snapshot.
 """
 
 import argparse
@@ -44,7 +44,7 @@ Turn = Callable[[], None]
 
 
 def record(index: int, size: int) -> Persist:
-    """What a follower persists that appends an entry of one command."""
+    """Return the write that a follower makes to append an entry with one command."""
     entry = Entry(3, (Command("c1.5", index, bytes(size - 35)),))
     return Persist((Change("", "log", LogDelta(None, index, (entry,))),))
 
@@ -99,7 +99,7 @@ def bare(folder: Path, group: int, size: int) -> Iterator[Turn]:
 
 
 def compare(folder: Path, seconds: float) -> None:
-    """The three take turns, one after the other, so that they share the moods of the disk."""
+    """Print the rates of the three writers, interleaved so that disk noise affects them equally."""
     print(f"records of {RECORD_BYTES} bytes durable per second: by the median turn, by the mean")
     print(f"{'group':>6} {'ours':>18} {'sqlite':>18} {'bare fdatasync':>18}   ours/sqlite")
     for group in GROUPS:
@@ -126,7 +126,7 @@ def compare(folder: Path, seconds: float) -> None:
 
 
 def cpu_of_a_turn(folder: Path) -> None:
-    """CPU of append and sync, the call of fdatasync left out; best of five times a thousand."""
+    """Print the CPU time per turn without fdatasync: the best of five runs of 1,000 turns."""
     print("CPU of a turn beside fdatasync: append, encode, fold, seal and write")
     sync, os.fdatasync = os.fdatasync, lambda fd: None
     try:
@@ -144,7 +144,7 @@ def cpu_of_a_turn(folder: Path) -> None:
 
 
 def stalls(folder: Path) -> None:
-    """The CPU of the longest turn beside its sync, while segments begin with a large image."""
+    """Print the CPU time of the slowest turns, in which a new segment copies a large state."""
     sync, os.fdatasync = os.fdatasync, lambda fd: None
     try:
         with ours(folder / "stalls", 1, 150, segment_bytes_max=16 << 20) as turn:
@@ -166,7 +166,7 @@ def stalls(folder: Path) -> None:
 
 
 def forks(folder: Path) -> None:
-    """How long `save` holds up the loop, by the size of the process."""
+    """Print how long `Store.save` blocks the event loop, for several process sizes."""
     kv: Any = machine("kv")
     store = Store.open(folder / "forks", IDENTITY, KINDS, kv, initialise=True)
     state = kv.initial()

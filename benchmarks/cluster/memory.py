@@ -1,12 +1,9 @@
-"""Memory and journal of a real cluster: after a million puts, and with 10,000 idle connections.
+"""Measure the memory and disk use of a real cluster under puts and with many idle connections.
 
-    python benchmarks/cluster_memory.py                      raft, some minutes
-    python benchmarks/cluster_memory.py multi-paxos --puts 100000
-
-Puts of 128 bytes over 10,000 keys, by a closed loop of 256 connections to the leader; printed on
-the way: resident memory of each node now and at its highest, and what its folder takes on the disk.
-Then idle connections to the leader, in thousands, while a few others go on asking; they must all
-still be there in the end.
+A closed loop of 256 connections to the leader puts 128-byte values over 10,000 keys. At intervals,
+the benchmark prints each node's current and peak resident memory and the size of its data
+directory. It then opens thousands of idle connections to the leader while a few others keep sending
+puts. All idle connections must still be open at the end.
 """
 
 import argparse
@@ -31,7 +28,7 @@ from concur.serve.system.process import run_loop
 
 CONNECTIONS = 256
 BUSY = 8
-"""Connections that go on asking while the others idle."""
+"""Connections that keep sending puts while the others are idle."""
 IDLE_S = 5.0
 STEPS = 10
 
@@ -47,7 +44,7 @@ def main() -> int:
         if name not in OURS:
             parser.error(f"{name}: expected some of {', '.join(OURS)}")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # of the servers too, which inherit it
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # the servers inherit this limit
     if most < given.idle + 1000:
         parser.error(f"--idle {given.idle}: this system allows {most} open files")
     try:
@@ -70,7 +67,7 @@ async def run(given: argparse.Namespace) -> int:
 
 
 def show(what: str, system: System) -> None:
-    """Memory of each node, the leader first, and its folder."""
+    """Print each node's memory and disk use, leader first."""
     leader = system.leader() or 0
     cells = []
     for index in sorted(range(system.replicas), key=lambda i: i != leader):
@@ -115,7 +112,7 @@ async def puts(system: Ours, count: int, folder: Path) -> None:
 
 
 class _Idle(asyncio.Protocol):
-    """Says PING once, when it is told to."""
+    """An idle connection that sends one PING on request."""
 
     def __init__(self) -> None:
         self.pong = asyncio.get_running_loop().create_future()

@@ -1,10 +1,8 @@
-"""How long a step takes in which a replica sends a part of a snapshot, and one that takes it over.
+"""Measure the CPU time of the steps in which a replica sends or installs a snapshot.
 
-The same replica sends twice: as in a simulation, where it has to encode the snapshot first, and as
-in a real cluster, where the driver has the saved file (`concur.serve.storage.snapshot_reader`). CPU
-time.
-
-    python benchmarks/snapshot_transfer.py [--keys 300000]
+Sending is timed in two ways: as in a simulation, where the replica must encode the snapshot first,
+and as in a real cluster, where the driver reads chunks of the saved file
+(`concur.serve.storage.snapshot_reader`).
 """
 
 import argparse

@@ -1,22 +1,19 @@
-"""The real cluster against its peers: puts and linearizable reads a second, in one run.
+"""Measure puts and linearizable reads per second on real clusters of Concur and its peers.
 
-    python benchmarks/cluster_speed.py                                all, nearly an hour
-    python benchmarks/cluster_speed.py raft zookeeper redis           some
-    python benchmarks/cluster_speed.py --quick                        to see that it works
+Every system runs three nodes on loopback (redis and unreplicated run one) and syncs its log, except
+PySyncObj, which never syncs. All systems run at the same time and are idle unless they are being
+measured. They alternate within each repetition, so that machine noise affects them equally.
 
-Every system has three nodes on loopback (redis and unreplicated have one), with its log synced
-(PySyncObj's never is). All run at the same time, idle but for the one that is measured; the systems
-take turns within each repetition, so that all see the same weather. The load is a closed loop: so
-many connections to the leader (`--spread`: to all nodes), one request outstanding on each, no
-pipelining; values of 128 bytes over 10,000 keys. Every answer is checked, and after every load of
-puts all keys are read back. PySyncObj has its load inside the leader's process. Before all
-that, each system gets each workload for `--preheat` seconds, unmeasured: ZooKeeper's Java spends up
-to half of its time on compiling at first.
+The load is a closed loop with one outstanding request per connection and no pipelining. Values are
+128 bytes, over 10,000 keys. Every reply is checked, and all keys are read back after each run of
+puts. PySyncObj's load runs inside its leader's process. Before the measurements, each system runs
+each workload for `--preheat` seconds, because ZooKeeper's JVM initially spends up to half of its
+time compiling.
 
-Beside every figure: CPU of the generator and of the idle systems, in cores; a canary of fdatasync,
-milliseconds, and one of Python, milliseconds for a million additions; server CPU for each command,
-the leader first, and for ours by layer at the end. A figure is the median of the repetitions.
-`--placement` says who may run where.
+Each value is the median of the repetitions. A row also shows the CPU use of the load generator and
+of the idle systems, in cores; a calibration (milliseconds for an fdatasync, and for a million
+additions in Python); and each server's CPU time per command, leader first. The last tables split
+Concur's CPU time by layer. The full run takes nearly an hour.
 """
 
 import argparse
@@ -122,7 +119,7 @@ async def run(given: argparse.Namespace, points: list[Point]) -> int:
 
 
 def failed(system: System, why: Exception) -> int:
-    """Say so. -> the exit status."""
+    """Report the failure and return the exit status."""
     print(f"{system.name}: FAILED, {type(why).__name__}: {why}", flush=True)
     return 1
 

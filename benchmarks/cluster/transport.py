@@ -1,10 +1,9 @@
-"""Frames a second between two processes on loopback, each pinned to a CPU of its own.
+"""Measure the transport between two processes on loopback, in frames per second.
 
-The sender keeps at most 40 turns under way and the receiver acknowledges each, so nothing is
-dropped. A turn is what leaves with one write: 1 frame, or 50. With it the CPU time that a frame
-costs either side, and the median round trip of a single frame.
-
-    python benchmarks/transport_speed.py [--seconds 2]
+A batch is the frames that leave in one write: 1 or 50. The receiver acknowledges each batch and the
+sender keeps at most 40 in flight, so no frame is dropped. The table also shows the CPU time per
+frame on each side, and the median round trip of a single frame. The sender pins itself to one CPU
+and the receiver inherits that affinity, so the two processes share a CPU.
 """
 
 import argparse
@@ -46,7 +45,7 @@ def run(loop: str, main: Coroutine[Any, Any, Any]) -> Any:
 
 
 def tls(folder: str) -> dict[str, Any]:
-    """The contexts of a transport, from the files in `folder`; none if it is empty."""
+    """Return the transport's TLS arguments for the files in `folder`, or none if it is ""."""
     if not folder:
         return {}
     files = [Path(folder, name) for name in ("node.pem", "node.key", "ca.pem")]
@@ -54,7 +53,7 @@ def tls(folder: str) -> dict[str, Any]:
 
 
 def certify(folder: str) -> None:
-    """A certificate that names both processes."""
+    """Write a CA certificate, and a key and certificate that are valid for both processes."""
     authority = trustme.CA()
     issued = authority.issue_cert("r1", "r2")
     authority.cert_pem.write_to_path(Path(folder, "ca.pem"))
@@ -63,7 +62,7 @@ def certify(folder: str) -> None:
 
 
 async def receive(turn: int, folder: str) -> None:
-    """Host r2: after each `turn` frames say how much CPU time this process has used."""
+    """Run node r2, which acknowledges each batch with the CPU time that its process has used."""
     count = 0
 
     def hear(group: str, source: str, target: str, path: str, message: bytes | memoryview) -> None:
@@ -80,7 +79,7 @@ async def receive(turn: int, folder: str) -> None:
 
 
 async def send(address: str, size: int, turn: int, seconds: float, folder: str) -> str:
-    """Host r1: drive r2 for so long; the row of the table."""
+    """Run node r1, which sends to r2 for `seconds`. Return the measured cells of a table row."""
     answers: asyncio.Queue[int] = asyncio.Queue()
 
     def hear(group: str, source: str, target: str, path: str, message: bytes | memoryview) -> None:

@@ -1,13 +1,13 @@
-"""Hydra: throughput as sequencers are added, and what waiting for their clocks costs.
+"""Measure Hydra's throughput by number of sequencers, and the cost of waiting for their clocks.
 
-After I. Choi and others, "Hydra: Serialization-Free Network Ordering for Strongly Consistent
-Distributed Applications" (NSDI 2023). What the paper claims, without figures that could stand here:
-parity with a single sequencer, and a throughput that grows with their number until the replicas are
-busy. In the setting that all figures share a switch works at line rate, so that one is never the
-bottleneck; for the first table each takes 20 µs for a message, which a server that plays sequencer
-may. Messages of a command that wait for a clock wait for the next word of every other sequencer.
+Follows I. Choi et al., "Hydra: Serialization-Free Network Ordering for Strongly Consistent
+Distributed Applications" (NSDI 2023). No value from the paper is comparable here, so the benchmark
+tests its two claims: parity with a single sequencer, and throughput that grows with the number of
+sequencers until the replicas saturate.
 
-    python benchmarks/papers/hydra.py [--clients 100] [--ms 10] [--seed 1]
+In the common setting (`setting.py`) a switch works at line rate and is never the bottleneck. The
+first table therefore also uses sequencers that take 20 µs per message, as a server in that role
+might. A replica delivers a command only after the next message from every other sequencer.
 """
 
 import argparse
@@ -25,7 +25,7 @@ from concur.protocols.nopaxos import NOPaxos
 from concur.simulate.costs import Cpu
 
 RACKED: dict[str, Any] = {"drop_after_s": 20e-6, "resend_s": 1e-3, "retry_s": 10e-3}
-"""Patience that suits round trips of a few microseconds, and queues of some milliseconds."""
+"""Timeouts for round trips of a few microseconds and queueing delays of a few milliseconds."""
 BUSY = msgspec.structs.replace(setting.COSTS, switch=Cpu(20_000, 0, 0))
 COUNTS = (1, 2, 4, 8)
 FLUSHES_US = (5, 20, 100)
@@ -66,7 +66,7 @@ def wait(given: argparse.Namespace) -> None:
 
 
 def fail(given: argparse.Namespace) -> None:
-    """Clients that had asked it wait for `retry_s`, 10 ms; then they avoid it."""
+    """Crash one of two sequencers. Its clients time out after `retry_s` (10 ms), then avoid it."""
     given = argparse.Namespace(**{**vars(given), "ms": 40.0})
     crash = Crash(at_s=0.012, for_s=0.028, host="s2")
     ends = sorted(measure(hydra(2), given, faults=Schedule((crash,), 0.04)).samples_.ends)

@@ -1,18 +1,17 @@
-"""How well clocks must agree: Just-In-Time Paxos and its peers, by skew and by load.
+"""Measure how clock skew, jitter and load affect Just-In-Time Paxos and related protocols.
 
-Commands that clocks order are committed in one round trip if replicas get them in the order of
-their times. They do not when two commands are closer together than clocks and ways differ. So what
-ought to count is (skew + jitter) x arrival rate: how many commands are sent within that time. Each
-line of the table is one run of puts in an open loop, one for all skews where nobody reads a clock;
-*fast* is the share of commands that were committed by agreement alone, in one round trip, where the
-protocol tells: agreement that took a repair first does not count. Skew is varied in the rack;
-jitter on a longer way, which has room for it. Last comes the saturated throughput, beside what the
-paper of Nezha says.
+A clock-ordered protocol commits a command in one round trip if the replicas receive commands in
+timestamp order. That fails when two commands are closer together than the clock skew plus the
+network jitter. The deciding quantity should therefore be (skew + jitter) x arrival rate: the number
+of commands sent within that window, shown in the column `window`.
 
-    python benchmarks/papers/jit_paxos.py [--protocols NAME ...] [--commands N] [--figure FILE.svg]
+Each row is one open-loop run of puts. A protocol that reads no clock runs once for all skews.
+`fast` is the share of commands committed in one round trip with no repair, if the protocol reports
+it. Skew varies in the rack of `setting.py`. Jitter varies on a longer path, whose delay leaves room
+for it. The last table compares saturated throughput with the Nezha paper.
 
-A name may have parameters: `nezha:hold_s=2e-05`. Protocols that are not installed are left out,
-with a word. Times are those of a rack: see `setting.py`.
+A protocol name may carry parameters, as in `nezha:hold_s=2e-05`. Protocols that are not installed
+are skipped with a notice.
 """
 
 import argparse
@@ -35,12 +34,14 @@ NAMES = ("jit-paxos", "nezha", "nezha:hold_s=2e-05", "nopaxos", "multi-paxos")
 REPLICAS, CLIENTS, SEED = 3, 40, 1
 SKEWS_US = (0.0, 1.0, 10.0, 30.0, 100.0)
 RATES = (20_000, 100_000)
-"""Commands a second, all clients together; a server of the rack does 250,000."""
+"""Commands per second from all clients together. One server in the rack can handle 250,000."""
 WAY_US, JITTER_US = 1.0, 0.1
-"""Of the rack: the mean from card to card, and its standard deviation."""
+"""Mean and standard deviation of the one-way delay in the rack."""
 LONG_WAY_US, JITTERS_US = 30.0, (0.1, 1.0, 3.0, 10.0)
 PAPER = {"throughput": (5.4, 1.9, 20.9), "latency": (2.3, 1.3, 4.0)}
-"""How many times better Nezha is than its baselines in a public cloud: median, least, most."""
+"""Nezha's improvement over its baselines in a public cloud, as factors: median, minimum,
+maximum.
+"""
 FAST: dict[str, Any] = {
     "sync_s": 2e-4,
     "patience_s": 2e-4,
@@ -48,7 +49,7 @@ FAST: dict[str, Any] = {
     "resend_s": 1e-3,
     "retry_s": 1e-3,
 }
-"""Parameters that are times of a network, for one that is a hundred times quicker than a LAN."""
+"""Timing parameters for a network that is a hundred times faster than a LAN."""
 
 
 class Point(NamedTuple):
@@ -69,7 +70,7 @@ class Figures(NamedTuple):
 
 
 def made(name: str) -> Protocol:
-    """The protocol of that name, with the times of a rack where it has such parameters."""
+    """Return the named protocol, with those of the rack's timing parameters that it accepts."""
     kind, *settings = name.split(":")
     found = protocol(kind)
     times = {key: value for key, value in FAST.items() if key in found.parameters}
@@ -84,7 +85,7 @@ def measure(point: Point) -> Figures:
         jitter=point.jitter_us / point.way_us,
     )
     measured = made(point.name)
-    if "hold_s" in measured.parameters:  # deadlines are as much further ahead as the way is longer
+    if "hold_s" in measured.parameters:  # extend the deadlines by the extra one-way delay
         measured.set_params(hold_s=measured.get_params()["hold_s"] + (point.way_us - WAY_US) / 1e6)
     puts = Mix(name="puts", reads=0.0, updates=1.0, keys_drawn="uniform", rate=point.rate / CLIENTS)
     seconds = point.commands / point.rate
@@ -124,7 +125,7 @@ def draw(found: dict[Point, Figures], figure: Path) -> None:
         for name, (rate, line) in product(names, zip(RATES, ("--", "-"), strict=True)):
             points = [p for p in found if (p.name, p.rate, p.way_us) == (name, rate, way)]
             figures = [found[point] for point in points]
-            if len(points) == 1:  # it reads no clock
+            if len(points) == 1:  # the protocol reads no clock
                 points = [points[0]._replace(skew_us=skew) for skew in SKEWS_US]
                 figures *= len(points)
             x = [_within(point) for point in points]
@@ -147,7 +148,7 @@ def _within(point: Point) -> float:
 
 
 def beside_the_paper() -> None:
-    """Nezha against Multi-Paxos without batches, which is one of the paper's baselines."""
+    """Compare Nezha with unbatched Multi-Paxos, which is one of the paper's baselines."""
     load = argparse.Namespace(clients=100, ms=20.0, seed=SEED)
     (busy, idle), (their_busy, their_idle) = (
         [nopaxos.measure(made(name), load, replicas=REPLICAS, clients=n).metrics_ for n in (100, 1)]

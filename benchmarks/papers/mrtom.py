@@ -1,10 +1,9 @@
-"""MRTOM against NOPaxos: gap agreements, replies for each command, and latency under loss.
+"""Compare MRTOM with NOPaxos under loss: gap agreements, replies per command and latency.
 
-"Mostly Reliable Totally Ordered Multicast" says that gap agreements nearly vanish and that a client
-gets one reply; no figures of it were at hand, so none stand here beside ours. Few clients, so that
-messages do not wait in queues for longer than the switch waits for their acknowledgement.
-
-    python benchmarks/papers/mrtom.py [--clients 4] [--ms 20] [--seeds 4]
+The paper, "Mostly Reliable Totally Ordered Multicast", claims that gap agreements nearly vanish and
+that a client receives one reply. Its measurements were not available, so none are printed for
+comparison. The runs use few clients, so that queueing delays stay below the switch's
+acknowledgement timeout.
 """
 
 import argparse
@@ -20,12 +19,14 @@ from concur.protocols.nopaxos import NOPaxos
 
 RACKED: dict[str, Any] = {"resend_s": 1e-3, "retry_s": 2e-4}
 CASES = ((5, 0.0), (5, 1e-3), (5, 1e-2), (5, 3e-2), (3, 3e-2), (3, 1e-1))
-"""Replicas and loss. A gap is agreed on only if no other replica can help: rarely, among five."""
+"""Pairs of replica count and loss rate. A gap agreement is needed only if no other replica has the
+message, which is rare with five replicas.
+"""
 FIGURES = ("throughput", "latency_ms_p50", "latency_ms_p99")
 
 
 class Heard:
-    """A recorder that only counts what clients receive."""
+    """A recorder that counts the messages delivered to clients."""
 
     count = 0
 

@@ -1,22 +1,19 @@
-"""How fast Mu replicates, and how fast it replaces a leader, beside what its paper measured.
+"""Measure Mu's replication latency and failover time, and compare them with its paper.
 
-M. Aguilera, N. Ben-David, R. Guerraoui, V. Marathe, A. Xygkis, I. Zablotchi, "Microsecond Consensus
-for Microsecond Applications" (OSDI 2020), section 7: three replicas; a leader fails by being
-delayed, so that its memory is still served. The setting is that of all such figures (`setting.py`).
+Follows M. Aguilera, N. Ben-David, R. Guerraoui, V. Marathe, A. Xygkis and I. Zablotchi,
+"Microsecond Consensus for Microsecond Applications" (OSDI 2020), section 7. There are three
+replicas. The leader fails by pausing, so its memory remains accessible. The network and the costs
+are those of `setting.py`.
 
-**Replication**: from when the leader begins to write a command until it knows that a majority has
-it, one command at a time. Multi-Paxos in the same setting stands beside it: the paper says that Mu
-takes 61 % less than the systems before it.
-
-**Fail-over**: from when the leader's CPU stops until another replica leads, in three parts.
-Counters are read 40 µs after the last answer: the paper does not say how often, so that is chosen
-here, and the time to notice follows from it. The score, its thresholds and the time that a change
-of permission takes are the paper's. With `heartbeats="push"` the leader writes its counter into the
-followers' memories, as often.
-
-**False alarms**: all messages of the leader take 1 ms longer, for 2 ms; nothing else is wrong.
-
-    python benchmarks/papers/mu.py [--trials 300]
+* Replication: the time from the leader's first write of a command until it knows that a majority
+  has it, one command at a time. Multi-Paxos runs in the same setting for comparison; the paper
+  reports that Mu takes 61 % less time than earlier systems.
+* Failover: the time from the leader's pause until another replica leads, in three phases. A replica
+  reads the heartbeat counters 40 µs after the previous response. The paper does not give this
+  interval, so it is an assumption, and it determines the detection time. The score, its thresholds
+  and the duration of a permission change come from the paper. With `heartbeats="push"`, the leader
+  writes its counter to the followers' memory at the same interval.
+* False alarms: all of the leader's messages are delayed by 1 ms, for 2 ms, with no other fault.
 """
 
 import argparse
@@ -46,7 +43,7 @@ VALUE = "x" * 32
 
 
 class Watch:
-    """Notes when the steps of replicas said what."""
+    """A recorder of replication latencies, and of when each node first made each observation."""
 
     def __init__(self) -> None:
         self.written: dict[int, int] = {}
@@ -69,7 +66,7 @@ class Watch:
 
 
 def world_of(protocol: Protocol, seed: int) -> tuple[World, Watch]:
-    """Three replicas and a client, a moment after the first leader was elected."""
+    """Return a world with three replicas and one client, just after the first election."""
     watch = Watch()
     world = World(
         protocol,
@@ -97,7 +94,7 @@ def replication_us(protocol: Protocol, commands: int) -> list[float]:
 
 
 def failover_us(protocol: Protocol, seed: int) -> tuple[float, float, float]:
-    """How long it took to notice, to get the permission of a majority, and to read their logs."""
+    """Return the microseconds to detect the failure, gain a majority's permission and read logs."""
     world, watch = world_of(protocol, seed)
     world.run(world.now + Stream(seed, "moment").below(MS // 10))
     stopped = world.now

@@ -1,14 +1,12 @@
-"""NOPaxos against an unreplicated server and Multi-Paxos: throughput, latency, loss, fail-over.
+"""Compare NOPaxos with an unreplicated server and Multi-Paxos: throughput, latency, loss, failover.
 
-After J. Li, E. Michael, N. Sharma, A. Szekeres and D. Ports, "Just Say NO to Paxos Overhead" (OSDI
-2016, section 6). Its abstract gives the two figures that stand beside ours: a throughput within 2 %
-and a latency within 16 microseconds of an unreplicated server. Multi-Paxos runs without batches, as
-Paxos does there unless it says so; with batches of 64 it is shown too.
+Follows J. Li, E. Michael, N. Sharma, A. Szekeres and D. Ports, "Just Say NO to Paxos Overhead"
+(OSDI 2016, section 6). Its abstract gives the two reference values: throughput within 2 % and
+latency within 16 microseconds of an unreplicated server. Multi-Paxos runs without batching, which
+is the paper's default for Paxos, and also with batches of 64.
 
-What the paper leaves open and we had to choose is printed first; a replica takes a message as
-dropped when it is 20 µs late, which is 20 times what a message takes in this rack.
-
-    python benchmarks/papers/nopaxos.py [--clients 100] [--ms 20] [--seed 1]
+The output starts with the settings that the paper leaves open. A replica treats a message as
+dropped when it is 20 µs late, which is 20 times the one-way delay in this rack.
 """
 
 import argparse
@@ -27,15 +25,15 @@ from concur.simulate.costs import Costs
 
 WRITES = "ycsb-a:reads=0,updates=1"
 RACKED: dict[str, Any] = {"drop_after_s": 20e-6, "resend_s": 1e-3, "retry_s": 1e-3}
-"""Patience that suits round trips of a few microseconds."""
+"""Timeouts for round trips of a few microseconds."""
 PAPER_THROUGHPUT = 0.98
 PAPER_LATENCY_US = 16.0
 PAPER_TIMES_PAXOS, PAPER_LESS_LATENCY, PAPER_FAIL_OVER_MS = 4.7, 0.54, 100.0
-"""From its evaluation, as remembered: these three were not checked against the text."""
+"""Recalled from the paper's evaluation. These three values were not checked against its text."""
 SIZES = (3, 5, 7, 9)
 LOSSES = (0.0, 1e-5, 1e-4, 1e-3, 1e-2)
 REPLACED_MS = 10.0
-"""How long it takes, in the last table, until another sequencer is there."""
+"""Time until a failed sequencer is replaced, in the failover experiment."""
 
 
 def measure(
@@ -49,7 +47,7 @@ def measure(
     faults: Schedule | str = "none",
     recorder: Any = None,
 ) -> Simulation:
-    """Writes under load, in the common setting; `hydra.py` and `mrtom.py` measure with it too."""
+    """Simulate a closed loop of writes in the common setting, and return the finished run."""
     simulation = Simulation(
         protocol,
         replicas=replicas,

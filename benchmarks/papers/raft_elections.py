@@ -1,23 +1,22 @@
-"""How long a Raft cluster is without a leader, by the range of its election timeouts.
+"""Measure how long a Raft cluster is without a leader, for several ranges of election timeouts.
 
 Reproduces Figure 16 of D. Ongaro and J. Ousterhout, "In Search of an Understandable Consensus
 Algorithm" (USENIX ATC 2014, section 9.3), which H. Howard et al., "Raft Refloated: Do We Have
-Consensus?" (SIGOPS OSR 2015) repeat in a simulation. Their set-up: five servers, a broadcast takes
-about 15 ms; logs of different lengths, so that some candidates cannot win; all timers start
-together, with a last heartbeat; the leader crashes at a uniformly random moment of its heartbeat
-interval, which is half the least election timeout; 1,000 trials a line.
+Consensus?" (SIGOPS OSR 2015) repeat in simulation. Their set-up has five servers and a broadcast
+time of about 15 ms. The logs differ in length, so some candidates cannot win. A last heartbeat
+restarts all election timers together. The leader crashes at a uniformly random point in its
+heartbeat interval, which is half the minimum election timeout. Each range gets 1,000 trials.
 
-What the papers leave open and we had to choose: a delay of 7 ms each way, normal with a standard
-deviation of 2 ms; a disk that syncs in 0.1 ms. There is no pre-vote and no check-quorum, as in that
-paper. The followers' logs have four different lengths, so that two of the four can win. The delay
-matters most where there is little randomness: whoever times out first must reach the others before
-they do. So the line of 150-155 ms is printed for other delays too. (Here a candidate's vote is on
-its disk before anybody hears of it, which costs all of them the same.)
+The papers leave some settings open. Here the one-way delay is normal, with a mean of 7 ms and a
+standard deviation of 2 ms, and a disk sync takes 0.1 ms. Pre-vote and check-quorum are off, as in
+the ATC paper. The four followers' logs have four different lengths, so two of them can win. A
+candidate syncs its own vote before it requests votes, which delays all candidates equally.
 
-Then, what the paper does not show: a cluster in which nothing fails, with timeouts near or below
-the broadcast time, for several sizes. It elects again and again; pre-vote changes how often.
+The delay matters most when the range is narrow, because the first follower to time out must reach
+the others before they time out too. The range 150-155 ms is therefore repeated with other delays.
 
-    python benchmarks/papers/raft_elections.py [--trials 1000] [--jobs 2] [--figure FILE.svg]
+The last table is not from the paper. It shows fault-free clusters of several sizes with timeouts
+near or below the broadcast time. They hold repeated elections, and pre-vote changes how often.
 """
 
 import argparse
@@ -38,13 +37,15 @@ RANGES_MS = (
     (150, 150), (150, 151), (150, 155), (150, 175), (150, 200), (150, 300),
     (12, 24), (25, 50), (50, 100), (100, 200),
 )  # fmt: skip
-"""The lines of Figure 16: how random, above; how short, below."""
+"""The ranges of Figure 16: its upper plot varies the width, and its lower plot the minimum."""
 PAPER = {
     (150, 155): {"median": 287},
     (150, 200): {"worst": 513},
     (12, 24): {"mean": 35, "worst": 152},
 }
-"""Milliseconds that the text of the ATC paper gives; for 150-150 it says over 10 s, always."""
+"""Milliseconds given in the text of the ATC paper. For 150-150 it reports consistently over 10
+s.
+"""
 SERVERS = 5
 GIVE_UP_S = 20.0
 STEP_NS = 500_000
@@ -58,11 +59,11 @@ NETWORK = Network(
     client_regions=("desk",),
 )
 UNEVEN = msgspec.structs.replace(NETWORK, distribution="log-normal", jitter=1.0, loss=0.01)
-"""The same means with a long tail and some loss, for the cluster in which nothing fails."""
+"""The same mean delays with a long tail and some loss, for the fault-free runs."""
 
 SIZES = (3, 5, 9, 15, 25)
 TIMEOUTS_MS = (15, 20, 25, 30, 40, 60, 100)
-"""Least timeouts for the cluster in which nothing fails; the greatest is twice as long."""
+"""Minimum election timeouts for the fault-free runs. The maximum is twice the minimum."""
 CALM_S = 20.0
 
 
@@ -89,7 +90,7 @@ def protocol(low_ms: float, high_ms: float, **given: Any) -> Raft:
 
 
 def leaderless_s(trial: Trial) -> float:
-    """Seconds from the crash of the leader to the next; `GIVE_UP_S` if there was none by then."""
+    """Return the seconds from the leader's crash to the next leader, at most `GIVE_UP_S`."""
     chance = Stream(trial.seed, "trial", trial.low_ms, trial.high_ms)
     while (took := _leaderless_s(trial, chance)) is None:
         pass
@@ -97,7 +98,7 @@ def leaderless_s(trial: Trial) -> float:
 
 
 def _leaderless_s(trial: Trial, chance: Stream) -> float | None:
-    """None if somebody was elected before the crash."""
+    """Run one attempt at a trial. Return None if the leader changed before the crash."""
     simulation = Simulation(
         protocol(trial.low_ms, trial.high_ms),
         replicas=SERVERS,
@@ -111,14 +112,14 @@ def _leaderless_s(trial: Trial, chance: Stream) -> float | None:
     leader = world.leader
     beat_ns = round(trial.low_ms / 2 * 1e6)
     followers = chance.shuffled([r for r in world.config.members if r != leader])
-    # The leader hears nothing from now on, or it would repair what comes next.
+    # Block all replies to the leader, or it would repair the log differences created next.
     world.block([(follower, leader) for follower in followers])
     for number, lacking in enumerate(followers[:3]):
         world.block([(leader, lacking)])
         world.invoke("c1", 100 + number, world.machine.encode(Put("x", number)))
         world.run(world.now + 300_000)
     world.unblock([(leader, lacking) for lacking in followers[:3]])
-    # One whole interval, so that everybody's timer starts with a heartbeat; then any moment.
+    # Wait a full interval, so that a heartbeat restarts every timer, then a random part of one.
     world.run(world.now + beat_ns + chance.below(beat_ns))
     if world.leader != leader:
         return None
@@ -130,7 +131,7 @@ def _leaderless_s(trial: Trial, chance: Stream) -> float | None:
 
 
 def elections_a_minute(calm: Calm) -> tuple[float, float]:
-    """Leaders elected a minute, and commands completed a second, where nothing ever fails."""
+    """Return the leaders elected per minute and the commands per second in a fault-free run."""
     run = Simulation(
         protocol(calm.low_ms, 2 * calm.low_ms, pre_vote=calm.pre_vote),
         replicas=calm.servers,
@@ -148,7 +149,8 @@ def elections(trials: int, jobs: int) -> dict[tuple[int, int], list[float]]:
     found: dict[tuple[int, int], list[float]] = {}
     print("timeouts, ms  trials  median ms    mean ms   worst ms  the paper")
     for low, high in RANGES_MS:
-        # Without chance every trial takes as long as it may: a tenth of them, as in the paper.
+        # With a fixed timeout every trial runs to the limit, so run a tenth as many, as the paper
+        # does.
         count = trials if low != high else max(1, trials // 10)
         work = [Trial(low, high, seed, NETWORK) for seed in range(count)]
         found[low, high] = times = sorted(in_processes(leaderless_s, work, jobs, ordered=True))
@@ -168,7 +170,7 @@ def elections(trials: int, jobs: int) -> dict[tuple[int, int], list[float]]:
 
 
 def sensitivity(trials: int, jobs: int) -> None:
-    """The line that depends most on what the paper leaves open, for other delays."""
+    """Repeat the range 150-155 ms, which is the most sensitive to the delay, with other delays."""
     print("\n150-155 ms with other delays each way; the paper's median is 287 ms")
     for mean_ms, spread_ms in ((1.0, 0.3), (3.5, 1.0), (7.0, 0.5), (7.0, 2.0), (7.0, 4.0)):
         mean_ns = round(mean_ms * 1e6)

@@ -1,14 +1,15 @@
-"""What every figure of the network-ordered, clock-ordered and one-sided protocols is measured in.
+"""The network and cost model for the network-ordered, clock-ordered and one-sided protocols.
 
-One rack, one cost model, written down before the first figure was made; each command prints it.
+All of their benchmarks use one rack and one cost model, which were fixed before the first
+measurement. Each benchmark prints them.
 
-* A server takes 2 µs of CPU for a message that it receives and for one that it sends, as in the
-  default cost model: an unreplicated server does a quarter of a million commands a second, near the
-  260,000 that FrankenPaxos recorded for its own.
-* A message takes 1 µs from one network card through a switch to another, give or take a tenth:
-  what a round trip of about two microseconds with RDMA leaves for each way.
-* A switch works at line rate, and a card that serves memory takes 0.3 µs for a request.
-* Nothing is written to disks: these papers keep their logs in memory, all of them.
+* A server spends 2 µs of CPU time on each message that it receives or sends, as in the default cost
+  model. An unreplicated server thus executes 250,000 commands per second, close to the 260,000 that
+  FrankenPaxos recorded for its own.
+* A message takes 1 µs ± 10 % from one network card through a switch to another, which is half of an
+  RDMA round trip of about 2 µs.
+* A switch works at line rate, and a network card serves a remote memory request in 0.3 µs.
+* Disk writes are free, because all of these papers keep their logs in memory.
 """
 
 from benchmarks import calibration
@@ -27,7 +28,7 @@ RACK = network("rack")
 
 
 def show() -> None:
-    """Print the setting, and how fast this machine is."""
+    """Print the network, the cost model and the calibration."""
     print("a message through a switch: 1 µs, normal, standard deviation 10 %; 40 Gbit/s a link")
     for kind in ("server", "switch", "memory"):
         cpu = COSTS.of(kind)

@@ -1,11 +1,8 @@
-"""Memory of long runs: does compaction keep a million commands in bounded space?
+"""Measure the peak memory of long simulations, to check that log compaction bounds it.
 
-Runs MultiPaxos with 3 replicas for more and more commands, each run in a process of its own and
-without recording a history (which grows with what it records, by design), and prints the peak
-memory of the process. What still grows is the measurement: 16 bytes a command for two samples, and
-some 80 more while they are sorted at the end.
-
-    python benchmarks/memory.py [--commands 1000000]
+Runs MultiPaxos with 3 replicas for 1 %, 10 % and 100 % of `--commands`, each in its own process.
+History recording is off, because a history grows with the run by design. The latency samples still
+grow: 16 bytes per command, and about 80 more while they are sorted at the end.
 """
 
 import argparse
@@ -20,7 +17,7 @@ UNIT = 1 if sys.platform == "darwin" else 1024
 """What `ru_maxrss` counts in, bytes."""
 
 RATE = 1_000
-"""Commands a second of virtual time: 50 clients at a rate of 20."""
+"""Commands per second of virtual time: 50 clients at 20 per second each."""
 
 
 def run(commands: int) -> None:

@@ -1,9 +1,7 @@
-"""The protocols with a log side by side, on three networks: what a command costs, and a crash.
+"""Compare five log-based protocols on three simulated networks.
 
-Each runs without faults for the figures of a command, and with one crash of the leader for how long
-nobody is served. Figures are medians over the seeds.
-
-    python benchmarks/side_by_side.py [--seeds 3] [--clients 50] [--jobs 2]
+A fault-free run gives the throughput, latency and cost per command. A run with one leader crash
+gives the duration of the outage. Each value is the median over the seeds.
 """
 
 import argparse
@@ -16,7 +14,7 @@ PROTOCOLS = (
     "viewstamped-replication-on-disk",
 )  # fmt: skip
 NETWORKS = {"lan": 2.0, "wan-5": 30.0, "aws-15": 30.0}
-"""Virtual seconds of a run, by network."""
+"""Virtual seconds per run, by network."""
 REPLICAS = 5
 COLUMNS = (
     ("throughput", "commands/s", ",.0f"),

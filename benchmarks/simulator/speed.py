@@ -1,11 +1,11 @@
-"""How fast the simulator is: message deliveries for each second that one core works for it.
+"""Measure the speed of the simulator, in message deliveries per CPU-second.
 
-MultiPaxos with 5 replicas and 50 clients, no batching; cost model, durability, global properties
-and history recording are on; no trace file. That and the canary count seconds of CPU time, in which
-neighbours on the machine matter less. The core as it was compiled (`concur.compiled`) takes turns
-with pure Python. Then a campaign with one process and with two, by the clock on the wall.
+The run is MultiPaxos with 5 replicas, 50 clients and no batching. The cost model, durability,
+global properties and history recording are on, and no trace file is written. The run and the
+calibration loop are timed in CPU time, which depends less on other load on the machine. Rounds
+alternate between the compiled core (`concur.compiled`) and pure Python.
 
-    python benchmarks/simulator_speed.py [--seconds 0.5] [--seeds 8]
+The last part times a campaign with one process and with two, in wall-clock time.
 """
 
 import argparse
@@ -27,7 +27,7 @@ def deliveries_per_second(seconds: float) -> tuple[float, int, int]:
     simulation = Simulation(
         MultiPaxos(batch_max=1), replicas=5, clients=50, network="lan", seed=1, check_every=0
     )
-    simulation.run("ycsb-a", seconds=0.001, check=False)  # imports, and tables that are made once
+    simulation.run("ycsb-a", seconds=0.001, check=False)  # warm up imports and lookup tables
     begin = time.process_time()
     run = simulation.run("ycsb-a", seconds=seconds, check=False)
     took = time.process_time() - begin

@@ -1,11 +1,10 @@
-"""Throughput of MultiPaxos against the cost model's closed form.
+"""Compare the simulated throughput of MultiPaxos with the closed form of the cost model.
 
-A saturated node handles one message at a time. An unreplicated server handles 2 messages a command;
-a MultiPaxos leader handles 2N: the request, N-1 accepts out, N-1 answers in, the reply. With
-batches of b commands it is 2 + 2(N-1)/b. So MultiPaxos should reach 1/N of Unreplicated, or
-2 / (2 + 2(N-1)/b) with batching. Bytes are free here; so is waiting, for there are enough clients.
-
-    python benchmarks/theory.py [--clients 400] [--seconds 0.2]
+A saturated node handles one message at a time. An unreplicated server handles 2 messages per
+command. A MultiPaxos leader handles 2N: the request, N-1 accepts, N-1 acknowledgements and the
+reply. With batches of b commands it handles 2 + 2(N-1)/b. MultiPaxos should therefore reach 1/N of
+the unreplicated throughput, or 2 / (2 + 2(N-1)/b) with batching. Bytes cost nothing in these runs,
+and there are enough clients to hide latency.
 """
 
 import argparse
@@ -51,7 +50,7 @@ def main() -> None:
             rate = run.metrics_["throughput"]
             leader = run.world_.places["r1"].node
             assert isinstance(leader, Replica)
-            size = leader.executed / leader.committed  # commands for each slot
+            size = leader.executed / leader.committed  # commands per slot
             expected = 2 / (2 + 2 * (replicas - 1) / max(size, 1))
             error = rate / base / expected - 1
             print(

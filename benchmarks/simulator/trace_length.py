@@ -1,9 +1,7 @@
-"""How the time of `compare` grows with the length of a trace.
+"""Measure how the running time of `compare` grows with the length of a trace.
 
-The trace has 1,000 requests a second, and half of them write a new key, so that the state grows
-too. Each round times a short trace and one ten times as long; the result is the median ratio.
-
-    python benchmarks/trace_length.py [--requests 10000] [--rounds 5] [--protocol raft]
+The trace has 1,000 requests per second, and half of them write a new key, so the state grows too.
+Each round times a short trace and one that is ten times as long. The result is the median ratio.
 """
 
 import argparse
@@ -44,7 +42,7 @@ def main() -> None:
     ratios = []
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "ops.csv")
-        cpu_s(arguments.protocol, path, 100)  # imports and tables
+        cpu_s(arguments.protocol, path, 100)  # warm up imports and lookup tables
         for _ in range(arguments.rounds):
             short, long = (cpu_s(arguments.protocol, path, arguments.requests * n) for n in (1, 10))
             ratios.append(long / short)

@@ -1,1 +1,1 @@
-"""Ours and the peers as real clusters on this machine, under one load. See cluster_speed.py."""
+"""Start Concur and its peers as real clusters on this machine, and put them under the same load."""

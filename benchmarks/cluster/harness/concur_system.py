@@ -1,5 +1,8 @@
-"""Ours: the processes that `concur up` starts, started here one by one so that each can be pinned,
-measured and killed."""
+"""Concur as a system under test.
+
+Runs the same processes as `concur up`, but starts them individually so that each can be pinned,
+measured and killed.
+"""
 
 import json
 import sys
@@ -16,7 +19,7 @@ from concur.serve.net.addresses import split_address
 
 
 class Ours(System):
-    """A protocol by name, with the settings of `concur up`, and the machine `redis`."""
+    """A cluster of the named protocol, with the settings of `concur up` and the `redis` machine."""
 
     wire = RespWire
     configs: list[NodeConfig]
@@ -48,7 +51,7 @@ class Ours(System):
         return Process(f"{self.name} {self.configs[index].node}", command, folder / "log")
 
     def statuses(self) -> list[dict[str, Any]]:
-        """What the nodes that answer know of themselves."""
+        """Return the `/status` document of every node that responds."""
         ports = [split_address(config.listen.admin, "admin")[1] for config in self.configs]
         said = [http_get(port, "/status") for port in ports]
         return [json.loads(one) for one in said if one is not None]
@@ -57,17 +60,17 @@ class Ours(System):
         return [status["cpu_s"] for status in self.statuses()]
 
     def counted(self, name: str) -> int:
-        """How often something was observed, by all nodes that are up, since they began."""
+        """Return the sum of an observation counter over the running nodes, since they started."""
         return sum(status["counters"].get(name, 0) for status in self.statuses())
 
     def log_lines(self, *words: str) -> list[str]:
-        """What the nodes have logged with any of these words in it, in the order of time."""
+        """Return the nodes' log lines that contain any of `words`, in time order."""
         logs = [(self.folder / config.node / "log").read_text() for config in self.configs]
         lines = [line for log in logs for line in log.splitlines()]
         return sorted(line for line in lines if any(word in line for word in words))
 
     def leader(self) -> int | None:
-        """The one whom a node believes to lead, if it answers a read."""
+        """Return the leader that some node reports, provided that this leader serves a read."""
         names = [config.node for config in self.configs]
         for status in self.statuses():
             leader = status["leader"] if self.replicas > 1 else status["node"]

@@ -1,10 +1,10 @@
-"""etcd's client protocol: gRPC over HTTP/2, as much of it as puts and reads take.
+"""A minimal etcd client: just enough gRPC over HTTP/2 for puts and reads.
 
-The library `grpcio` takes some 100 us of the generator's CPU for a call, which is more than etcd
-takes, so the generator would be what is measured. One call at a time with small bodies needs little
-of HTTP/2: the headers of a request are the same bytes each time, flow control never comes to bear
-on what is sent, and as we announce an HPACK table of no entries, the headers that say "status 0"
-come as a literal.
+The `grpcio` library spends about 100 us of CPU time per call, which is more than etcd does, so a
+benchmark that used it would measure the load generator. With one call at a time and small bodies,
+little of HTTP/2 is needed. The request headers are the same bytes every time, and flow control
+never limits what the client sends. The client announces an empty HPACK table, so the trailer for
+status 0 always arrives as a literal.
 """
 
 import struct
@@ -31,7 +31,9 @@ def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
 
 
 def literal(name: bytes, value: bytes) -> bytes:
-    """A header that is not to be remembered; `name` is an index if it is one byte below 16."""
+    """Encode a header as an HPACK literal without indexing. A one-byte `name` below 16 is an
+    index.
+    """
     said = name if len(name) == 1 else b"\0" + bytes((len(name),)) + name
     return said + bytes((len(value),)) + value
 
@@ -61,7 +63,7 @@ def field(number: int, data: bytes) -> bytes:
 
 
 def fields(data: bytes) -> "list[tuple[int, int | bytes]]":
-    """The fields of a protobuf message."""
+    """Decode a protobuf message into (field number, value) pairs."""
     found: list[tuple[int, int | bytes]] = []
     at, end = 0, len(data)
     while at < end:
@@ -89,7 +91,7 @@ def _varint_at(data: bytes, at: int) -> tuple[int, int]:
 
 
 class EtcdWire(Wire):
-    """A connection with one call at a time."""
+    """An etcd connection with one call outstanding at a time."""
 
     def __init__(self) -> None:
         self.stream = -1
@@ -178,7 +180,7 @@ class EtcdWire(Wire):
 
 
 def _refusal(body: bytes) -> ErrorReply:
-    """Some other status. Which one does not matter: whether it was done is not known from it."""
+    """Report a non-zero gRPC status. The outcome of the call is unknown, whatever the status."""
     at = body.find(STATUS)
     status = body[at + len(STATUS) + 1 :][:2] if at >= 0 else body
     return ErrorReply("info", f"gRPC status {status!r}")

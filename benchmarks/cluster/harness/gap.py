@@ -1,7 +1,7 @@
-"""How long nobody is served: puts are tried again and again, until one succeeds.
+"""Detect the end of an outage by sending puts until one is acknowledged.
 
-Every `INTERVAL_S` a new connection to each node that is left asks for one put; what it waits for
-does not hold up the next. So no client's time-out or pause between attempts is measured with it.
+Every `INTERVAL_S`, a new connection to each surviving node sends one put. A pending put does not
+delay the next, so the result includes no client timeout or retry delay.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ _numbers = count()
 
 
 class _Probe(RequestSource):
-    """One put."""
+    """A request source that sends a single put."""
 
     def __init__(self, found: "asyncio.Future[float]") -> None:
         self.found = found
@@ -41,9 +41,9 @@ class _Probe(RequestSource):
 
 
 async def served(system: System, doors: list[Address]) -> float:
-    """When, on the monotonic clock, a put was acknowledged that was asked from now on.
+    """Send puts from now on, and return the monotonic time of the first acknowledgement.
 
-    Raises Broken if none is within `GAP_S_MAX`.
+    Raises `ClusterError` if no put is acknowledged within `GAP_S_MAX`.
     """
     found: asyncio.Future[float] = asyncio.get_running_loop().create_future()
     probes: set[asyncio.Task[None]] = set()
@@ -55,7 +55,7 @@ async def served(system: System, doors: list[Address]) -> float:
             load.begin()
             await load.run_for(GAP_S_MAX)
         except ConcurError:
-            pass  # the next one may be luckier
+            pass  # a later probe may succeed
         finally:
             await load.close()
 

@@ -1,4 +1,4 @@
-"""The peers that are servers: etcd, ZooKeeper, and Redis on its own as what no replica can beat."""
+"""The peer servers: etcd, ZooKeeper, and a single Redis server as an unreplicated upper bound."""
 
 import json
 import shutil
@@ -13,7 +13,7 @@ from concur.serve.local import free_ports
 
 
 class Etcd(System):
-    """Debian's etcd-server with its default timeouts. Every put is synced by every member."""
+    """Debian's etcd-server with its default timeouts. Every member syncs every put."""
 
     name = "etcd"
     about = "etcd, default settings (but room for its database); a put is KV.Put, a read KV.Range"
@@ -52,7 +52,7 @@ class Etcd(System):
 
 
 class ZooKeeper(System):
-    """Debian's ZooKeeper with the timeouts of its example and forceSync, its default."""
+    """Debian's ZooKeeper with the timeouts of its sample configuration and forceSync (default)."""
 
     name = "zookeeper"
     about = "ZooKeeper, -Xmx1000m as its script has it; a put is setData, a read sync and getData"
@@ -104,7 +104,7 @@ class ZooKeeper(System):
 
 
 class Redis(System):
-    """One redis-server that syncs before it answers: no replicas, so it survives no crash."""
+    """One redis-server that syncs before it replies. It has no replica to fail over to."""
 
     name = "redis"
     about = "one redis-server with appendfsync always: not replicated"

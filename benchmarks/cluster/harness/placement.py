@@ -1,7 +1,8 @@
-"""Who may run on which CPUs.
+"""Pin the servers and the load generator to CPUs.
 
-With fewer CPUs than processes, placement alone changes figures severalfold, and no placement is
-best for all: a figure is said with its placement, and systems are compared each at its best.
+With fewer CPUs than processes, placement alone changes the results severalfold, and no placement is
+best for every system. Each result is therefore reported with its placement, and systems are
+compared at their best placements.
 """
 
 import os
@@ -17,7 +18,7 @@ PLACEMENTS = {
 
 
 def place(how: str, system: System, cpus: list[int]) -> None:
-    """Pin this process, which is the generator, and all servers of a system."""
+    """Pin this process, which is the load generator, and all servers of `system`."""
     leader = system.pids[system.leader() or 0]
     first, rest, last = cpus[:1], cpus[1:] or cpus, cpus[-1:]
     for pid in [os.getpid(), *system.pids]:

@@ -1,4 +1,4 @@
-"""One point: one system, one load, once."""
+"""Take one measurement of one system under one load."""
 
 import time
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class Setting(msgspec.Struct, frozen=True):
-    """What is the same for all systems of a point."""
+    """The load parameters under which all systems are compared."""
 
     workload: str
     connections: int
@@ -24,28 +24,30 @@ class Setting(msgspec.Struct, frozen=True):
 
 
 class Point(msgspec.Struct, frozen=True):
-    """What was measured. CPU is of the measured time."""
+    """The result of one measurement. CPU times cover only the measured interval."""
 
     system: str
     setting: Setting
     throughput: float
     p10_ms: float
-    """What it takes when nobody is in the way: on a crowded machine the median waits for a CPU."""
+    """Approximates the uncontended latency. On a busy machine the median includes waits for a
+    CPU.
+    """
     p50_ms: float
     p99_ms: float
     generator_cores: float
-    """CPU of the generator: as much of a core as it took."""
+    """CPU use of the load generator, in cores."""
     server_us: tuple[float, ...]
-    """CPU microseconds for each command, by node, the leader first."""
+    """CPU microseconds per command for each node, leader first."""
     layers_us: tuple[dict[str, float], ...]
-    """The same by layer, of systems that tell (`concur.serve.ops.profiler`)."""
+    """The same by layer, for systems that report it (`concur.serve.ops.profiler`)."""
     others_cores: float
-    """CPU of the other systems that are running, idle."""
+    """CPU use of the other systems, which are running but idle, in cores."""
     sync_ms: float
     loop_ms: float
     refusals: int
     deposed: bool
-    """Another node led at the end than at the beginning, though nobody was killed."""
+    """Whether the leader changed during the measurement, although no node was killed."""
 
 
 async def measure(
@@ -103,5 +105,5 @@ async def measure(
 
 
 def _first(nodes: Sequence[T], leader: int) -> tuple[T, ...]:
-    """The leader, then the others."""
+    """Return the values with the leader's first."""
     return (nodes[leader], *nodes[:leader], *nodes[leader + 1 :])

@@ -1,4 +1,4 @@
-"""Processes of servers: started, pinned, measured through /proc, and ended."""
+"""Start, pin and stop server processes, and read their resource use from /proc."""
 
 import os
 import subprocess
@@ -11,15 +11,15 @@ STOP_S_MAX = 10.0
 
 
 class Absent(Exception):
-    """A system cannot run here; the reason is for people."""
+    """A system cannot run on this machine. The message says what to install."""
 
 
 class Broken(Exception):
-    """A system that should run does not."""
+    """A running cluster failed or did not become available in time."""
 
 
 class Process:
-    """One server process. Its output goes to `log`."""
+    """A server process whose output is appended to `log`."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class Process:
         environment: Mapping[str, str] | None = None,
         talks: bool = False,
     ) -> None:
-        """`talks`: its standard input and output are ours, line by line."""
+        """Start the process. If `interactive`, its standard input and output are pipes."""
         self.name = name
         self.command = list(command)
         self.log = log
@@ -42,7 +42,7 @@ class Process:
                 stdout=subprocess.PIPE if talks else output,
                 stderr=output,
                 env=None if environment is None else {**os.environ, **environment},
-                start_new_session=True,  # Ctrl-C is for us, who then end them
+                start_new_session=True,  # only the benchmark gets Ctrl-C, and stops the servers
             )
 
     @property
@@ -54,7 +54,7 @@ class Process:
         return self.popen.poll() is None
 
     def kill(self) -> None:
-        """kill -9."""
+        """Kill the process with SIGKILL and wait for it."""
         self.popen.kill()
         self.popen.wait()
 
@@ -75,14 +75,13 @@ class Process:
 
 
 def cpu_s(pid: int) -> float:
-    """Seconds of CPU that a process has used, all its threads together, and its children that have
-    ended, such as those that write snapshots."""
+    """Return the CPU seconds of a process: all threads, and exited children (snapshot writers)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / TICKS
 
 
 def memory_mb(pid: int) -> tuple[float, float]:
-    """Resident memory now and at its highest."""
+    """Return the current and the peak resident memory of a process, in MiB."""
     found = {}
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
         name, _, rest = line.partition(":")
@@ -92,19 +91,19 @@ def memory_mb(pid: int) -> tuple[float, float]:
 
 
 def pin(pid: int, cpus: Iterable[int]) -> None:
-    """Let all threads of a process run on `cpus` only; threads that it starts later inherit it."""
+    """Restrict all threads of a process to `cpus`. Threads started later inherit the setting."""
     wanted = set(cpus)
     for task in Path(f"/proc/{pid}/task").iterdir():
         os.sched_setaffinity(int(task.name), wanted)
 
 
 def folder_mb(folder: Path) -> float:
-    """What the files of a folder take on the disk."""
+    """Return the disk space allocated to the files under `folder`, in MB."""
     total = 0
     for path in folder.rglob("*"):
         try:
             total += path.stat().st_blocks * 512
-        except FileNotFoundError:  # compacted meanwhile
+        except FileNotFoundError:  # removed by compaction since the listing
             continue
     return total / 1e6
 
@@ -112,7 +111,7 @@ def folder_mb(folder: Path) -> float:
 def wait_for(
     what: str, condition: Callable[[], bool], seconds: float, processes: Iterable[Process]
 ) -> None:
-    """Poll until `condition()` is true. Raises Broken if a process ends, or time does."""
+    """Poll until `condition()` is true. Raise `ClusterError` on timeout or if a process exits."""
     deadline = time.monotonic() + seconds
     while not condition():
         for process in processes:

@@ -1,13 +1,14 @@
-"""One node of PySyncObj, told by lines of JSON what to do, and with the load inside it.
+"""One PySyncObj node with a built-in load generator, controlled by JSON lines on standard input.
 
-    python pysyncobj_node.py best|default SELF OTHER OTHER
+    python -m benchmarks.cluster.harness.pysyncobj_node best|default SELF OTHER OTHER
 
-A client of PySyncObj lives in the process of a node. So the load does, in that of the leader, where
-it is fastest: no socket, no encoding, the answer is a callback. Reads are replicated commands, for
-the library's own reads are local ones.
+A PySyncObj client lives in the process of a node. The load therefore runs in the leader's process,
+where it is fastest: there is no socket and no encoding, and a reply is a callback. Reads are
+replicated commands, because the library's own reads are local.
 
-`best` is its fastest setting, found by trying: a loop of our own instead of its thread, entries
-sent every 0.3 ms in batches, no journal (which it never syncs anyway), no compaction while it runs.
+`best` selects the fastest settings found by experiment: a tick loop in place of the library's
+thread, entries sent in batches every 0.3 ms, no journal (which the library never syncs anyway) and
+no compaction during the run.
 """
 
 import importlib
@@ -25,12 +26,12 @@ from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Answer, ErrorReply, More, Wire
 
 pysyncobj: Any = importlib.import_module("pysyncobj")
-"""Not always installed, and without types."""
+"""Imported dynamically, because the package is optional and has no type hints."""
 
 PERIOD_S = 0.0003
 TICK_S = 0.0001
 IDLE_TICK_S = 0.02
-"""A tick ends when something comes, so that this costs a follower no time."""
+"""A tick returns as soon as a message arrives, so this timeout does not delay a follower."""
 FILLING = 64
 
 
@@ -50,7 +51,7 @@ class Store(pysyncobj.SyncObj):  # type: ignore[misc]
 
 
 class Calls(Wire):
-    """Notes what is asked instead of encoding it."""
+    """A `Wire` that stores each request's arguments instead of encoding them."""
 
     key = value = b""
 
@@ -67,7 +68,7 @@ class Calls(Wire):
 
 
 class Loop:
-    """So many requests outstanding, each replaced when it is answered."""
+    """A closed loop that keeps one request outstanding per source."""
 
     def __init__(self, store: Store, sources: list[Asks]) -> None:
         self.store = store
@@ -116,7 +117,7 @@ class Node:
             time.sleep(IDLE_TICK_S)
 
     def tick(self, until: float | None = None, loop: Loop | None = None) -> None:
-        """Tick until then, or until the loop is over."""
+        """Tick until the time `until`, or until `loop` has no outstanding requests."""
         while until is None or time.perf_counter() < until:
             if loop is not None and loop.open == 0:
                 return
@@ -149,7 +150,7 @@ class Node:
         say(figures | {"refusals": table.refusals, "span_s": (end - begin) / 1e9})
 
     def probe(self, order: dict[str, Any]) -> None:
-        """A put every so often, until one that was asked after `after` is acknowledged."""
+        """Issue a put at intervals until one that was issued after `after` is acknowledged."""
         found: list[float] = []
 
         def next_request() -> None:

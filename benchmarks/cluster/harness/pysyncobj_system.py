@@ -1,4 +1,4 @@
-"""PySyncObj, a Raft in Python, as a peer: its nodes are processes of ours that import it."""
+"""PySyncObj, a Raft library in Python, as a peer. Each node is a `pysyncobj_node` process."""
 
 import asyncio
 import importlib.util
@@ -15,7 +15,7 @@ from concur.serve.local import free_ports
 
 
 class PySyncObj(System):
-    """See pysyncobj_node.py for its setting."""
+    """PySyncObj with its fastest settings, which `pysyncobj_node.py` describes."""
 
     name = "pysyncobj"
     setting = "best"
@@ -60,8 +60,9 @@ class PySyncObj(System):
         return None
 
     async def served(self, without: int) -> float:
-        """Asked by all nodes that are left; the library has queues of its own, and waits in them
-        for a leader."""
+        """Issue puts inside all surviving nodes. The library queues them until there is a
+        leader.
+        """
         left = [index for index in range(self.replicas) if index != without]
         order = {"do": "probe", "after": time.monotonic(), "interval_s": INTERVAL_S,
                  "seconds_max": GAP_S_MAX}  # fmt: skip
@@ -95,9 +96,9 @@ class PySyncObj(System):
 
 
 class PySyncObjByDefault(PySyncObj):
-    """Its own timeouts and its own thread, for fail-over."""
+    """PySyncObj with its default timeouts and its own thread, for the failover benchmark."""
 
     name = "pysyncobj-default"
     setting = "default"
-    settle_s = 8.0  # nodes try to connect every five seconds
+    settle_s = 8.0  # nodes try to reconnect every five seconds
     about = "PySyncObj at its default settings, asked inside the processes that are left"

@@ -1,4 +1,4 @@
-"""A system under load: its processes, where clients go, and who leads."""
+"""The base class for a system under test: its processes, client endpoints and current leader."""
 
 import gc
 import http.client
@@ -19,34 +19,34 @@ from concur.serve.load.wire import Wire
 START_S_MAX = 60.0
 HOST = "127.0.0.1"
 FILLING = 64
-"""Connections that fill the keys, and read them back."""
+"""Connections used to write all keys initially and to read them back."""
 
 
 class System(ABC):
-    """One cluster on this machine."""
+    """One cluster of one system, running on this machine."""
 
     name: str
     about: str
-    """For the list of what was measured: version and settings that matter."""
+    """The version and the relevant settings, printed at start-up."""
     wire: Callable[[], Wire]
     replicas = 3
     settle_s = 3.0
-    """After which a node that was started again is as good as the others."""
+    """Seconds that a restarted node needs to catch up."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.nodes: list[Process] = []
         self.doors: list[Address] = []
-        """Where clients go, by node."""
+        """The client endpoint of each node."""
         self.table: Table | None = None
 
     @abstractmethod
     def require(self) -> None:
-        """Raise Absent if it cannot run here."""
+        """Raise `NotInstalled` if the system cannot run on this machine."""
 
     @abstractmethod
     def prepare(self) -> None:
-        """Configuration, folders and ports; `doors` are known then."""
+        """Write the configuration, create the directories and set `endpoints`."""
 
     @abstractmethod
     def spawn(self, index: int) -> Process:
@@ -54,14 +54,16 @@ class System(ABC):
 
     @abstractmethod
     def leader(self) -> int | None:
-        """Which node leads now, None if nobody says that he does."""
+        """Return the index of the current leader, or None if no node claims to lead."""
 
     def layers(self) -> list[dict[str, float]]:
-        """CPU seconds of each node by layer; none from a system that does not tell."""
+        """Return each node's CPU seconds by layer, or [] if the system does not report them."""
         return []
 
     def start(self) -> None:
-        """Start all nodes and wait for a leader. Raises Absent or Broken."""
+        """Start all nodes and wait for a leader. Raise `NotInstalled` or `ClusterError` on
+        failure.
+        """
         self.require()
         self.folder.mkdir(parents=True, exist_ok=True)
         self.prepare()
@@ -76,11 +78,11 @@ class System(ABC):
         return self.wait_for_leader() if leader is None else leader
 
     def restart(self, index: int) -> None:
-        """Start a node again that was killed."""
+        """Restart a node that was killed."""
         self.nodes[index] = self.spawn(index)
 
     def addresses(self, spread: bool) -> list[Address]:
-        """Where the connections of a load go: to the leader, or to all nodes in turn."""
+        """Return the endpoints for a load: all nodes if `spread`, otherwise only the leader."""
         return self.doors if spread else [self.doors[self.wait_for_leader()]]
 
     async def load(
@@ -93,9 +95,10 @@ class System(ABC):
         spread: bool,
         mark: Callable[[], None],
     ) -> dict[str, Any]:
-        """Run a load, calling `mark` as the measured time begins and ends; then read all back.
+        """Run a workload and return its metrics, including the generator's own CPU time.
 
-        The figures, with `generator_cpu_s` of that time. Raises Wrong, among others.
+        Calls `mark` at the start and at the end of the measured interval. After a run of puts,
+        reads all keys back. Raises `WrongReply` if a server returns an impossible result.
         """
         addresses = self.addresses(spread)
         if self.table is None:
@@ -107,7 +110,7 @@ class System(ABC):
         sources = [asks(table, answers, i, connections) for i in range(connections)]
         load = Load(addresses, self.wire, sources)
         gc.collect()
-        gc.disable()  # nothing here makes cycles; a collection would be a pause of the generator
+        gc.disable()  # the load creates no cycles, and a collection would pause the generator
         refusals = table.refusals
         try:
             await load.connect()
@@ -131,7 +134,7 @@ class System(ABC):
         return figures
 
     async def once(self, asks: type[Asks], table: Table, addresses: list[Address]) -> None:
-        """Ask about every key once."""
+        """Send one request of the given kind for every key."""
         sources = [asks(table, Latencies(), i, FILLING) for i in range(FILLING)]
         load = Load(addresses, self.wire, sources)
         try:
@@ -144,8 +147,7 @@ class System(ABC):
             await load.close()
 
     async def served(self, without: int) -> float:
-        """When, on the monotonic clock, a put that is asked from now on is acknowledged, by nodes
-        other than `without`."""
+        """Send puts to all nodes except `without`; return the monotonic time of the first ack."""
         from benchmarks.cluster.harness.gap import served
 
         return await served(self, [d for i, d in enumerate(self.doors) if i != without])
@@ -162,7 +164,9 @@ class System(ABC):
 
 
 def http_get(port: int, path: str, body: str | None = None) -> bytes | None:
-    """What an HTTP server on this machine says; None if it says nothing, or not that it is well."""
+    """GET `path` on loopback, or POST `body` to it. Return the response body if the status is
+    200.
+    """
     connection = http.client.HTTPConnection(HOST, port, timeout=1.0)
     try:
         connection.request("GET" if body is None else "POST", path, body)
@@ -176,7 +180,7 @@ def http_get(port: int, path: str, body: str | None = None) -> bytes | None:
 
 
 def four_letters(address: Address, word: bytes) -> bytes:
-    """What a server answers to one word, until it closes the connection; nothing if it is down."""
+    """Send `word` and return all bytes received until the server closes, or b"" if it is down."""
     try:
         with socket.create_connection(address, timeout=1.0) as asking:
             asking.sendall(word)

@@ -1,4 +1,4 @@
-"""Systems by name, and a folder of clusters that run."""
+"""The systems that the cluster benchmarks can run, by name, and helpers to start them."""
 
 import shutil
 import tempfile
@@ -33,7 +33,7 @@ SYSTEMS: dict[str, Callable[[Path], System]] = {
 
 @contextmanager
 def running(names: Sequence[str], where: Path) -> Iterator[list[System]]:
-    """Start clusters, in a new folder below `where`; what cannot run is said and left out."""
+    """Start clusters in a temporary directory under `where`. Report and skip any that fail."""
     folder = Path(tempfile.mkdtemp(prefix="cluster-", dir=where))
     started: list[System] = []
     try:

@@ -1,4 +1,6 @@
-"""Points as tables: medians over the repetitions, and the ratios of ours to each peer."""
+"""Print cluster measurements: medians over repetitions, CPU by layer, and ratios between
+systems.
+"""
 
 from collections.abc import Sequence
 from itertools import product
@@ -14,7 +16,7 @@ HEAD = (
 
 
 def line(name: str, setting: Setting, points: Sequence[Point]) -> str:
-    """One row; a figure is the median."""
+    """Format one row with the medians of `points`."""
     rates = [point.throughput for point in points]
 
     def middle(what: str) -> float:
@@ -36,7 +38,7 @@ def line(name: str, setting: Setting, points: Sequence[Point]) -> str:
 
 
 def show(points: Sequence[Point]) -> None:
-    """All rows, workload by workload, then the ratios."""
+    """Print one table per workload."""
     systems = list(dict.fromkeys(point.system for point in points))
     settings = list(dict.fromkeys(point.setting for point in points))
     for workload in dict.fromkeys(setting.workload for setting in settings):
@@ -49,8 +51,10 @@ def show(points: Sequence[Point]) -> None:
 
 
 def show_layers(points: Sequence[Point]) -> None:
-    """CPU microseconds for each command by node and by layer, of those that tell. Means, which add
-    up: a layer is seen now and then."""
+    """Print CPU microseconds per command by node and layer, for the systems that report them.
+
+    The profiler samples, so the values are means, which add up to the total, rather than medians.
+    """
     telling = [point for point in points if point.layers_us]
     names = sorted({layer for point in telling for node in point.layers_us for layer in node})
     for system, setting in dict.fromkeys((p.system, p.setting) for p in telling):
@@ -70,7 +74,7 @@ def show_layers(points: Sequence[Point]) -> None:
 def medians(
     points: Sequence[Point], system: str, load: tuple[str, int], figure: str
 ) -> list[float]:
-    """The median of a figure for each placement, under a load: (workload, connections)."""
+    """Return the median of a metric for each placement, under `load`: (workload, connections)."""
     by_placement: dict[str, list[float]] = {}
     for p in points:
         if (p.system, p.setting.workload, p.setting.connections) == (system, *load):
@@ -79,7 +83,7 @@ def medians(
 
 
 def show_ratios(points: Sequence[Point], ours: Sequence[str]) -> None:
-    """Throughput and median latency of ours over the others', each at its best placement."""
+    """Print Concur's throughput and median latency relative to the others, at best placements."""
     systems = list(dict.fromkeys(point.system for point in points))
     loads = list(dict.fromkeys((p.setting.workload, p.setting.connections) for p in points))
     for mine, (figure, best) in product(ours, (("throughput", max), ("p50_ms", min))):

@@ -1,8 +1,8 @@
-"""What is asked of every system: puts of one size over a fixed set of keys, or reads of them.
+"""The workloads for all systems: fixed-size puts over a fixed set of keys, and reads of those keys.
 
-Each connection has keys of its own (connection i of n has keys i, i + n, ...), so that every answer
-can be held against what that connection wrote: a read must return the last acknowledged value,
-exactly. Values differ in every put.
+Each connection owns a disjoint set of keys: connection i of n has keys i, i + n, and so on. Every
+reply can therefore be checked, because a read must return exactly the last value acknowledged on
+that connection. Every put writes a different value.
 """
 
 import random
@@ -18,18 +18,18 @@ VALUE_BYTES = 128
 
 
 class Wrong(ConcurError):
-    """A server answered what cannot be."""
+    """A server returned a result that is impossible for a correct system."""
 
 
 class Table:
-    """What the servers must hold: the values that a read of each key may return."""
+    """The expected contents of the store: the values that a read of each key may return."""
 
     def __init__(self, keys: int = KEYS, value_bytes: int = VALUE_BYTES) -> None:
         self.keys = [b"k%06d" % i for i in range(keys)]
         self.value_bytes = value_bytes
         self.values: list[bytes] = [b""] * keys
         self.doubtful: dict[int, set[bytes]] = {}
-        """Keys of which nobody knows whether a put took effect, and what it would have put."""
+        """The values of puts with an unknown outcome, by key index."""
         self.puts = 0
         self.refusals = 0
 
@@ -38,7 +38,7 @@ class Table:
         return (b"%d" % self.puts).ljust(self.value_bytes, b"v")
 
     def check(self, number: int, got: Answer) -> None:
-        """Raise Wrong unless the answer to a read is what it must be."""
+        """Raise `WrongReply` unless `got` is a valid result for a read of key `number`."""
         if got == self.values[number] or got in self.doubtful.get(number, ()):
             return
         raise Wrong(
@@ -47,8 +47,11 @@ class Table:
 
 
 class Asks(RequestSource):
-    """Asks about the keys of one connection, in a random order that is drawn beforehand: the
-    generator shares its cores with the servers."""
+    """The requests of one connection, over the keys that it owns.
+
+    The random key order is drawn in advance, because the generator shares its cores with the
+    servers.
+    """
 
     endless = True
 
@@ -65,7 +68,7 @@ class Asks(RequestSource):
 
 
 class Puts(Asks):
-    """Random keys, without end."""
+    """An endless stream of puts to random keys."""
 
     putting = b""
 
@@ -91,13 +94,13 @@ class Puts(Asks):
 
 
 class PutsOfAll(Puts):
-    """Every key once: what there must be before reads, and what makes a znode."""
+    """One put per key. This fills the store before reads, and creates ZooKeeper's znodes."""
 
     endless = False
 
 
 class Gets(Asks):
-    """Linearizable reads of random keys, without end."""
+    """An endless stream of linearizable reads of random keys."""
 
     def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         at = self.at = next(self.order, -1)
@@ -112,10 +115,9 @@ class Gets(Asks):
 
 
 class GetsOfAll(Gets):
-    """Every key once: the read-back."""
+    """One read per key, to check the contents of the store."""
 
     endless = False
 
 
 ASKS: dict[str, type[Asks]] = {"puts": Puts, "reads": Gets}
-"""Workloads, by name."""

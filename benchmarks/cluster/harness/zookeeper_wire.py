@@ -1,8 +1,8 @@
-"""ZooKeeper's client protocol, records of `jute` in frames, as much of it as puts and reads take.
+"""A minimal ZooKeeper client: just enough of its framed `jute` records for puts and reads.
 
-A put is setData on a znode, which is created when it turns out to be missing. ZooKeeper reads what
-the server at hand has; a linearizable read is `sync` and `getData`, sent together: a server answers
-the requests of a session in order.
+A put is a `setData` on a znode, followed by a `create` if the znode is missing. ZooKeeper serves
+reads from the connected server's local state, so a linearizable read is a `sync` followed by a
+`getData`. The two are sent together, because a server answers a session's requests in order.
 """
 
 import struct
@@ -33,7 +33,7 @@ EVERYBODY = INT.pack(1) + INT.pack(ALL_PERMISSIONS) + buffer(b"world") + buffer(
 
 
 class ZooKeeperWire(Wire):
-    """A session."""
+    """One ZooKeeper session."""
 
     def __init__(self) -> None:
         self.session = False
