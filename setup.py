@@ -29,7 +29,7 @@ DIRECTIVES = {
     "embedsignature": True,
     "embedsignature.format": "clinic",
 }
-SHORT_CUTS = {
+C_REPLACEMENTS = {
     '#include "Python.h"': Path("src/concur/compiled/attributes.h").read_text("utf-8"),
     "tp->tp_getattro(obj, attr_name)": "get_attribute(obj, attr_name)",
     "tp->tp_setattro(obj, attr_name, value)": "set_attribute(obj, attr_name, value)",
@@ -47,13 +47,13 @@ def without_typing(source: str, types: str) -> str:
     """
     lines = source.splitlines()
     names = re.findall(r"cdef class (\w+)", types)
-    for kind in ast.parse(source).body:
-        if not isinstance(kind, ast.ClassDef) or kind.name not in names:
+    for cls in ast.parse(source).body:
+        if not isinstance(cls, ast.ClassDef) or cls.name not in names:
             continue
-        lines[kind.lineno - 1], generic = re.subn(r"(, )?Generic\[.*\]", "", lines[kind.lineno - 1])
+        lines[cls.lineno - 1], generic = re.subn(r"(, )?Generic\[.*\]", "", lines[cls.lineno - 1])
         if generic:
-            lines[lines.index("", kind.body[0].end_lineno)] = SUBSCRIPTS
-        for member in kind.body:
+            lines[lines.index("", cls.body[0].end_lineno)] = SUBSCRIPTS
+        for member in cls.body:
             bare = isinstance(member, ast.AnnAssign) and member.value is None
             if bare or ast.unparse(member).startswith(("@overload", "__slots__")):
                 first = getattr(member, "decorator_list", [member])[0].lineno
@@ -76,19 +76,19 @@ def copy_for_cython(module: str, folder: Path) -> Path:
     return copy
 
 
-def with_short_cuts(translated: str) -> str:
+def apply_replacements(translated: str) -> str:
     """Apply `C_REPLACEMENTS` to a copy of a generated C file, and return the path to compile."""
     text = Path(translated).read_text("utf-8")
     if '#include "Python.h"' not in text:
         return translated
-    for long, short in SHORT_CUTS.items():
-        text = text.replace(long, short)
+    for old, new in C_REPLACEMENTS.items():
+        text = text.replace(old, new)
     copy = Path(translated).with_suffix(".short.c")
     copy.write_text(text, "utf-8")
     return str(copy)
 
 
-class Translate(build_ext):
+class CythonBuild(build_ext):
     """A `build_ext` that first runs Cython on copies of the modules in the build directory."""
 
     def run(self) -> None:
@@ -108,20 +108,20 @@ class Translate(build_ext):
         folder = Path(self.build_temp).resolve()
         copies = [str(copy_for_cython(module, folder)) for module in MODULES.values()]
         try:
-            made = cythonize(copies, compiler_directives=DIRECTIVES, include_path=[str(folder)])
+            built = cythonize(copies, compiler_directives=DIRECTIVES, include_path=[str(folder)])
         except CompileError as error:
             self.warn(f"Cython refuses {error}: the simulator will be half as fast")
             return
-        for extension, translated in zip(self.extensions, made, strict=True):
-            extension.sources = list(map(with_short_cuts, translated.sources))
+        for extension, translated in zip(self.extensions, built, strict=True):
+            extension.sources = list(map(apply_replacements, translated.sources))
         super().build_extensions()
 
 
-wanted = os.name == "posix" and os.environ.get("CONCUR_PURE") != "1"
+enabled = os.name == "posix" and os.environ.get("CONCUR_PURE") != "1"
 setup(
     ext_modules=[
         Extension(name, [], optional=True, extra_compile_args=["-O2", "-g0", "-fno-plt", "-w"])
-        for name in (MODULES if wanted else ())
+        for name in (MODULES if enabled else ())
     ],
-    cmdclass={"build_ext": Translate},
+    cmdclass={"build_ext": CythonBuild},
 )

@@ -34,21 +34,21 @@ from concur.machines.base import Machine
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
 
-Ask = tuple[str, Any, Any]
-Asks = Callable[[int], Ask]
+Invocation = tuple[str, Any, Any]
+Workload = Callable[[int], Invocation]
 """A function that returns the next (f, key, value) for the given client process."""
 SEED = 7
-TELLING = ("dequeue", "pop", "delete-min", "fetch-add", "acquire")
+CORRUPTIBLE = ("dequeue", "pop", "delete-min", "fetch-add", "acquire")
 """Operations that change the state and return a result. `generate` can corrupt these and reads."""
 
 
-def run(
+def generate(
     machine: Machine[Any, Any],
-    asks: Asks,
+    workload: Workload,
     operations: int,
     clients: int,
     lost: float = 0.0,
-    spoil: bool = False,
+    corrupt: bool = False,
     number: int = 0,
 ) -> History:
     """Generate a history of closed-loop clients whose commands take 1 to 100 us, uniformly.
@@ -57,128 +57,130 @@ def run(
     ms later. With `corrupt`, one operation late in the history returns the result of a much earlier
     operation of the same kind.
     """
-    chance = Stream(SEED, "run", operations, clients, number)
+    rng = Stream(SEED, "run", operations, clients, number)
     history = History(machine.name)
     state = machine.initial()
     # (time, tie-breaker, event type, client or command, op)
-    agenda: list[tuple[int, int, str, Any, Any]] = [
-        (chance.below(100_000), tie, "call", tie, None) for tie in range(clients)
+    events: list[tuple[int, int, str, Any, Any]] = [
+        (rng.below(100_000), tie, "call", tie, None) for tie in range(clients)
     ]
-    heapq.heapify(agenda)
+    heapq.heapify(events)
     tie = processes = clients
     reads: list[tuple[Any, Any]] = []
-    spoiled = not spoil
-    made = 0
-    while agenda:
-        time, _, what, subject, more = heapq.heappop(agenda)
+    corrupted = not corrupt
+    invoked = 0
+    while events:
+        time, _, event, subject, pending = heapq.heappop(events)
         tie += 1
-        if what == "call":
-            if made == operations:
+        if event == "call":
+            if invoked == operations:
                 continue
-            made += 1
-            f, key, value = asks(subject)
+            invoked += 1
+            f, key, value = workload(subject)
             op = history.invoke(subject, f, key, value, time)
             command = machine.command(f, key, value)
-            takes = 1_000 + chance.below(99_000)
-            if chance.chance(lost):
-                if chance.chance(0.5):
-                    late = time + chance.below(1_000_000)
-                    heapq.heappush(agenda, (late, tie, "apply", command, None))
-                history.complete(op, "info", None, time + takes, "timeout")
-                heapq.heappush(agenda, (time + takes + 1, -tie, "call", processes, None))
+            latency = 1_000 + rng.below(99_000)
+            if rng.chance(lost):
+                if rng.chance(0.5):
+                    late = time + rng.below(1_000_000)
+                    heapq.heappush(events, (late, tie, "apply", command, None))
+                history.complete(op, "info", None, time + latency, "timeout")
+                heapq.heappush(events, (time + latency + 1, -tie, "call", processes, None))
                 processes += 1
             else:
-                point = time + chance.below(takes)
-                heapq.heappush(agenda, (point, tie, "apply", command, (op, subject, time + takes)))
-        elif what == "apply":
+                point = time + rng.below(latency)
+                heapq.heappush(
+                    events, (point, tie, "apply", command, (op, subject, time + latency))
+                )
+        elif event == "apply":
             state, result = machine.apply(state, subject)
-            if more is not None:
-                op, process, end = more
-                heapq.heappush(agenda, (end, tie, "return", (subject, result), (op, process)))
+            if pending is not None:
+                op, process, end = pending
+                heapq.heappush(events, (end, tie, "return", (subject, result), (op, process)))
         else:
             command, result = subject
-            op, process = more
+            op, process = pending
             type_, value, error = machine.completion(command, result)
             reads_only = machine.read_only(command)
-            if spoil and (reads_only or machine.event(command)[0] in TELLING):
+            if corrupt and (reads_only or machine.event(command)[0] in CORRUPTIBLE):
                 kind = command if reads_only else type(command)
                 reads.append((kind, value))
-                if not spoiled and made > operations * 0.9:
+                if not corrupted and invoked > operations * 0.9:
                     old = next((v for k, v in reads if k == kind and v != value), value)
-                    spoiled, value = old != value, old
+                    corrupted, value = old != value, old
             history.complete(op, type_, value, time, error)  # type: ignore[arg-type]
-            heapq.heappush(agenda, (time + 1 + chance.below(10_000), -tie, "call", process, None))
+            heapq.heappush(events, (time + 1 + rng.below(10_000), -tie, "call", process, None))
     return history
 
 
-def register(values: int | None = None) -> Asks:
+def register(values: int | None = None) -> Workload:
     """Half reads and half writes, of unique values or of `values` distinct ones."""
-    chance = Stream(SEED, "register")
+    rng = Stream(SEED, "register")
     numbers = iter(range(1, 1 << 60))
 
-    def ask(process: int) -> Ask:
-        if chance.chance(0.5):
+    def next_op(process: int) -> Invocation:
+        if rng.chance(0.5):
             return "read", None, None
-        return "write", None, next(numbers) if values is None else chance.below(values)
+        return "write", None, next(numbers) if values is None else rng.below(values)
 
-    return ask
+    return next_op
 
 
-def cas(values: int) -> Asks:
+def cas(values: int) -> Workload:
     """Reads, writes and compare-and-sets of a few values, as in Jepsen's etcd tests."""
-    chance = Stream(SEED, "cas")
+    rng = Stream(SEED, "cas")
 
-    def ask(process: int) -> Ask:
-        f = chance.choice(["read", "write", "cas"])
+    def next_op(process: int) -> Invocation:
+        f = rng.choice(["read", "write", "cas"])
         if f == "cas":
-            return f, None, (chance.below(values), chance.below(values))
-        return f, None, None if f == "read" else chance.below(values)
+            return f, None, (rng.below(values), rng.below(values))
+        return f, None, None if f == "read" else rng.below(values)
 
-    return ask
+    return next_op
 
 
-def unique(keys: int, values: int | None = None) -> Asks:
+def unique(keys: int, values: int | None = None) -> Workload:
     """Half gets and half puts, of unique values or of `values` distinct ones."""
-    chance = Stream(SEED, "unique")
+    rng = Stream(SEED, "unique")
     numbers = iter(range(1, 1 << 60))
 
-    def ask(process: int) -> Ask:
-        key = f"k{chance.below(keys)}"
-        if chance.chance(0.5):
+    def next_op(process: int) -> Invocation:
+        key = f"k{rng.below(keys)}"
+        if rng.chance(0.5):
             return "get", key, None
-        return "put", key, next(numbers) if values is None else chance.below(values)
+        return "put", key, next(numbers) if values is None else rng.below(values)
 
-    return ask
+    return next_op
 
 
-def mixed(keys: int) -> Asks:
+def mixed(keys: int) -> Workload:
     """All key-value operations, with few distinct values so that compare-and-sets succeed."""
-    chance = Stream(SEED, "mixed")
+    rng = Stream(SEED, "mixed")
 
-    def ask(process: int) -> Ask:
-        key = f"k{chance.below(keys)}"
-        draw = chance.below(100)
+    def next_op(process: int) -> Invocation:
+        key = f"k{rng.below(keys)}"
+        draw = rng.below(100)
         if draw < 50:
             return "get", key, None
         if draw < 75:
-            return "put", key, f"v{chance.below(8)}"
+            return "put", key, f"v{rng.below(8)}"
         if draw < 85:
             return "append", key, "+"
         if draw < 97:
-            return "cas", key, (f"v{chance.below(8)}", f"v{chance.below(8)}")
+            return "cas", key, (f"v{rng.below(8)}", f"v{rng.below(8)}")
         return "delete", key, None
 
-    return ask
+    return next_op
 
 
-def appends(keys: int) -> Asks:
+def appends(keys: int) -> Workload:
     """50 % gets, 5 % puts and 45 % appends, all with unique values."""
-    chance = Stream(SEED, "appends")
+    rng = Stream(SEED, "appends")
     numbers = iter(range(1, 1 << 60))
 
-    def ask(process: int) -> Ask:
-        key = f"k{chance.below(keys)}"
-        draw = chance.below(100)
+    def next_op(process: int) -> Invocation:
+        key = f"k{rng.below(keys)}"
+        draw = rng.below(100)
         if draw < 50:
             return "get", key, None
         return (
@@ -187,58 +189,58 @@ def appends(keys: int) -> Asks:
             else ("append", key, f"{next(numbers)},")
         )
 
-    return ask
+    return next_op
 
 
-def pairs(put: str, take: str) -> Asks:
+def pairs(put: str, take: str) -> Workload:
     """52 % `put` operations with unique values, and 48 % `take` operations."""
-    chance = Stream(SEED, put)
+    rng = Stream(SEED, put)
     numbers = iter(range(1, 1 << 60))
 
-    def ask(process: int) -> Ask:
-        return (put, None, next(numbers)) if chance.chance(0.52) else (take, None, None)
+    def next_op(process: int) -> Invocation:
+        return (put, None, next(numbers)) if rng.chance(0.52) else (take, None, None)
 
-    return ask
+    return next_op
 
 
-def members() -> Asks:
+def members() -> Workload:
     """Set operations. Each value is added once, then queried, and possibly removed."""
-    chance = Stream(SEED, "members")
+    rng = Stream(SEED, "members")
     numbers = iter(range(1, 1 << 60))
     recent = [0]
 
-    def ask(process: int) -> Ask:
-        draw = chance.below(10)
+    def next_op(process: int) -> Invocation:
+        draw = rng.below(10)
         if draw < 4:
             recent.append(next(numbers))
             return "add", None, recent[-1]
         if draw < 8:
-            return "contains", None, chance.choice(recent[-200:])
+            return "contains", None, rng.choice(recent[-200:])
         return (
             "remove",
             None,
-            recent.pop(chance.between(max(0, len(recent) - 200), len(recent) - 1))
+            recent.pop(rng.between(max(0, len(recent) - 200), len(recent) - 1))
             if len(recent) > 1
             else 0,
         )
 
-    return ask
+    return next_op
 
 
-def locking() -> Asks:
+def locking() -> Workload:
     """Each process alternates between acquiring and releasing the lock."""
     turns: dict[int, bool] = {}
 
-    def ask(process: int) -> Ask:
+    def next_op(process: int) -> Invocation:
         turns[process] = not turns.get(process, False)
         return ("acquire" if turns[process] else "release"), None, process
 
-    return ask
+    return next_op
 
 
-def adding() -> Asks:
-    chance = Stream(SEED, "adding")
-    return lambda process: ("fetch-add", None, chance.between(1, 3))
+def adding() -> Workload:
+    rng = Stream(SEED, "adding")
+    return lambda process: ("fetch-add", None, rng.between(1, 3))
 
 
 class Row(NamedTuple):
@@ -246,14 +248,14 @@ class Row(NamedTuple):
 
     name: str
     machine: str
-    asks: Callable[[], Asks]
+    workload: Callable[[], Workload]
     operations: int
     clients: int
     lost: float = 0.0
-    spoil: bool = False
+    corrupt: bool = False
     histories: int = 1
     streamed: bool = False
-    theirs: str = ""
+    porcupine: str = ""
 
 
 HOT = [
@@ -270,7 +272,7 @@ HOT = [
 and Porcupine's time, measured on another two-core machine with a limit of 30 s.
 """
 
-TYPES: dict[str, tuple[str, Callable[[], Asks]]] = {
+TYPES: dict[str, tuple[str, Callable[[], Workload]]] = {
     "cas register, 5 values": ("cas-register", partial(cas, 5)),
     "queue": ("queue", partial(pairs, "enqueue", "dequeue")),
     "stack": ("stack", partial(pairs, "push", "pop")),
@@ -290,13 +292,20 @@ TABLES: dict[str, list[Row]] = {
             clients,
             0.0,
             bad,
-            theirs=theirs,
+            porcupine=porcupine,
         )
-        for size, clients, bad, theirs in HOT
+        for size, clients, bad, porcupine in HOT
     ],
     "keys": [
         Row("1,000 keys, unique writes", "kv", partial(unique, 1_000), 1_000_000, 50),
-        Row("100 keys, unique writes", "kv", partial(unique, 100), 100_000, 10, theirs="0.2-0.5 s"),
+        Row(
+            "100 keys, unique writes",
+            "kv",
+            partial(unique, 100),
+            100_000,
+            10,
+            porcupine="0.2-0.5 s",
+        ),
         Row("100 keys, every operation", "kv", partial(mixed, 100), 100_000, 50),
         *(
             Row("10 keys, every operation", "kv", partial(mixed, 10), 10_000, 50, lost, bad)
@@ -305,7 +314,13 @@ TABLES: dict[str, list[Row]] = {
         ),
         *(
             Row(
-                "10 keys, unique appends", "kv", partial(appends, 10), size, 50, spoil=bad, theirs=t
+                "10 keys, unique appends",
+                "kv",
+                partial(appends, 10),
+                size,
+                50,
+                corrupt=bad,
+                porcupine=t,
             )
             for size, t in ((1_700, "0.15 s"), (10_000, ""))
             for bad in (False, True)
@@ -333,14 +348,14 @@ TABLES: dict[str, list[Row]] = {
         for bad in (False, True)
     ],
     "types": [
-        Row(name, machine, asks, size, clients, spoil=bad)
-        for name, (machine, asks) in TYPES.items()
+        Row(name, machine, workload, size, clients, corrupt=bad)
+        for name, (machine, workload) in TYPES.items()
         for size, clients in ((10_000, 10), (100_000, 50))
         for bad in (False, True)
     ],
     "stream": [
-        Row(name, machine, asks, 100_000, clients, 0.01, streamed=True)
-        for name, machine, asks, clients in (
+        Row(name, machine, workload, 100_000, clients, 0.01, streamed=True)
+        for name, machine, workload, clients in (
             ("register, unique writes, 1 % lost", "register", register, 2),
             ("register, unique writes, 1 % lost", "register", register, 5),
             ("5 keys, unique writes, 1 % lost", "kv", partial(unique, 5), 10),
@@ -350,12 +365,20 @@ TABLES: dict[str, list[Row]] = {
 }
 
 
-def show(row: Row) -> str:
+def check_row(row: Row) -> str:
     """Generate and check the row's histories in this process, and print the result."""
     specification: Any = {"register": Register(), "kv": KeyValue()}.get(row.machine)
     specification = specification or model(row.machine)
     histories = [
-        run(specification, row.asks(), row.operations, row.clients, row.lost, row.spoil, number)
+        generate(
+            specification,
+            row.workload(),
+            row.operations,
+            row.clients,
+            row.lost,
+            row.corrupt,
+            number,
+        )
         for number in range(row.histories)
     ]
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
@@ -366,18 +389,18 @@ def show(row: Row) -> str:
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     answers = "/".join(sorted({str(verdict.valid) for verdict in verdicts}))
     algorithms = ", ".join(sorted({verdict.algorithm for verdict in verdicts}))
-    name = row.name + (", spoilt" if row.spoil else "")
+    name = row.name + (", spoilt" if row.corrupt else "")
     return (
         f"{name:<42} {row.operations:>9,} "
         f"{row.clients:>7} {answers:>10} {sum(v.seconds for v in verdicts):>8.3f} "
         f"{calibration.loop_s():>7.3f} {before >> 10:>7,} {peak >> 10:>6,}  {algorithms:<14} "
-        f"{row.theirs}"
+        f"{row.porcupine}"
     )
 
 
 def files(operations: int) -> None:
     """Print the time per event to record a history, write it to a file and read it back."""
-    history = run(Register(), register(), operations, 50)
+    history = generate(Register(), register(), operations, 50)
     blank = History()
 
     def record() -> None:
@@ -387,13 +410,13 @@ def files(operations: int) -> None:
 
     with tempfile.TemporaryDirectory() as folder:
         path = os.path.join(folder, "history.jsonl")
-        for name, what in (
+        for name, event in (
             ("record", record),
             ("write a file", lambda: history.write_jsonl(path)),
             ("read it", lambda: read_jsonl(path)),
         ):
             started = perf_counter()
-            what()
+            event()
             each = (perf_counter() - started) / operations / 2 * 1e6
             print(f"{name:<14} {each:.2f} us an event (canary {calibration.loop_s():.3f} s)")
 
@@ -403,28 +426,28 @@ def main() -> None:
     names = (*TABLES, "files")
     parser.add_argument("tables", nargs="*", metavar="table", help=", ".join(names))
     parser.add_argument("--quick", action="store_true", help="a tenth of the operations")
-    arguments = parser.parse_args()
-    wrong = set(arguments.tables) - set(names)
+    args = parser.parse_args()
+    wrong = set(args.tables) - set(names)
     if wrong:
         parser.error(f"unknown {', '.join(sorted(wrong))}, expected some of {', '.join(names)}")
-    part = 10 if arguments.quick else 1
+    divisor = 10 if args.quick else 1
     print(f"seed {SEED}; the canary is five million additions")
     heading = (
         f"{'history':<42} {'ops':>9} {'clients':>7} {'valid':>10} {'seconds':>8} {'canary':>7}"
     )
     heading += f" {'history':>7} {'MB':>6}  {'algorithm':<14} Porcupine, elsewhere"
     spawn = multiprocessing.get_context("spawn")
-    for name in arguments.tables or names:
+    for name in args.tables or names:
         if name == "files":
             print()
-            files(100_000 // part)
+            files(100_000 // divisor)
             continue
         print(f"\n{name}\n{heading}")
         for row in TABLES[name]:
-            if part > 1:
-                row = row._replace(operations=max(40, row.operations // part), theirs="")
-            with ProcessPoolExecutor(1, spawn) as alone:
-                print(alone.submit(show, row).result(), flush=True)
+            if divisor > 1:
+                row = row._replace(operations=max(40, row.operations // divisor), porcupine="")
+            with ProcessPoolExecutor(1, spawn) as pool:
+                print(pool.submit(check_row, row).result(), flush=True)
 
 
 if __name__ == "__main__":

@@ -71,16 +71,16 @@ def cpu_s() -> float:
     return sum(usage.ru_utime + usage.ru_stime for usage in used)
 
 
-def run(name: str, way: str) -> None:
+def run(name: str, mode: str) -> None:
     row = ROWS[name]
     before, begin, idle = calibration.loop_s(), cpu_s(), memory_bytes()
-    if way == "exact":
+    if mode == "exact":
         found = explore(row.make(), symmetry=False)
-    elif way == "fingerprints":
+    elif mode == "fingerprints":
         budget = Budget(bytes=idle + row.megabytes * 1_000_000)
         found = explore(row.make(), symmetry=False, budget=budget, fingerprints=True)
     else:
-        found = explore_parallel(row.make, int(way), symmetry=False)
+        found = explore_parallel(row.make, int(mode), symmetry=False)
     cpu = cpu_s() - begin
     counts = found.unique_states, found.transitions
     ended = found.stopped_by or found.verdict
@@ -88,11 +88,11 @@ def run(name: str, way: str) -> None:
         assert (*counts, ended) == (row.unique, row.transitions, "holds"), found
     used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
     peak = max(usage.ru_maxrss for usage in used) * UNIT
-    share = found.unique_states if way in ("exact", "fingerprints") else row.unique / int(way)
+    share = found.unique_states if mode in ("exact", "fingerprints") else row.unique / int(mode)
     missed = f"{found.missed_below:.0e}" if found.missed_below else "exact"
-    words = way if not way.isdecimal() else f"{way} processes"
+    label = mode if not mode.isdecimal() else f"{mode} processes"
     print(
-        f"{name:9} {row.what:29} {words:13} {found.unique_states:>10,} {cpu:6.2f} "
+        f"{name:9} {row.what:29} {label:13} {found.unique_states:>10,} {cpu:6.2f} "
         f"{found.seconds:6.2f} {peak / 1e6:5.0f} {(peak - idle) / share:6.0f}  {missed:6} "
         f"{ended:7} {before:.3f} {calibration.loop_s():.3f} {os.getloadavg()[0]:5.1f}",
         flush=True,
@@ -105,24 +105,24 @@ def main() -> None:
     parser.add_argument("--times", type=int, default=1)
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--one", help="this way, in this process")
-    arguments = parser.parse_args()
-    for name in arguments.rows:
+    args = parser.parse_args()
+    for name in args.rows:
         if name not in ROWS:
             parser.error(f"row {name!r}: expected one of {', '.join(ROWS)}")
-    if arguments.one:
-        run(arguments.rows[0], arguments.one)
+    if args.one:
+        run(args.rows[0], args.one)
         return
     print(
         f"{'row':9} {'model':29} {'way':13} {'unique':>10} {'CPU s':>6} {'wall s':>6} {'MB':>5} "
         f"{'bytes':>6}  missed ended   canary       load"
     )
-    for name in arguments.rows or DEFAULT:
-        for _ in range(arguments.times):
-            for way in ("exact", "fingerprints", str(arguments.processes)):
-                if way == "fingerprints" and not ROWS[name].megabytes:
+    for name in args.rows or DEFAULT:
+        for _ in range(args.times):
+            for mode in ("exact", "fingerprints", str(args.processes)):
+                if mode == "fingerprints" and not ROWS[name].megabytes:
                     continue
                 subprocess.run(
-                    [sys.executable, "-m", __spec__.name, "--one", way, name], check=True
+                    [sys.executable, "-m", __spec__.name, "--one", mode, name], check=True
                 )
 
 

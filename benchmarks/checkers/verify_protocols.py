@@ -48,7 +48,9 @@ UNIT = 1 if sys.platform == "darwin" else 1024
 """What `ru_maxrss` counts in, bytes."""
 
 
-def of(protocol: Any, commands: int, timeouts: Any, faults: str = "", **more: Any) -> Scenario:
+def put_scenario(
+    protocol: Any, commands: int, timeouts: Any, faults: str = "", **more: Any
+) -> Scenario:
     """Return a scenario in which one client puts `commands` distinct values, one at a time."""
     puts = tuple(Put("x", f"v{at}") for at in range(commands))
     return Scenario(
@@ -74,7 +76,7 @@ BOTH = "election@r1=1,election@r2=1"
 CRASH = f"{SERVERS},crash=1"
 
 
-def rows_of(name: str, protocol: Any) -> dict[str, Scenario]:
+def election_rows(name: str, protocol: Any) -> dict[str, Scenario]:
     """Return the scenarios for a protocol with elections, smallest bounds first."""
     rows = {}
     for commands, leaders, timeouts, prologue in (
@@ -83,9 +85,11 @@ def rows_of(name: str, protocol: Any) -> dict[str, Scenario]:
         (2, "r1 leads, then any", "election=1", LEADER),
         (2, "r1 and r2 lead", BOTH, ()),
     ):
-        words = f"{name}, {counted(commands, 'command')}, {leaders}"
-        rows[words] = of(protocol, commands, timeouts, SERVERS, prologue=prologue)
-        rows[f"{words}, crash"] = of(protocol, commands, timeouts, CRASH, prologue=prologue)
+        label = f"{name}, {counted(commands, 'command')}, {leaders}"
+        rows[label] = put_scenario(protocol, commands, timeouts, SERVERS, prologue=prologue)
+        rows[f"{label}, crash"] = put_scenario(
+            protocol, commands, timeouts, CRASH, prologue=prologue
+        )
     return rows
 
 
@@ -93,49 +97,55 @@ ROWS: dict[str, Scenario] = {
     "paxos, 2 proposers": two_proposers(0, SERVERS),
     "paxos, 2 proposers, crash": two_proposers(0, CRASH),
     "paxos, 2 proposers, 1 new ballot": two_proposers("ballot=1", SERVERS),
-    **rows_of("multi-paxos", MULTI),
-    **rows_of("raft", RAFT),
-    "vr, 2 commands, 1 view": of(VR, 2, 0, SERVERS),
-    "vr, 1 command, 1 view, crash": of(VR, 1, 0, CRASH),
-    "vr on disk, 2 commands, the first is done, 2 views, crash": of(
+    **election_rows("multi-paxos", MULTI),
+    **election_rows("raft", RAFT),
+    "vr, 2 commands, 1 view": put_scenario(VR, 2, 0, SERVERS),
+    "vr, 1 command, 1 view, crash": put_scenario(VR, 1, 0, CRASH),
+    "vr on disk, 2 commands, the first is done, 2 views, crash": put_scenario(
         ViewstampedReplicationOnDisk(batch_max=1), 2, "view=1", CRASH, prologue=DONE
     ),
-    "vr, 2 commands, 1 view, crash": of(VR, 2, 0, CRASH),
-    "vr, 0 commands, 2 views, crash": of(VR, 0, "view=1", CRASH),
-    "vr, 1 command, 2 views": of(VR, 1, "view=1", SERVERS),
-    "vr, 2 commands, the first is done, 2 views": of(VR, 2, "view=1", SERVERS, prologue=DONE),
-    "vr, 2 commands, the first is done, 2 views, crash": of(VR, 2, "view=1", CRASH, prologue=DONE),
-    "vr, 2 commands, 2 views": of(VR, 2, "view=1", SERVERS),
-    "vr, 2 commands, 2 views, crash": of(VR, 2, "view=1", CRASH),
+    "vr, 2 commands, 1 view, crash": put_scenario(VR, 2, 0, CRASH),
+    "vr, 0 commands, 2 views, crash": put_scenario(VR, 0, "view=1", CRASH),
+    "vr, 1 command, 2 views": put_scenario(VR, 1, "view=1", SERVERS),
+    "vr, 2 commands, the first is done, 2 views": put_scenario(
+        VR, 2, "view=1", SERVERS, prologue=DONE
+    ),
+    "vr, 2 commands, the first is done, 2 views, crash": put_scenario(
+        VR, 2, "view=1", CRASH, prologue=DONE
+    ),
+    "vr, 2 commands, 2 views": put_scenario(VR, 2, "view=1", SERVERS),
+    "vr, 2 commands, 2 views, crash": put_scenario(VR, 2, "view=1", CRASH),
 }
 
 FACTORS: dict[str, Scenario] = {
     "paxos, 2 proposers": two_proposers(0, ""),
     "paxos, 2 proposers, duplicate=servers": two_proposers(0, SERVERS),
-    "multi-paxos, 2 leaders": of(MULTI, 0, "election=2"),
-    "multi-paxos, 2 leaders, duplicate=servers": of(MULTI, 0, "election=2", SERVERS),
-    "raft, 1 command, 1 term": of(Raft(pre_vote=False, check_quorum=False), 1, "election=1"),
-    "raft, 2 terms": of(Raft(pre_vote=False, check_quorum=False), 0, "election=2"),
-    "raft, 2 terms, duplicate=servers": of(RAFT, 0, "election=2", SERVERS),
-    "vr, 2 views": of(VR, 0, "view=1"),
-    "vr, 2 views, duplicate=servers": of(VR, 0, "view=1", SERVERS),
+    "multi-paxos, 2 leaders": put_scenario(MULTI, 0, "election=2"),
+    "multi-paxos, 2 leaders, duplicate=servers": put_scenario(MULTI, 0, "election=2", SERVERS),
+    "raft, 1 command, 1 term": put_scenario(
+        Raft(pre_vote=False, check_quorum=False), 1, "election=1"
+    ),
+    "raft, 2 terms": put_scenario(Raft(pre_vote=False, check_quorum=False), 0, "election=2"),
+    "raft, 2 terms, duplicate=servers": put_scenario(RAFT, 0, "election=2", SERVERS),
+    "vr, 2 views": put_scenario(VR, 0, "view=1"),
+    "vr, 2 views, duplicate=servers": put_scenario(VR, 0, "view=1", SERVERS),
 }
 
 
 def run(name: str, budget_s: float) -> None:
     """Verify one scenario in this process and print its row."""
     begin = process_time()
-    answer = verify_scenario(
+    result = verify_scenario(
         ROWS[name], strategy="breadth-first", budget=Budget(budget_s, bytes=12 << 30)
     )
     took = process_time() - begin
     memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * UNIT / 1e6
-    stopped = f" ({answer.stopped_by}, depth {answer.depth})" if answer.stopped_by else ""
+    stopped = f" ({result.stopped_by}, depth {result.depth})" if result.stopped_by else ""
     print(
-        f"{name:58} {answer.verdict + stopped:28} {answer.unique_states:>11,} "
-        f"{answer.transitions:>12,} {took:>7.1f} s {memory:>6.0f} MB   "
-        f"{answer.unique_states / max(took, 1e-9):>8,.0f}/s   "
-        f"{calibration.loop_s():.3f}\n    {answer.bounds}",
+        f"{name:58} {result.verdict + stopped:28} {result.unique_states:>11,} "
+        f"{result.transitions:>12,} {took:>7.1f} s {memory:>6.0f} MB   "
+        f"{result.unique_states / max(took, 1e-9):>8,.0f}/s   "
+        f"{calibration.loop_s():.3f}\n    {result.bounds}",
         flush=True,
     )
 
@@ -151,17 +161,17 @@ def factors(name: str, budget_s: float) -> None:
     took: list[float] = []
     for reductions in ("all", "none"):
         begin = process_time()
-        answer = verify_scenario(
+        result = verify_scenario(
             FACTORS[name], strategy="breadth-first", reductions=reductions, budget=budget
         )
         took.append(process_time() - begin)
-        words = f"concur verify --reductions {reductions}"
+        label = f"concur verify --reductions {reductions}"
         print(
-            f"{words:42} {answer.unique_states:>10,} {answer.transitions:>12,} "
-            f"{took[-1]:>8.2f}  {answer.verdict}",
+            f"{label:42} {result.unique_states:>10,} {result.transitions:>12,} "
+            f"{took[-1]:>8.2f}  {result.verdict}",
             flush=True,
         )
-    decided = answer.verdict != "unknown"
+    decided = result.verdict != "unknown"
     print(f"{'' if decided else 'more than '}{took[1] / took[0]:.1f} times as long without")
     if decided:
         print(cross_check(FACTORS[name], budget), flush=True)
@@ -174,11 +184,11 @@ def rates() -> None:
         clock_max = int("synchronized_clock" in kind.tags.needs)
         scenario = Scenario(protocol=kind(), commands=2, clock_max=clock_max)
         begin = process_time()
-        answer = verify_scenario(
+        result = verify_scenario(
             scenario, strategy="breadth-first", reductions="none", budget=Budget(states=RATE_STATES)
         )
-        rate = answer.unique_states / (process_time() - begin)
-        print(f"{kind.name:32} {answer.unique_states:>8,} states {rate:>8,.0f}/s", flush=True)
+        rate = result.unique_states / (process_time() - begin)
+        print(f"{kind.name:32} {result.unique_states:>8,} states {rate:>8,.0f}/s", flush=True)
     calibration.show(process_time)
 
 
@@ -191,23 +201,23 @@ def main() -> None:
     parser.add_argument("--factors", action="store_true", help="what each reduction brings")
     parser.add_argument("--row", help="one row, by its whole name")
     parser.add_argument("--rates", action="store_true", help="states a second, of every protocol")
-    asked = parser.parse_args()
-    if asked.rates:
+    args = parser.parse_args()
+    if args.rates:
         rates()
         return
-    table = FACTORS if asked.factors else ROWS
-    if asked.row:
-        if asked.row not in table:
-            parser.error(f"--row {asked.row}: expected one of: {'; '.join(table)}")
-        (factors if asked.factors else run)(asked.row, asked.budget_s)
+    table = FACTORS if args.factors else ROWS
+    if args.row:
+        if args.row not in table:
+            parser.error(f"--row {args.row}: expected one of: {'; '.join(table)}")
+        (factors if args.factors else run)(args.row, args.budget_s)
         return
-    if not any(asked.only in name for name in table):
-        parser.error(f"--only {asked.only}: expected a part of one of: {'; '.join(table)}")
-    if not asked.factors:
+    if not any(args.only in name for name in table):
+        parser.error(f"--only {args.only}: expected a part of one of: {'; '.join(table)}")
+    if not args.factors:
         print(f"{'3 replicas':58} {'verdict':28} {'states':>11} {'transitions':>12}")
     for name in table:
-        if asked.only in name:
-            more = ["--factors"] if asked.factors else []
+        if args.only in name:
+            more = ["--factors"] if args.factors else []
             command = [
                 sys.executable,
                 "-m",
@@ -215,7 +225,7 @@ def main() -> None:
                 "--row",
                 name,
                 "--budget-s",
-                str(asked.budget_s),
+                str(args.budget_s),
             ]
             subprocess.run([*command, *more], check=True)
 

@@ -86,18 +86,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("rows", nargs="*", help=", ".join(ROWS))
     parser.add_argument("--one", action="store_true", help="in this process")
-    arguments = parser.parse_args()
-    for name in arguments.rows:
+    args = parser.parse_args()
+    for name in args.rows:
         if name not in ROWS:
             parser.error(f"row {name!r}: expected one of {', '.join(ROWS)}")
-    if arguments.one:
-        run(arguments.rows[0])
+    if args.one:
+        run(args.rows[0])
         return
     print(
         f"{'row':18} {'model':29} {'unique':>10} {'generated':>11} {'CPU s':>6} {'wall s':>6} "
         f"{'states/s':>10} {'MB':>5}  canary  target"
     )
-    for name in arguments.rows or ROWS:
+    for name in args.rows or ROWS:
         subprocess.run([sys.executable, "-m", __spec__.name, "--one", name], check=True)
 
 

@@ -18,8 +18,8 @@ from pathlib import Path
 from statistics import median, quantiles
 
 from benchmarks.cluster.harness.calibration import look
-from benchmarks.cluster.harness.concur_system import Ours
-from benchmarks.cluster.harness.processes import Broken
+from benchmarks.cluster.harness.concur_system import ConcurSystem
+from benchmarks.cluster.harness.processes import ClusterError
 from benchmarks.cluster.harness.system import System
 from benchmarks.cluster.harness.systems import SYSTEMS, running
 from concur._internal.parallel import unwinding
@@ -39,48 +39,48 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--calm", type=float, default=0.0, metavar="SECONDS")
     parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
-    given = parser.parse_args()
-    if given.rounds < 1:
-        parser.error(f"--rounds {given.rounds}: expected at least 1")
-    for name in given.systems:
+    args = parser.parse_args()
+    if args.rounds < 1:
+        parser.error(f"--rounds {args.rounds}: expected at least 1")
+    for name in args.systems:
         if name not in SYSTEMS:
             parser.error(f"{name}: expected some of {', '.join(SYSTEMS)}")
     try:
         with unwinding():
-            return run_loop(lambda: run(given))
+            return run_loop(lambda: run(args))
     except KeyboardInterrupt:
         print("stopped")
     return 130
 
 
-async def run(given: argparse.Namespace) -> int:
-    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {given.dir.resolve()}")
-    with running(given.systems or list(DEFAULT), given.dir) as systems:
-        if given.calm:
-            ours = [system for system in systems if isinstance(system, Ours)]
-            return int(sum([await calm(system, given.calm, given.dir) for system in ours]) > 0)
+async def run(args: argparse.Namespace) -> int:
+    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {args.dir.resolve()}")
+    with running(args.systems or list(DEFAULT), args.dir) as systems:
+        if args.calm:
+            ours = [system for system in systems if isinstance(system, ConcurSystem)]
+            return int(sum([await calm(system, args.calm, args.dir) for system in ours]) > 0)
         gaps: dict[str, list[float]] = {system.name: [] for system in systems}
         try:
             await asyncio.sleep(max((system.settle_s for system in systems), default=0.0))
-            for number in range(given.rounds):
+            for number in range(args.rounds):
                 for system in systems:
                     if len(gaps[system.name]) == number:  # skip a system after a failed round
-                        await one(system, number, gaps[system.name], given.dir)
+                        await kill_leader(system, number, gaps[system.name], args.dir)
         finally:
             show(gaps)
-    return int(any(len(each) < given.rounds for each in gaps.values()))
+    return int(any(len(each) < args.rounds for each in gaps.values()))
 
 
-async def one(system: System, number: int, gaps: list[float], folder: Path) -> None:
+async def kill_leader(system: System, number: int, gaps: list[float], folder: Path) -> None:
     """Run one round: kill the leader, append the outage to `gaps`, and restart the node."""
     canary = look(folder)
     try:
         leader = system.wait_for_leader()
-        await system.served(without=-1)  # wait until the leader serves
+        await system.first_ack(without=-1)  # wait until the leader serves
         begin = time.monotonic()
         system.nodes[leader].kill()
-        gap = await system.served(without=leader) - begin
-    except (Broken, ConcurError) as why:
+        gap = await system.first_ack(without=leader) - begin
+    except (ClusterError, ConcurError) as why:
         print(f"{system.name}: round {number + 1} FAILED, {why}", flush=True)
         return
     gaps.append(gap)
@@ -104,20 +104,20 @@ def show(gaps: dict[str, list[float]]) -> None:
             print(f"{name:34}{len(ms):>8}{median(ms):>8.0f}{ms[0]:>8.0f}{p90:>8.0f}{ms[-1]:>8.0f}")
 
 
-async def calm(system: Ours, seconds: float, folder: Path) -> int:
+async def calm(system: ConcurSystem, seconds: float, folder: Path) -> int:
     """Run puts at full load with no faults. Return the number of elections, which should be 0."""
     names = "leader", "snapshots saved", "log_cut", "slow syncs", "stalls"
-    before = [system.counted(name) for name in names]
+    before = [system.counter(name) for name in names]
     canary = look(folder)
-    figures = await system.load(
+    metrics = await system.load(
         "puts", CALM_CONNECTIONS, warmup_s=1.0, seconds=seconds, spread=False, mark=lambda: None
     )
     elections, saved, cut, slow, stalls = (
-        system.counted(name) - count for name, count in zip(names, before, strict=True)
+        system.counter(name) - count for name, count in zip(names, before, strict=True)
     )
     print(
-        f"{system.name:34} {figures['span_s']:.0f} s, {figures['commands']:,} puts "
-        f"({figures['throughput']:,.0f} per s, p99 {figures['latency_ms_p99']:.1f} ms): "
+        f"{system.name:34} {metrics['span_s']:.0f} s, {metrics['commands']:,} puts "
+        f"({metrics['throughput']:,.0f} per s, p99 {metrics['latency_ms_p99']:.1f} ms): "
         f"{elections} elections, {saved} snapshots, logs cut {cut} times, {slow} slow syncs, "
         f"{stalls} stalls   (sync {canary.sync_ms:.2f} ms, loop {canary.loop_ms:.0f} ms, "
         f"load {os.getloadavg()[0]:.0f})",

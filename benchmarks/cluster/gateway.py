@@ -49,7 +49,7 @@ def request(*parts: bytes) -> bytes:
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(p), p) for p in parts)
 
 
-class Nowhere:
+class NullTransport:
     """A transport that discards all writes."""
 
     def write(self, data: bytes) -> None:
@@ -108,10 +108,10 @@ def layers(batch: int, name: str) -> dict[str, float]:
         for each in Batch.split(result):
             reply(each)
 
-    asked: list[Any] = []
+    pending: list[Any] = []
     soon: list[Callable[[], None]] = []
     gateway = Gateway(
-        lambda body, done: asked.append(done),
+        lambda body, done: pending.append(done),
         soon.append,
         lambda delay_s, action: None,
         info=dict,
@@ -119,7 +119,7 @@ def layers(batch: int, name: str) -> dict[str, float]:
     )
     connections = [RespConnection(gateway) for _ in range(batch)]
     for connection in connections:
-        connection.connection_made(Nowhere())  # type: ignore[arg-type]
+        connection.connection_made(NullTransport())  # type: ignore[arg-type]
     outcome = Ok(result)
 
     def whole() -> None:
@@ -127,8 +127,8 @@ def layers(batch: int, name: str) -> dict[str, float]:
             connection.data_received(data)
         while soon:
             soon.pop()()
-        while asked:
-            asked.pop()(outcome)
+        while pending:
+            pending.pop()(outcome)
 
     return {
         "parse": microseconds(parse, batch),
@@ -231,16 +231,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--connections", type=int, default=10_000)
     parser.add_argument("--requests", type=int, default=200_000)
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     calibration.show()
     show_layers()
     print()
     calibration.show()
     files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files[1], files[1]))
-    asyncio.run(serve(lambda gateway, port: idle(gateway, port, arguments.connections)))
+    asyncio.run(serve(lambda gateway, port: idle(gateway, port, args.connections)))
     calibration.show()
-    run(serve(lambda gateway, port: load(port, arguments.requests)))
+    run(serve(lambda gateway, port: load(port, args.requests)))
 
 
 if __name__ == "__main__":

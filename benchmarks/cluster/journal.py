@@ -50,7 +50,7 @@ def record(index: int, size: int) -> Persist:
 
 
 @contextmanager
-def ours(folder: Path, group: int, size: int, **how: Any) -> Iterator[Turn]:
+def journal(folder: Path, group: int, size: int, **how: Any) -> Iterator[Turn]:
     store = Store.open(folder / "ours", IDENTITY, KINDS, machine("kv"), initialise=True, **how)
     index = 0
 
@@ -107,7 +107,7 @@ def compare(folder: Path, seconds: float) -> None:
         place = folder / f"{group}"
         place.mkdir()
         with (
-            ours(place, group, RECORD_BYTES) as one,
+            journal(place, group, RECORD_BYTES) as one,
             sqlite(place, group, RECORD_BYTES) as two,
             bare(place, group, RECORD_BYTES) as three,
         ):
@@ -131,7 +131,7 @@ def cpu_of_a_turn(folder: Path) -> None:
     sync, os.fdatasync = os.fdatasync, lambda fd: None
     try:
         for group, size in ((1, 200), (1, 10_240), (10, 200), (100, 200)):
-            with ours(folder / f"cpu-{group}-{size}", group, size) as turn:
+            with journal(folder / f"cpu-{group}-{size}", group, size) as turn:
                 taken = []
                 for _ in range(5):
                     begin = time.process_time()
@@ -147,7 +147,7 @@ def stalls(folder: Path) -> None:
     """Print the CPU time of the slowest turns, in which a new segment copies a large state."""
     sync, os.fdatasync = os.fdatasync, lambda fd: None
     try:
-        with ours(folder / "stalls", 1, 150, segment_bytes_max=16 << 20) as turn:
+        with journal(folder / "stalls", 1, 150, segment_bytes_max=16 << 20) as turn:
             for _ in range(10_000):
                 turn()
             taken = []
@@ -178,9 +178,9 @@ def forks(folder: Path) -> None:
             at = index * 10 + number + 1
             snapshot = Snapshot(at, (at, ""), kv.capture(state), Sessions(), ("r1",))
             done: list[int] = []
-            tell = partial(done.append, at)
+            on_saved = partial(done.append, at)
             begin = time.perf_counter()
-            store.save("r1", SaveSnapshot(snapshot), tell)
+            store.save("r1", SaveSnapshot(snapshot), on_saved)
             took.append((time.perf_counter() - begin) * 1e3)
             while not done:
                 select.select([store.completions_fd], [], [])
@@ -193,14 +193,14 @@ def forks(folder: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=float, default=3.0, help="of each comparison")
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     calibration.show()
     print(f"canary: fsync of 4 KiB in {calibration.fsync_ms():.2f} ms")
     with tempfile.TemporaryDirectory(dir=".") as name:
         folder = Path(name)
         cpu_of_a_turn(folder)
         stalls(folder)
-        compare(folder, arguments.seconds)
+        compare(folder, args.seconds)
         forks(folder)
     print(f"canary: fsync of 4 KiB in {calibration.fsync_ms():.2f} ms")
 

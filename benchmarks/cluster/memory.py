@@ -15,11 +15,11 @@ import time
 from pathlib import Path
 
 from benchmarks.cluster.harness.calibration import look
-from benchmarks.cluster.harness.concur_system import Ours
+from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.processes import folder_mb, memory_mb
 from benchmarks.cluster.harness.system import System
-from benchmarks.cluster.harness.systems import OURS, running
-from benchmarks.cluster.harness.workload import GetsOfAll, Puts, Table
+from benchmarks.cluster.harness.systems import CONCUR_SYSTEMS, running
+from benchmarks.cluster.harness.workload import GetEachKey, KeyTable, Puts
 from concur._internal.parallel import unwinding
 from concur.serve.load.drive import Address, Load
 from concur.serve.load.measurements import Latencies
@@ -35,34 +35,34 @@ STEPS = 10
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("systems", nargs="*", default=["raft"], help=", ".join(OURS))
+    parser.add_argument("systems", nargs="*", default=["raft"], help=", ".join(CONCUR_SYSTEMS))
     parser.add_argument("--puts", type=int, default=1_000_000)
     parser.add_argument("--idle", type=int, default=10_000, help="connections")
     parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
-    given = parser.parse_args()
-    for name in given.systems:
-        if name not in OURS:
-            parser.error(f"{name}: expected some of {', '.join(OURS)}")
+    args = parser.parse_args()
+    for name in args.systems:
+        if name not in CONCUR_SYSTEMS:
+            parser.error(f"{name}: expected some of {', '.join(CONCUR_SYSTEMS)}")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # the servers inherit this limit
-    if most < given.idle + 1000:
-        parser.error(f"--idle {given.idle}: this system allows {most} open files")
+    if most < args.idle + 1000:
+        parser.error(f"--idle {args.idle}: this system allows {most} open files")
     try:
         with unwinding():
-            run_loop(lambda: run(given))
+            run_loop(lambda: run(args))
     except KeyboardInterrupt:
         print("stopped")
     return 0
 
 
-async def run(given: argparse.Namespace) -> int:
-    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {given.dir.resolve()}")
-    for name in given.systems:
-        with running([name], given.dir) as systems:
+async def run(args: argparse.Namespace) -> int:
+    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {args.dir.resolve()}")
+    for name in args.systems:
+        with running([name], args.dir) as systems:
             for system in systems:
-                assert isinstance(system, Ours)
-                await puts(system, given.puts, given.dir)
-                await idle(system, given.idle)
+                assert isinstance(system, ConcurSystem)
+                await puts(system, args.puts, args.dir)
+                await idle(system, args.idle)
     return 0
 
 
@@ -77,16 +77,16 @@ def show(what: str, system: System) -> None:
     print(f"{what:>16}: " + "; ".join(cells), flush=True)
 
 
-async def puts(system: Ours, count: int, folder: Path) -> None:
+async def puts(system: ConcurSystem, count: int, folder: Path) -> None:
     canary = look(folder)
     print(f"(sync {canary.sync_ms:.2f} ms, loop {canary.loop_ms:.0f} ms)")
     show("at the beginning", system)
-    table = Table()
+    table = KeyTable()
     addresses = system.addresses(spread=False)
     began = time.perf_counter()
     for step in range(1, STEPS + 1):
-        answers = Latencies()
-        sources = [Puts(table, answers, i, CONNECTIONS) for i in range(CONNECTIONS)]
+        latencies = Latencies()
+        sources = [Puts(table, latencies, i, CONNECTIONS) for i in range(CONNECTIONS)]
         load = Load(addresses, system.wire, sources)
         try:
             await load.connect()
@@ -103,11 +103,11 @@ async def puts(system: Ours, count: int, folder: Path) -> None:
     table.keys, table.values = (
         [column[i] for i in written] for column in (table.keys, table.values)
     )
-    await system.once(GetsOfAll, table, addresses)
+    await system.sweep(GetEachKey, table, addresses)
     print(f"{rate:,.0f} puts per s; all {len(written):,} keys were read back", flush=True)
     print(
         f"segments of the journals: {[s['journal_segments'] for s in system.statuses()]}, "
-        f"snapshots: {system.counted('snapshots')}, leaders elected: {system.counted('leader')}"
+        f"snapshots: {system.counter('snapshots')}, leaders elected: {system.counter('leader')}"
     )
 
 
@@ -132,8 +132,8 @@ class _Idle(asyncio.Protocol):
             self.pong.set_result(False)
 
 
-async def idle(system: Ours, count: int) -> None:
-    host, port = system.doors[system.wait_for_leader()]
+async def idle(system: ConcurSystem, count: int) -> None:
+    host, port = system.endpoints[system.wait_for_leader()]
     loop = asyncio.get_running_loop()
     began = time.perf_counter()
     protocols: list[_Idle] = []
@@ -145,34 +145,34 @@ async def idle(system: Ours, count: int) -> None:
         protocols += [protocol for _, protocol in await asyncio.gather(*some)]
     took = time.perf_counter() - began
     show(f"{len(protocols):,} idle", system)
-    figures = await _busy(system, (host, port))
+    metrics = await _busy(system, (host, port))
     for protocol in protocols:
         protocol.ping()
-    on_reply = sum(await asyncio.gather(*(protocol.pong for protocol in protocols)))
+    alive = sum(await asyncio.gather(*(protocol.pong for protocol in protocols)))
     print(
-        f"{len(protocols):,} connections made in {took:.1f} s, {on_reply:,} of them answered a "
-        f"PING in the end; meanwhile {BUSY} others had {figures['throughput']:,.0f} puts per s, "
-        f"p99 {figures['latency_ms_p99']:.1f} ms",
+        f"{len(protocols):,} connections made in {took:.1f} s, {alive:,} of them answered a "
+        f"PING in the end; meanwhile {BUSY} others had {metrics['throughput']:,.0f} puts per s, "
+        f"p99 {metrics['latency_ms_p99']:.1f} ms",
         flush=True,
     )
     for protocol in protocols:
         protocol.transport.close()
 
 
-async def _busy(system: Ours, address: Address) -> dict[str, float]:
-    answers, table = Latencies(), Table()
-    load = Load([address], system.wire, [Puts(table, answers, i, BUSY) for i in range(BUSY)])
+async def _busy(system: ConcurSystem, address: Address) -> dict[str, float]:
+    latencies, table = Latencies(), KeyTable()
+    load = Load([address], system.wire, [Puts(table, latencies, i, BUSY) for i in range(BUSY)])
     try:
         await load.connect()
         load.begin()
         began = time.perf_counter_ns()
         await load.run_for(IDLE_S)
-        figures = answers.figures(began, time.perf_counter_ns())
+        metrics = latencies.figures(began, time.perf_counter_ns())
         load.stop()
         await load.drain()
     finally:
         await load.close()
-    return figures
+    return metrics
 
 
 if __name__ == "__main__":

@@ -48,17 +48,17 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=".") as folder:
         name = name_of("r1", "", keys)
         Path(folder, name).write_bytes(content(name, snapshot, machine))
-        images = SnapshotReader(Disk(Path(folder)))
-        part = partial(images.part, "r1", "", keys)
+        reader = SnapshotReader(Disk(Path(folder)))
+        part = partial(reader.part, "r1", "", keys)
         reading = [
             cpu_ms(partial(part, at, CHUNK_BYTES)) for at in range(0, len(data), CHUNK_BYTES)
         ]
-        images.close()
-    taking = cpu_ms(lambda: decode_snapshot(data, machine))
+        reader.close()
+    installing = cpu_ms(lambda: decode_snapshot(data, machine))
     print(f"{keys:,} keys, {len(data) / 1e6:.0f} MB")
     print(f"encode it in a step: {encoding:.0f} ms")
     print(f"read a part of the saved file: {max(reading):.2f} ms at most, of {len(reading)}")
-    print(f"take it over: {taking:.0f} ms")
+    print(f"take it over: {installing:.0f} ms")
 
 
 if __name__ == "__main__":

@@ -26,11 +26,11 @@ import msgspec
 
 from benchmarks.cluster.harness.placement import PLACEMENTS
 from benchmarks.cluster.harness.point import Point, Setting, measure
-from benchmarks.cluster.harness.processes import Broken
-from benchmarks.cluster.harness.system import FILLING, System
-from benchmarks.cluster.harness.systems import OURS, PEERS, SYSTEMS, running
+from benchmarks.cluster.harness.processes import ClusterError
+from benchmarks.cluster.harness.system import SWEEP_CLIENTS, System
+from benchmarks.cluster.harness.systems import CONCUR_SYSTEMS, PEERS, SYSTEMS, running
 from benchmarks.cluster.harness.tables import HEAD, line, show, show_layers, show_ratios
-from benchmarks.cluster.harness.workload import ASKS
+from benchmarks.cluster.harness.workload import WORKLOADS
 from concur._internal.parallel import unwinding
 from concur.errors import ConcurError
 from concur.serve.system.process import run_loop
@@ -40,7 +40,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("systems", nargs="*", help=", ".join(SYSTEMS))
     parser.add_argument("--connections", default="1,64,256")
-    parser.add_argument("--workloads", default=",".join(ASKS))
+    parser.add_argument("--workloads", default=",".join(WORKLOADS))
     parser.add_argument("--placement", default="free,leader", help="; ".join(
         f"{name}: {what}" for name, what in PLACEMENTS.items()))  # fmt: skip
     parser.add_argument("--seconds", type=float, default=4.0)
@@ -51,66 +51,66 @@ def main() -> int:
     parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
     parser.add_argument("--json", type=Path, help="write all points to this file")
     parser.add_argument("--quick", action="store_true", help="one short repetition, 64 connections")
-    given = parser.parse_args()
-    if given.quick:
-        given.repeat, given.seconds, given.connections, given.placement = 1, 1.0, "64", "free"
-        given.preheat = 0.0
-    if not all(count.isdecimal() and int(count) for count in given.connections.split(",")):
-        parser.error(f"--connections {given.connections}: expected counts, as in 1,64,256")
-    for what, known in (("workloads", ASKS), ("placement", PLACEMENTS)):
-        for name in getattr(given, what).split(","):
+    args = parser.parse_args()
+    if args.quick:
+        args.repeat, args.seconds, args.connections, args.placement = 1, 1.0, "64", "free"
+        args.preheat = 0.0
+    if not all(count.isdecimal() and int(count) for count in args.connections.split(",")):
+        parser.error(f"--connections {args.connections}: expected counts, as in 1,64,256")
+    for what, known in (("workloads", WORKLOADS), ("placement", PLACEMENTS)):
+        for name in getattr(args, what).split(","):
             if name not in known:
                 parser.error(f"--{what} {name}: expected some of {', '.join(known)}")
-    for name in given.systems:
+    for name in args.systems:
         if name not in SYSTEMS:
             parser.error(f"{name}: expected some of {', '.join(SYSTEMS)}")
     points: list[Point] = []
     try:
         with unwinding():
-            status = run_loop(lambda: run(given, points))
+            status = run_loop(lambda: run(args, points))
     except KeyboardInterrupt:
         print("stopped")
         status = 130
     show(points)
-    show_ratios(points, tuple(OURS))
+    show_ratios(points, tuple(CONCUR_SYSTEMS))
     show_layers(points)
-    if given.json:
-        given.json.write_bytes(msgspec.json.format(msgspec.json.encode(points)))
+    if args.json:
+        args.json.write_bytes(msgspec.json.format(msgspec.json.encode(points)))
     return status
 
 
-async def run(given: argparse.Namespace, points: list[Point]) -> int:
+async def run(args: argparse.Namespace, points: list[Point]) -> int:
     cpus = sorted(os.sched_getaffinity(0))
     settings = [
         Setting(workload, int(connections), placement)
-        for workload in given.workloads.split(",")
-        for connections in given.connections.split(",")
-        for placement in given.placement.split(",")
+        for workload in args.workloads.split(",")
+        for connections in args.connections.split(",")
+        for placement in args.placement.split(",")
     ]
-    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {given.dir.resolve()}")
+    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {args.dir.resolve()}")
     status = 0
-    with running(given.systems or [*OURS, *PEERS], given.dir) as systems:
-        if given.preheat > 0:
-            for system, workload in product(systems, given.workloads.split(",")):
-                print(f"{system.name}: {given.preheat:g} s of {workload}, unmeasured", flush=True)
+    with running(args.systems or [*CONCUR_SYSTEMS, *PEERS], args.dir) as systems:
+        if args.preheat > 0:
+            for system, workload in product(systems, args.workloads.split(",")):
+                print(f"{system.name}: {args.preheat:g} s of {workload}, unmeasured", flush=True)
                 try:
                     await system.load(
-                        workload, FILLING, warmup_s=0.0, seconds=given.preheat,
-                        spread=given.spread, mark=lambda: None,
+                        workload, SWEEP_CLIENTS, warmup_s=0.0, seconds=args.preheat,
+                        spread=args.spread, mark=lambda: None,
                     )  # fmt: skip
-                except (ConcurError, Broken) as why:
+                except (ConcurError, ClusterError) as why:
                     status = failed(system, why)
         print(HEAD)
-        for _ in range(given.repeat):
+        for _ in range(args.repeat):
             for setting in settings:
                 for system in list(systems):
                     others = [other for other in systems if other is not system]
                     try:
                         point = await measure(
-                            system, setting, others, cpus, warmup_s=given.warmup,
-                            seconds=given.seconds, spread=given.spread, folder=given.dir,
+                            system, setting, others, cpus, warmup_s=args.warmup,
+                            seconds=args.seconds, spread=args.spread, folder=args.dir,
                         )  # fmt: skip
-                    except (ConcurError, Broken) as why:
+                    except (ConcurError, ClusterError) as why:
                         status = failed(system, why)
                         continue
                     points.append(point)

@@ -25,7 +25,7 @@ from benchmarks import calibration
 from concur.serve.net.tls import client_context, server_context
 from concur.serve.net.transport import Transport
 
-TURNS_UNDER_WAY_MAX = 40
+IN_FLIGHT_MAX = 40
 ROUND_TRIPS = 2_000
 FACTORIES: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {
     "asyncio": asyncio.new_event_loop,
@@ -52,7 +52,7 @@ def tls(folder: str) -> dict[str, Any]:
     return {"server_tls": server_context(*files), "client_tls": client_context(*files)}
 
 
-def certify(folder: str) -> None:
+def write_certificates(folder: str) -> None:
     """Write a CA certificate, and a key and certificate that are valid for both processes."""
     authority = trustme.CA()
     issued = authority.issue_cert("r1", "r2")
@@ -61,85 +61,89 @@ def certify(folder: str) -> None:
     Path(folder, "node.pem").write_bytes(b"".join(b.bytes() for b in issued.cert_chain_pems))
 
 
-async def receive(turn: int, folder: str) -> None:
+async def receive(batch: int, folder: str) -> None:
     """Run node r2, which acknowledges each batch with the CPU time that its process has used."""
     count = 0
 
-    def hear(group: str, source: str, target: str, path: str, message: bytes | memoryview) -> None:
+    def on_frame(
+        group: str, source: str, target: str, path: str, message: bytes | memoryview
+    ) -> None:
         nonlocal count
         count += 1
-        if count % turn == 0:
+        if count % batch == 0:
             used = time.process_time_ns().to_bytes(8, "big")
             transport.send("", "r2", "r1", "", used)
             transport.flush()
 
-    transport = Transport(cluster="speed", hosted=("r2",), receive=hear, **tls(folder))
+    transport = Transport(cluster="speed", hosted=("r2",), receive=on_frame, **tls(folder))
     print(await transport.listen("127.0.0.1:0"), flush=True)
     await asyncio.Event().wait()
 
 
-async def send(address: str, size: int, turn: int, seconds: float, folder: str) -> str:
+async def send(address: str, size: int, batch: int, seconds: float, folder: str) -> str:
     """Run node r1, which sends to r2 for `seconds`. Return the measured cells of a table row."""
-    answers: asyncio.Queue[int] = asyncio.Queue()
+    acks: asyncio.Queue[int] = asyncio.Queue()
 
-    def hear(group: str, source: str, target: str, path: str, message: bytes | memoryview) -> None:
-        answers.put_nowait(int.from_bytes(message, "big"))
+    def on_frame(
+        group: str, source: str, target: str, path: str, message: bytes | memoryview
+    ) -> None:
+        acks.put_nowait(int.from_bytes(message, "big"))
 
     up = asyncio.Event()
     transport = Transport(
-        cluster="speed", hosted=("r1",), receive=hear, link=lambda *_: up.set(), **tls(folder)
+        cluster="speed", hosted=("r1",), receive=on_frame, link=lambda *_: up.set(), **tls(folder)
     )
     transport.connect("r2", address)
     await up.wait()
     message = os.urandom(size)
 
-    def say() -> None:
-        for _ in range(turn):
+    def send_batch() -> None:
+        for _ in range(batch):
             if not transport.send("", "r1", "r2", "", message):
                 raise RuntimeError("a frame was dropped")
         transport.flush()
 
     trips = []
-    for _ in range(ROUND_TRIPS if turn == 1 else 0):
+    for _ in range(ROUND_TRIPS if batch == 1 else 0):
         begin = time.perf_counter()
-        say()
-        await answers.get()
+        send_batch()
+        await acks.get()
         trips.append((time.perf_counter() - begin) * 1e6)
-    say()
-    theirs = await answers.get()
-    begin, ours, turns, under_way = time.perf_counter(), time.process_time(), 0, 0
-    last = theirs
-    while (now := time.perf_counter()) < begin + seconds or under_way:
-        while under_way < TURNS_UNDER_WAY_MAX and now < begin + seconds:
-            say()
-            under_way += 1
-        last = await answers.get()
-        turns, under_way = turns + 1, under_way - 1
-        while not answers.empty():
-            last = answers.get_nowait()
-            turns, under_way = turns + 1, under_way - 1
-    took, ours = time.perf_counter() - begin, time.process_time() - ours
-    frames = turns * turn
+    send_batch()
+    first = await acks.get()
+    begin, used, batches, in_flight = time.perf_counter(), time.process_time(), 0, 0
+    last = first
+    while (now := time.perf_counter()) < begin + seconds or in_flight:
+        while in_flight < IN_FLIGHT_MAX and now < begin + seconds:
+            send_batch()
+            in_flight += 1
+        last = await acks.get()
+        batches, in_flight = batches + 1, in_flight - 1
+        while not acks.empty():
+            last = acks.get_nowait()
+            batches, in_flight = batches + 1, in_flight - 1
+    took, used = time.perf_counter() - begin, time.process_time() - used
+    frames = batches * batch
     await transport.close()
     trip = f"{sorted(trips)[len(trips) // 2]:>8.0f}" if trips else f"{'-':>8}"
     return (
-        f"{frames / took:>10,.0f} {frames * size / took / 1e6:>8,.0f} {ours / frames * 1e6:>9.2f} "
-        f"{(last - theirs) / frames / 1e3:>9.2f} {trip}"
+        f"{frames / took:>10,.0f} {frames * size / took / 1e6:>8,.0f} {used / frames * 1e6:>9.2f} "
+        f"{(last - first) / frames / 1e3:>9.2f} {trip}"
     )
 
 
-def measure(loop: str, folder: str, size: int, turn: int, seconds: float) -> None:
+def measure(loop: str, folder: str, size: int, batch: int, seconds: float) -> None:
     command = [sys.executable, "-m", __spec__.name, "--receive", "--loop", loop]
-    command += ["--turn", str(turn), "--tls", folder]
+    command += ["--turn", str(batch), "--tls", folder]
     receiver = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     try:
         assert receiver.stdout is not None
         address = receiver.stdout.readline().strip()
-        row = run(loop, send(address, size, turn, seconds, folder))
+        row = run(loop, send(address, size, batch, seconds, folder))
     finally:
         receiver.kill()
         receiver.wait()
-    what = f"{loop:<8} {'TLS' if folder else 'plain':<6} {size:>6,} {turn:>4}"
+    what = f"{loop:<8} {'TLS' if folder else 'plain':<6} {size:>6,} {batch:>4}"
     print(f"{what} {row} {calibration.loop_s():>7.3f}", flush=True)
 
 
@@ -150,11 +154,11 @@ def main() -> None:
     parser.add_argument("--loop", default="uvloop", help=argparse.SUPPRESS)
     parser.add_argument("--turn", type=int, default=1, help=argparse.SUPPRESS)
     parser.add_argument("--tls", default="", help=argparse.SUPPRESS)
-    arguments = parser.parse_args()
-    if arguments.receive:
+    args = parser.parse_args()
+    if args.receive:
         pin(1)
         with contextlib.suppress(KeyboardInterrupt):
-            run(arguments.loop, receive(arguments.turn, arguments.tls))
+            run(args.loop, receive(args.turn, args.tls))
         return
     pin(0)
     print(
@@ -162,12 +166,12 @@ def main() -> None:
         f"{'us, sent':>9} {'us, recvd':>9} {'trip, us':>8} {'canary':>7}"
     )
     with tempfile.TemporaryDirectory() as folder:
-        certify(folder)
+        write_certificates(folder)
         for secured in ("", folder):
             for loop in FACTORIES:
                 for size in (100, 10_000):
-                    for turn in (1, 50):
-                        measure(loop, secured, size, turn, arguments.seconds)
+                    for batch in (1, 50):
+                        measure(loop, secured, size, batch, args.seconds)
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ from concur.protocols.hydra import Hydra
 from concur.protocols.nopaxos import NOPaxos
 from concur.simulate.costs import Cpu
 
-RACKED: dict[str, Any] = {"drop_after_s": 20e-6, "resend_s": 1e-3, "retry_s": 10e-3}
+TIMEOUTS: dict[str, Any] = {"drop_after_s": 20e-6, "resend_s": 1e-3, "retry_s": 10e-3}
 """Timeouts for round trips of a few microseconds and queueing delays of a few milliseconds."""
 BUSY = msgspec.structs.replace(setting.COSTS, switch=Cpu(20_000, 0, 0))
 COUNTS = (1, 2, 4, 8)
@@ -33,43 +33,43 @@ SKEWS_US = (0, 20, 100)
 
 
 def hydra(sequencers: int, flush_us: float = 20) -> Hydra:
-    return Hydra(sequencers=sequencers, flush_s=flush_us / 1e6, silence_s=1e-3, **RACKED)
+    return Hydra(sequencers=sequencers, flush_s=flush_us / 1e6, silence_s=1e-3, **TIMEOUTS)
 
 
-def add(given: argparse.Namespace) -> None:
+def vary_sequencers(args: argparse.Namespace) -> None:
     print("\nsequencers that take 20 µs for a message, and others that take next to nothing")
     print("sequencers          commands/s    commands/s")
     for label, protocol in (
-        ("1, nopaxos", NOPaxos(**RACKED)),
+        ("1, nopaxos", NOPaxos(**TIMEOUTS)),
         *((f"{count}, hydra", hydra(count, 100)) for count in COUNTS),
     ):
         slow, quick = (
-            measure(protocol, given, costs=costs).metrics_["throughput"]
+            measure(protocol, args, costs=costs).metrics_["throughput"]
             for costs in (BUSY, setting.COSTS)
         )
         print(f"{label:16} {slow:13,.0f} {quick:13,.0f}")
 
 
-def wait(given: argparse.Namespace) -> None:
+def vary_clocks(args: argparse.Namespace) -> None:
     print("\none client, two sequencers: latency µs by the time between flushes, and by clock skew")
     for flush_us in FLUSHES_US:
-        found = measure(hydra(2, flush_us), given, clients=1).metrics_
+        found = measure(hydra(2, flush_us), args, clients=1).metrics_
         print(f"flush {flush_us:3} µs: p50 {found['latency_ms_p50'] * 1e3:6.1f}")
     for skew_us in SKEWS_US:
         skew = ClockSkew(at_s=0.0, host="s2", offset_s=-skew_us / 1e6)
-        faults = Schedule((skew,), given.ms / 1e3)
-        found = measure(hydra(2, 10), given, clients=1, faults=faults).metrics_
+        faults = Schedule((skew,), args.ms / 1e3)
+        found = measure(hydra(2, 10), args, clients=1, faults=faults).metrics_
         print(
             f"s2 {skew_us:3} µs behind: p50 {found['latency_ms_p50'] * 1e3:6.1f}, "
             f"p99 {found['latency_ms_p99'] * 1e3:6.1f}"
         )
 
 
-def fail(given: argparse.Namespace) -> None:
+def fail_over(args: argparse.Namespace) -> None:
     """Crash one of two sequencers. Its clients time out after `retry_s` (10 ms), then avoid it."""
-    given = argparse.Namespace(**{**vars(given), "ms": 40.0})
+    args = argparse.Namespace(**{**vars(args), "ms": 40.0})
     crash = Crash(at_s=0.012, for_s=0.028, host="s2")
-    ends = sorted(measure(hydra(2), given, faults=Schedule((crash,), 0.04)).samples_.ends)
+    ends = sorted(measure(hydra(2), args, faults=Schedule((crash,), 0.04)).samples_.ends)
     pause = max(b - a for a, b in itertools.pairwise(ends))
     rate = sum(28e6 <= end < 38e6 for end in ends) / 0.01
     print("\none of two sequencers fails and is left out after 1 ms; clients ask again after 10 ms")
@@ -81,10 +81,10 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=100)
     parser.add_argument("--ms", type=float, default=10.0, help="virtual time of each run")
     parser.add_argument("--seed", type=int, default=1)
-    given = parser.parse_args()
+    args = parser.parse_args()
     setting.show()
-    for figure in (add, wait, fail):
-        figure(given)
+    for figure in (vary_sequencers, vary_clocks, fail_over):
+        figure(args)
 
 
 if __name__ == "__main__":

@@ -35,9 +35,9 @@ REPLICAS, CLIENTS, SEED = 3, 40, 1
 SKEWS_US = (0.0, 1.0, 10.0, 30.0, 100.0)
 RATES = (20_000, 100_000)
 """Commands per second from all clients together. One server in the rack can handle 250,000."""
-WAY_US, JITTER_US = 1.0, 0.1
+DELAY_US, JITTER_US = 1.0, 0.1
 """Mean and standard deviation of the one-way delay in the rack."""
-LONG_WAY_US, JITTERS_US = 30.0, (0.1, 1.0, 3.0, 10.0)
+LONG_DELAY_US, JITTERS_US = 30.0, (0.1, 1.0, 3.0, 10.0)
 PAPER = {"throughput": (5.4, 1.9, 20.9), "latency": (2.3, 1.3, 4.0)}
 """Nezha's improvement over its baselines in a public cloud, as factors: median, minimum,
 maximum.
@@ -57,11 +57,11 @@ class Point(NamedTuple):
     skew_us: float
     rate: int
     commands: int
-    way_us: float = WAY_US
+    delay_us: float = DELAY_US
     jitter_us: float = JITTER_US
 
 
-class Figures(NamedTuple):
+class Metrics(NamedTuple):
     fast: float | None
     p50_us: float
     p99_us: float
@@ -69,7 +69,7 @@ class Figures(NamedTuple):
     valid: bool | str
 
 
-def made(name: str) -> Protocol:
+def build_protocol(name: str) -> Protocol:
     """Return the named protocol, with those of the rack's timing parameters that it accepts."""
     kind, *settings = name.split(":")
     found = protocol(kind)
@@ -77,16 +77,18 @@ def made(name: str) -> Protocol:
     return found(**{**times, **dict(parse_parameter(found, one) for one in settings)})
 
 
-def measure(point: Point) -> Figures:
+def measure(point: Point) -> Metrics:
     where = msgspec.structs.replace(
         RACK,
         clock_skew_ns=round(point.skew_us * 1e3),
-        one_way_ns=((round(point.way_us * 1e3),),),
-        jitter=point.jitter_us / point.way_us,
+        one_way_ns=((round(point.delay_us * 1e3),),),
+        jitter=point.jitter_us / point.delay_us,
     )
-    measured = made(point.name)
+    measured = build_protocol(point.name)
     if "hold_s" in measured.parameters:  # extend the deadlines by the extra one-way delay
-        measured.set_params(hold_s=measured.get_params()["hold_s"] + (point.way_us - WAY_US) / 1e6)
+        measured.set_params(
+            hold_s=measured.get_params()["hold_s"] + (point.delay_us - DELAY_US) / 1e6
+        )
     puts = Mix(name="puts", reads=0.0, updates=1.0, keys_drawn="uniform", rate=point.rate / CLIENTS)
     seconds = point.commands / point.rate
     run = Simulation(
@@ -102,7 +104,7 @@ def measure(point: Point) -> Figures:
         raise SystemExit(f"{point}: {run.violations_[0]}")
     agreed, done = run.coverage_.get("agreed"), run.coverage_["operations: ok"]
     metrics = run.metrics_
-    return Figures(
+    return Metrics(
         None if agreed is None else (agreed - run.coverage_.get("agreed_after_repair", 0)) / done,
         metrics["latency_ms_p50"] * 1e3,
         metrics["latency_ms_p99"] * 1e3,
@@ -111,7 +113,7 @@ def measure(point: Point) -> Figures:
     )
 
 
-def draw(found: dict[Point, Figures], figure: Path) -> None:
+def draw(found: dict[Point, Metrics], figure: Path) -> None:
     import matplotlib
 
     matplotlib.use("svg")
@@ -120,15 +122,15 @@ def draw(found: dict[Point, Figures], figure: Path) -> None:
     pyplot.rcParams["svg.hashsalt"] = "concur"
     fig, axes = pyplot.subplots(2, 2, figsize=(10, 7), layout="constrained", sharex="col")
     names = list(dict.fromkeys(point.name for point in found))
-    titles = {WAY_US: "skew varies, in a rack", LONG_WAY_US: "jitter varies, on a way of 30 µs"}
-    for (share, latency), (way, title) in zip(axes.T, titles.items(), strict=True):
+    titles = {DELAY_US: "skew varies, in a rack", LONG_DELAY_US: "jitter varies, on a way of 30 µs"}
+    for (share, latency), (delay, title) in zip(axes.T, titles.items(), strict=True):
         for name, (rate, line) in product(names, zip(RATES, ("--", "-"), strict=True)):
-            points = [p for p in found if (p.name, p.rate, p.way_us) == (name, rate, way)]
+            points = [p for p in found if (p.name, p.rate, p.delay_us) == (name, rate, delay)]
             figures = [found[point] for point in points]
             if len(points) == 1:  # the protocol reads no clock
                 points = [points[0]._replace(skew_us=skew) for skew in SKEWS_US]
                 figures *= len(points)
-            x = [_within(point) for point in points]
+            x = [_window(point) for point in points]
             style = {"color": f"C{names.index(name)}", "linestyle": line, "marker": "."}
             if figures[0].fast is not None:
                 share.plot(x, [100 * (f.fast or 0.0) for f in figures], **style)
@@ -143,15 +145,18 @@ def draw(found: dict[Point, Figures], figure: Path) -> None:
     print(f"figure: {figure}")
 
 
-def _within(point: Point) -> float:
+def _window(point: Point) -> float:
     return (point.skew_us + point.jitter_us) * point.rate / 1e6
 
 
-def beside_the_paper() -> None:
+def compare_with_paper() -> None:
     """Compare Nezha with unbatched Multi-Paxos, which is one of the paper's baselines."""
     load = argparse.Namespace(clients=100, ms=20.0, seed=SEED)
     (busy, idle), (their_busy, their_idle) = (
-        [nopaxos.measure(made(name), load, replicas=REPLICAS, clients=n).metrics_ for n in (100, 1)]
+        [
+            nopaxos.measure(build_protocol(name), load, replicas=REPLICAS, clients=n).metrics_
+            for n in (100, 1)
+        ]
         for name in ("nezha", "multi-paxos:batch_max=1")
     )
     ours = {
@@ -172,46 +177,48 @@ def main() -> None:
     parser.add_argument("--commands", type=int, default=2_500, help="of each run")
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--figure", type=Path, default=None, metavar="FILE.svg")
-    given = parser.parse_args()
+    args = parser.parse_args()
     show()
     names = []
-    for name in given.protocols:
+    for name in args.protocols:
         try:
-            made(name)
+            build_protocol(name)
         except BadInput as missing:
             print(f"without {name}: {str(missing).partition(', expected')[0]}")
         else:
             names.append(name)
     points = [
-        Point(name, skew, rate, given.commands)
+        Point(name, skew, rate, args.commands)
         for name in names
         for rate in RATES
-        for skew in (SKEWS_US if "synchronized_clock" in made(name).tags.needs else SKEWS_US[:1])
+        for skew in (
+            SKEWS_US if "synchronized_clock" in build_protocol(name).tags.needs else SKEWS_US[:1]
+        )
     ]
     points += [
-        Point(name, 0.0, rate, given.commands, LONG_WAY_US, jitter)
+        Point(name, 0.0, rate, args.commands, LONG_DELAY_US, jitter)
         for name in names
         for rate in RATES
         for jitter in JITTERS_US
     ]
-    print(f"{REPLICAS} replicas, {CLIENTS} clients, seed {SEED}, {given.commands} puts a run")
+    print(f"{REPLICAS} replicas, {CLIENTS} clients, seed {SEED}, {args.commands} puts a run")
     heads = "  rate/s  way µs  jitter     skew  within  fast %   p50 µs    p99 µs  msg/cmd  history"
     print(f"{'protocol':20}{heads}")
     found = {}
-    runs = in_processes(measure, points, given.jobs, ordered=True)
+    runs = in_processes(measure, points, args.jobs, ordered=True)
     for point, one in zip(points, runs, strict=True):
         found[point] = one
         fast = "" if one.fast is None else f"{100 * one.fast:.1f}"
         print(
-            f"{point.name:20} {point.rate:7} {point.way_us:7g} {point.jitter_us:7g} "
-            f"{point.skew_us:8g} {_within(point):7.3g} {fast:>7} "
+            f"{point.name:20} {point.rate:7} {point.delay_us:7g} {point.jitter_us:7g} "
+            f"{point.skew_us:8g} {_window(point):7.3g} {fast:>7} "
             f"{one.p50_us:8.1f} {one.p99_us:9.1f} {one.messages:8.2f}  "
             f"{'linearizable' if one.valid is True else one.valid}",
             flush=True,
         )
-    beside_the_paper()
-    if given.figure is not None:
-        draw(found, given.figure)
+    compare_with_paper()
+    if args.figure is not None:
+        draw(found, args.figure)
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ from concur.protocols.mu import Mu
 from concur.protocols.multi_paxos.messages import Accept
 from concur.simulate.world import World
 
-PACE_S = 0.00004
+POLL_S = 0.00004
 PAPER_REPLICATION_US = 1.3
 PAPER_LESS = 0.61
 PAPER_FAILOVER_US = 873
@@ -42,13 +42,13 @@ MS = 1_000_000
 VALUE = "x" * 32
 
 
-class Watch:
+class Recorder:
     """A recorder of replication latencies, and of when each node first made each observation."""
 
     def __init__(self) -> None:
         self.written: dict[int, int] = {}
         self.took: list[int] = []
-        self.said: dict[tuple[str, str], int] = {}
+        self.observed: dict[tuple[str, str], int] = {}
 
     def step(self, world: World, place: Any, event: Any, effects: list[Any]) -> None:
         now = place.host.clock
@@ -62,12 +62,12 @@ class Watch:
                 self.took.append(now - self.written.popitem()[1])
                 self.written.clear()
             elif kind is Observe:
-                self.said.setdefault((place.id, effect.name), now)
+                self.observed.setdefault((place.id, effect.name), now)
 
 
-def world_of(protocol: Protocol, seed: int) -> tuple[World, Watch]:
+def start_world(protocol: Protocol, seed: int) -> tuple[World, Recorder]:
     """Return a world with three replicas and one client, just after the first election."""
-    watch = Watch()
+    recorder = Recorder()
     world = World(
         protocol,
         replicas=3,
@@ -77,48 +77,50 @@ def world_of(protocol: Protocol, seed: int) -> tuple[World, Watch]:
         seed=seed,
         costs=setting.COSTS,
         check_every=0,
-        recorder=watch,  # type: ignore[arg-type]
+        recorder=recorder,  # type: ignore[arg-type]
     )
     world.start()
     world.run(MS)
-    return world, watch
+    return world, recorder
 
 
 def replication_us(protocol: Protocol, commands: int) -> list[float]:
-    world, watch = world_of(protocol, 0)
+    world, recorder = start_world(protocol, 0)
     kv = KeyValue()
     for op in range(1, commands + 1):
         world.invoke("c1", op, kv.encode(Put("x", VALUE)))
         world.run(world.now + MS // 5)
-    return [took / 1000 for took in watch.took[1:]]
+    return [took / 1000 for took in recorder.took[1:]]
 
 
 def failover_us(protocol: Protocol, seed: int) -> tuple[float, float, float]:
     """Return the microseconds to detect the failure, gain a majority's permission and read logs."""
-    world, watch = world_of(protocol, seed)
+    world, recorder = start_world(protocol, seed)
     world.run(world.now + Stream(seed, "moment").below(MS // 10))
     stopped = world.now
-    watch.said.clear()
+    recorder.observed.clear()
     world.pause("r1", 5 * MS)
     world.run(stopped + 2 * MS)
-    said = watch.said
-    noticed, granted, led = (said["r2", what] for what in ("campaign", "permitted by", "leader"))
+    observed = recorder.observed
+    noticed, granted, led = (
+        observed["r2", what] for what in ("campaign", "permitted by", "leader")
+    )
     return (noticed - stopped) / 1000, (granted - noticed) / 1000, (led - granted) / 1000
 
 
 def false_alarms(protocol: Protocol, seed: int) -> int:
-    world, watch = world_of(protocol, seed)
-    watch.said.clear()
+    world, recorder = start_world(protocol, seed)
+    recorder.observed.clear()
     others = [host for host in world.all_hosts() if host != "r1"]
     pairs = [("r1", host) for host in others]
     world.add_delay(pairs, MS)
     world.run(world.now + 2 * MS)
     world.add_delay(pairs, -MS)
     world.run(world.now + MS)
-    return sum(what == "dead" for _, what in watch.said)
+    return sum(what == "dead" for _, what in recorder.observed)
 
 
-def beside(measured: float, paper: float) -> str:
+def versus_paper(measured: float, paper: float) -> str:
     return f"{measured:6.1f} µs, paper {paper:g} µs ({measured / paper - 1:+.0%})"
 
 
@@ -137,7 +139,7 @@ def main() -> None:
     cpu, card = setting.COSTS.server, setting.COSTS.memory
     work = (3 * cpu.send_ns + cpu.receive_ns) / 1000
     trip = (2 * 1_000 + card.receive_ns) / 1000
-    print(f"  mu           {beside(mu, PAPER_REPLICATION_US)}")
+    print(f"  mu           {versus_paper(mu, PAPER_REPLICATION_US)}")
     print(f"               {work:g} µs of CPU for three writes and an answer, behind which the")
     print(f"               round trip of {trip:g} µs hides; the paper's CPU hands a write to its")
     print("               card in a fraction of a microsecond")
@@ -146,18 +148,18 @@ def main() -> None:
 
     print(f"\nfail-over, {trials} trials, medians: to notice + permission + prepare")
     for heartbeats in ("pull", "push"):
-        protocol = Mu(heartbeats=heartbeats, look_s=(PACE_S,) * 3)
+        protocol = Mu(heartbeats=heartbeats, look_s=(POLL_S,) * 3)
         parts = [failover_us(protocol, seed) for seed in range(trials)]
         total, worst = statistics.median(map(sum, parts)), max(map(sum, parts))
         notice, permission, prepare = map(statistics.median, zip(*parts, strict=True))
-        print(f"  {heartbeats}  {beside(total, PAPER_FAILOVER_US)}, at most {worst:.0f} µs")
+        print(f"  {heartbeats}  {versus_paper(total, PAPER_FAILOVER_US)}, at most {worst:.0f} µs")
         share = notice / total
         print(f"        {notice:.0f} + {permission:.0f} + {prepare:.0f} µs; {share:.0%} to notice")
-        print(f"        permission: {beside(permission, PAPER_PERMISSION_US)}")
+        print(f"        permission: {versus_paper(permission, PAPER_PERMISSION_US)}")
 
     print("\nthe leader's messages are 1 ms late for 2 ms: how often it is taken for dead")
     for heartbeats in ("pull", "push"):
-        protocol = Mu(heartbeats=heartbeats, look_s=(PACE_S,) * 3)
+        protocol = Mu(heartbeats=heartbeats, look_s=(POLL_S,) * 3)
         wrong = sum(false_alarms(protocol, seed) > 0 for seed in range(trials))
         print(f"  {heartbeats}  {wrong} of {trials}")
 

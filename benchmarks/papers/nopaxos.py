@@ -24,7 +24,7 @@ from concur.protocols.nopaxos import NOPaxos
 from concur.simulate.costs import Costs
 
 WRITES = "ycsb-a:reads=0,updates=1"
-RACKED: dict[str, Any] = {"drop_after_s": 20e-6, "resend_s": 1e-3, "retry_s": 1e-3}
+TIMEOUTS: dict[str, Any] = {"drop_after_s": 20e-6, "resend_s": 1e-3, "retry_s": 1e-3}
 """Timeouts for round trips of a few microseconds."""
 PAPER_THROUGHPUT = 0.98
 PAPER_LATENCY_US = 16.0
@@ -38,7 +38,7 @@ REPLACED_MS = 10.0
 
 def measure(
     protocol: Protocol,
-    given: argparse.Namespace,
+    args: argparse.Namespace,
     *,
     replicas: int = 5,
     clients: int = 0,
@@ -51,31 +51,31 @@ def measure(
     simulation = Simulation(
         protocol,
         replicas=replicas,
-        clients=clients or given.clients,
+        clients=clients or args.clients,
         network=msgspec.structs.replace(setting.RACK, loss=loss),
         costs=costs,
-        seed=given.seed,
+        seed=args.seed,
         check_every=0,
         record=False,
     )
-    seconds = given.ms / 1e3
+    seconds = args.ms / 1e3
     return simulation.run(
         WRITES, seconds=seconds, warmup_s=seconds / 4, faults=faults, recorder=recorder
     )
 
 
-def compare(given: argparse.Namespace) -> None:
+def compare(args: argparse.Namespace) -> None:
     print("\nfive replicas: saturated by many clients, and the latency that a single one sees")
     print("protocol               commands/s  relative  latency µs  more than unreplicated")
     base = alone = our_rate = our_latency = 0.0
     for label, protocol in (
         ("unreplicated", Unreplicated()),
-        ("nopaxos", NOPaxos(**RACKED)),
+        ("nopaxos", NOPaxos(**TIMEOUTS)),
         ("multi-paxos", MultiPaxos(batch_max=1)),
         ("multi-paxos, batches", MultiPaxos()),
     ):
-        rate = measure(protocol, given).metrics_["throughput"]
-        latency = measure(protocol, given, clients=1).metrics_["latency_ms_p50"] * 1e3
+        rate = measure(protocol, args).metrics_["throughput"]
+        latency = measure(protocol, args, clients=1).metrics_["latency_ms_p50"] * 1e3
         base, alone = base or rate, alone or latency
         print(
             f"{label:20} {rate:12,.0f} {rate / base:9.3f} {latency:11.2f} {latency - alone:+12.2f}"
@@ -96,32 +96,32 @@ def compare(given: argparse.Namespace) -> None:
             )
 
 
-def grow(given: argparse.Namespace) -> None:
+def vary_replicas(args: argparse.Namespace) -> None:
     print("\nmore replicas (paper: flat)")
     print("replicas   nopaxos  multi-paxos")
     for replicas in SIZES:
         ours, theirs = (
-            measure(protocol, given, replicas=replicas).metrics_["throughput"]
-            for protocol in (NOPaxos(**RACKED), MultiPaxos(batch_max=1))
+            measure(protocol, args, replicas=replicas).metrics_["throughput"]
+            for protocol in (NOPaxos(**TIMEOUTS), MultiPaxos(batch_max=1))
         )
         print(f"{replicas:8} {ours:9,.0f} {theirs:12,.0f}")
 
 
-def lose(given: argparse.Namespace) -> None:
+def vary_loss(args: argparse.Namespace) -> None:
     print("\nloss of messages, on each link for itself")
     print("    loss   commands/s  p50 µs  p99 µs  gap agreements")
     for loss in LOSSES:
-        run = measure(NOPaxos(**RACKED), given, loss=loss)
+        run = measure(NOPaxos(**TIMEOUTS), args, loss=loss)
         found, gaps = run.metrics_, run.coverage_.get("gap_agreement", 0)
         p50, p99 = found["latency_ms_p50"] * 1e3, found["latency_ms_p99"] * 1e3
         print(f"{loss:8g} {found['throughput']:12,.0f} {p50:7.1f} {p99:7.1f} {gaps:15}")
 
 
-def fail_over(given: argparse.Namespace) -> None:
-    given = argparse.Namespace(**{**vars(given), "ms": 4 * REPLACED_MS})
+def fail_over(args: argparse.Namespace) -> None:
+    args = argparse.Namespace(**{**vars(args), "ms": 4 * REPLACED_MS})
     at_s = 1.5 * REPLACED_MS / 1e3
     crash = Crash(at_s=at_s, for_s=REPLACED_MS / 1e3, host="s1")
-    run = measure(NOPaxos(**RACKED), given, faults=Schedule((crash,), 3.9 * REPLACED_MS / 1e3))
+    run = measure(NOPaxos(**TIMEOUTS), args, faults=Schedule((crash,), 3.9 * REPLACED_MS / 1e3))
     ends = sorted(run.samples_.ends)
     pause, before = max((b - a, a) for a, b in itertools.pairwise(ends))
     print(f"\nanother sequencer after {REPLACED_MS:g} ms")
@@ -134,10 +134,10 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=100)
     parser.add_argument("--ms", type=float, default=20.0, help="virtual time of each run")
     parser.add_argument("--seed", type=int, default=1)
-    given = parser.parse_args()
+    args = parser.parse_args()
     setting.show()
-    for figure in (compare, grow, lose, fail_over):
-        figure(given)
+    for figure in (compare, vary_replicas, vary_loss, fail_over):
+        figure(args)
 
 
 if __name__ == "__main__":

@@ -64,7 +64,7 @@ UNEVEN = msgspec.structs.replace(NETWORK, distribution="log-normal", jitter=1.0,
 SIZES = (3, 5, 9, 15, 25)
 TIMEOUTS_MS = (15, 20, 25, 30, 40, 60, 100)
 """Minimum election timeouts for the fault-free runs. The maximum is twice the minimum."""
-CALM_S = 20.0
+FAULT_FREE_S = 20.0
 
 
 class Trial(NamedTuple):
@@ -74,44 +74,44 @@ class Trial(NamedTuple):
     network: Network
 
 
-class Calm(NamedTuple):
+class FaultFree(NamedTuple):
     servers: int
     low_ms: int
     pre_vote: bool
     seed: int
 
 
-def protocol(low_ms: float, high_ms: float, **given: Any) -> Raft:
+def protocol(low_ms: float, high_ms: float, **overrides: Any) -> Raft:
     return Raft(
         election_timeout_s=(low_ms / 1e3, high_ms / 1e3),
         heartbeat_s=low_ms / 2e3,
-        **{"pre_vote": False, "check_quorum": False, **given},
+        **{"pre_vote": False, "check_quorum": False, **overrides},
     )
 
 
 def leaderless_s(trial: Trial) -> float:
     """Return the seconds from the leader's crash to the next leader, at most `GIVE_UP_S`."""
-    chance = Stream(trial.seed, "trial", trial.low_ms, trial.high_ms)
-    while (took := _leaderless_s(trial, chance)) is None:
+    rng = Stream(trial.seed, "trial", trial.low_ms, trial.high_ms)
+    while (took := _leaderless_s(trial, rng)) is None:
         pass
     return took
 
 
-def _leaderless_s(trial: Trial, chance: Stream) -> float | None:
+def _leaderless_s(trial: Trial, rng: Stream) -> float | None:
     """Run one attempt at a trial. Return None if the leader changed before the crash."""
     simulation = Simulation(
         protocol(trial.low_ms, trial.high_ms),
         replicas=SERVERS,
         clients=1,
         network=trial.network,
-        seed=chance.below(1 << 60),
+        seed=rng.below(1 << 60),
         check_every=0,
     )
     simulation.propose(Put("x", 0), timeout_s=600.0)
     world = simulation.live
     leader = world.leader
     beat_ns = round(trial.low_ms / 2 * 1e6)
-    followers = chance.shuffled([r for r in world.config.members if r != leader])
+    followers = rng.shuffled([r for r in world.config.members if r != leader])
     # Block all replies to the leader, or it would repair the log differences created next.
     world.block([(follower, leader) for follower in followers])
     for number, lacking in enumerate(followers[:3]):
@@ -120,7 +120,7 @@ def _leaderless_s(trial: Trial, chance: Stream) -> float | None:
         world.run(world.now + 300_000)
     world.unblock([(leader, lacking) for lacking in followers[:3]])
     # Wait a full interval, so that a heartbeat restarts every timer, then a random part of one.
-    world.run(world.now + beat_ns + chance.below(beat_ns))
+    world.run(world.now + beat_ns + rng.below(beat_ns))
     if world.leader != leader:
         return None
     crashed, elected = world.now, world.count["leader"]
@@ -130,19 +130,19 @@ def _leaderless_s(trial: Trial, chance: Stream) -> float | None:
     return (world.now - crashed) / 1e9
 
 
-def elections_a_minute(calm: Calm) -> tuple[float, float]:
+def election_rate(fault_free: FaultFree) -> tuple[float, float]:
     """Return the leaders elected per minute and the commands per second in a fault-free run."""
     run = Simulation(
-        protocol(calm.low_ms, 2 * calm.low_ms, pre_vote=calm.pre_vote),
-        replicas=calm.servers,
+        protocol(fault_free.low_ms, 2 * fault_free.low_ms, pre_vote=fault_free.pre_vote),
+        replicas=fault_free.servers,
         clients=3,
         network=UNEVEN,
-        seed=calm.seed,
+        seed=fault_free.seed,
         check_every=0,
         liveness_s=600.0,
-    ).run("ycsb-a", seconds=CALM_S, check=False)
+    ).run("ycsb-a", seconds=FAULT_FREE_S, check=False)
     elected = run.coverage_.get("leader", 0)
-    return elected * 60 / CALM_S, run.metrics_["throughput"]
+    return elected * 60 / FAULT_FREE_S, run.metrics_["throughput"]
 
 
 def elections(trials: int, jobs: int) -> dict[tuple[int, int], list[float]]:
@@ -159,8 +159,10 @@ def elections(trials: int, jobs: int) -> dict[tuple[int, int], list[float]]:
             "mean": statistics.mean(times) * 1e3,
             "worst": times[-1] * 1e3,
         }
-        told = PAPER.get((low, high), {})
-        off = ", ".join(f"{what} {ms}: {ours[what] / ms:.2f} times" for what, ms in told.items())
+        reported = PAPER.get((low, high), {})
+        off = ", ".join(
+            f"{what} {ms}: {ours[what] / ms:.2f} times" for what, ms in reported.items()
+        )
         print(
             f"{f'{low}-{high}':>12} {count:7} {ours['median']:10.0f} {ours['mean']:10.0f} "
             f"{ours['worst']:10.0f}  {off or ('over 10 s' if low == high else '')}",
@@ -192,9 +194,11 @@ def thrashing(seeds: int, jobs: int) -> dict[tuple[int, bool], list[tuple[int, f
     for servers in SIZES:
         for pre_vote in (False, True):
             work = [
-                Calm(servers, low, pre_vote, seed) for low in TIMEOUTS_MS for seed in range(seeds)
+                FaultFree(servers, low, pre_vote, seed)
+                for low in TIMEOUTS_MS
+                for seed in range(seeds)
             ]
-            runs = list(in_processes(elections_a_minute, work, jobs, ordered=True))
+            runs = list(in_processes(election_rate, work, jobs, ordered=True))
             rates = [
                 tuple(
                     statistics.mean(column) for column in zip(*runs[at : at + seeds], strict=True)
@@ -210,7 +214,7 @@ def thrashing(seeds: int, jobs: int) -> dict[tuple[int, bool], list[tuple[int, f
 
 def draw(
     times: dict[tuple[int, int], list[float]],
-    calm: dict[tuple[int, bool], list[tuple[int, float]]],
+    fault_free: dict[tuple[int, bool], list[tuple[int, float]]],
     figure: Path,
 ) -> None:
     import matplotlib
@@ -230,7 +234,7 @@ def draw(
     above.set_xscale("log")
     above.set_title("Raft, 5 servers, a broadcast takes 15 ms: by randomness")
     below.set_title("by length")
-    for (servers, pre_vote), points in calm.items():
+    for (servers, pre_vote), points in fault_free.items():
         if servers in (3, 9, 25):
             line = "-" if pre_vote else "--"
             label = f"{servers} servers{', pre-vote' if pre_vote else ''}"
@@ -255,13 +259,13 @@ def main() -> None:
     )
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--figure", type=Path, default=None, metavar="FILE.svg")
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     calibration.show()
-    times = elections(arguments.trials, arguments.jobs)
-    sensitivity(max(1, arguments.trials // 4), arguments.jobs)
-    calm = thrashing(max(1, arguments.trials // 200), arguments.jobs)
-    if arguments.figure is not None:
-        draw(times, calm, arguments.figure)
+    times = elections(args.trials, args.jobs)
+    sensitivity(max(1, args.trials // 4), args.jobs)
+    fault_free = thrashing(max(1, args.trials // 200), args.jobs)
+    if args.figure is not None:
+        draw(times, fault_free, args.figure)
 
 
 if __name__ == "__main__":

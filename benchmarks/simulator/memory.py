@@ -33,13 +33,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--commands", type=int, default=1_000_000)
     parser.add_argument("--one", action="store_true", help="only this many, in this process")
-    arguments = parser.parse_args()
-    if arguments.one:
-        run(arguments.commands)
+    args = parser.parse_args()
+    if args.one:
+        run(args.commands)
         return
     calibration.show()
     for share in (100, 10, 1):
-        commands = str(arguments.commands // share)
+        commands = str(args.commands // share)
         subprocess.run(
             [sys.executable, "-m", __spec__.name, "--one", "--commands", commands], check=True
         )

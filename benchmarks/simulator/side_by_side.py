@@ -31,7 +31,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--clients", type=int, default=50)
     parser.add_argument("--jobs", type=int, default=2)
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     calibration.show()
     for network, seconds in NETWORKS.items():
         runs: list[Comparison] = [
@@ -39,25 +39,25 @@ def main() -> None:
                 PROTOCOLS,
                 network=network,
                 replicas=REPLICAS,
-                clients=arguments.clients,
+                clients=args.clients,
                 seconds=seconds,
-                seeds=range(arguments.seeds),
+                seeds=range(args.seeds),
                 faults=faults,
-                jobs=arguments.jobs,
+                jobs=args.jobs,
             )
             for faults in ("none", "leader-crash")
         ]
         print(
-            f"\n{network}: ycsb-a, {REPLICAS} replicas, {arguments.clients} clients, {seconds:g} s,"
-            f" seeds 0 to {arguments.seeds - 1}"
+            f"\n{network}: ycsb-a, {REPLICAS} replicas, {args.clients} clients, {seconds:g} s,"
+            f" seeds 0 to {args.seeds - 1}"
         )
         heads = "".join(f"{title:>12}" for _, title, _ in COLUMNS)
         print(f"{'':32}{heads}{'crash, s':>12}  checked")
-        for calm, crashed in zip(*(run.rows for run in runs), strict=True):
-            cells = "".join(f"{calm.figures[name]:>12{style}}" for name, _, style in COLUMNS)
-            assert (calm.valid, crashed.valid) == (True, True), (calm.reason, crashed.reason)
-            gone = crashed.figures["unavailable_s"]
-            print(f"{calm.protocol:32}{cells}{gone:>12.2f}  {calm.consistency}", flush=True)
+        for normal, crashed in zip(*(run.rows for run in runs), strict=True):
+            cells = "".join(f"{normal.figures[name]:>12{style}}" for name, _, style in COLUMNS)
+            assert (normal.valid, crashed.valid) == (True, True), (normal.reason, crashed.reason)
+            outage = crashed.figures["unavailable_s"]
+            print(f"{normal.protocol:32}{cells}{outage:>12.2f}  {normal.consistency}", flush=True)
 
 
 if __name__ == "__main__":

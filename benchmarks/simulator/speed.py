@@ -46,19 +46,17 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=0.5, help="virtual seconds of the run")
     parser.add_argument("--seeds", type=int, default=24, help="seeds of the campaigns; 0 for none")
     parser.add_argument("--repeat", type=int, default=5)
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     print(f"Python {platform.python_version()}, {sys.executable}")
     rates: dict[str, list[float]] = {"compiled": [], "pure": []} if IN_USE else {"pure": []}
-    for _ in range(arguments.repeat):
+    for _ in range(args.repeat):
         for how, found in rates.items():
             with (
                 patch.dict(os.environ, CONCUR_PURE=str(int(how == "pure"))),
                 get_context("spawn").Pool(1) as fresh,
             ):
                 loop_s = fresh.apply(calibration.loop_s, (time.process_time,))
-                rate, deliveries, operations = fresh.apply(
-                    deliveries_per_second, (arguments.seconds,)
-                )
+                rate, deliveries, operations = fresh.apply(deliveries_per_second, (args.seconds,))
             found.append(rate)
             print(
                 f"{how:9}{rate:8,.0f} deliveries/s ({deliveries:,} deliveries, {operations:,} "
@@ -66,12 +64,12 @@ def main() -> None:
             )
     for how, found in rates.items():
         print(f"{how}: median {median(found):,.0f}, from {min(found):,.0f} to {max(found):,.0f}")
-    if not arguments.seeds:
+    if not args.seeds:
         return
     calibration.show()
     campaign_s(2, 2)  # let the workers start
-    one, two = campaign_s(arguments.seeds, 1), campaign_s(arguments.seeds, 2)
-    print(f"campaign of {arguments.seeds} seeds: {one:.1f} s with --jobs 1, {two:.1f} s with 2")
+    one, two = campaign_s(args.seeds, 1), campaign_s(args.seeds, 2)
+    print(f"campaign of {args.seeds} seeds: {one:.1f} s with --jobs 1, {two:.1f} s with 2")
     print(f"--jobs 2 is {one / two:.2f} times as fast")
 
 

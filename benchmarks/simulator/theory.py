@@ -36,17 +36,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--clients", type=int, default=400)
     parser.add_argument("--seconds", type=float, default=0.2, help="virtual seconds of each run")
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     calibration.show()
-    bound = throughput(Unreplicated(), 1, arguments.clients, arguments.seconds)
+    bound = throughput(Unreplicated(), 1, args.clients, args.seconds)
     base = bound.metrics_["throughput"]
     print(f"unreplicated: {base:,.0f}/s; closed form {1e9 / 4_000:,.0f}/s")
     print(" N  batch   commands/s  relative  closed form    error")
     for replicas in (3, 5, 7, 9):
         for batch in (1, 4, 16, 64):
-            run = throughput(
-                MultiPaxos(batch_max=batch), replicas, arguments.clients, arguments.seconds
-            )
+            run = throughput(MultiPaxos(batch_max=batch), replicas, args.clients, args.seconds)
             rate = run.metrics_["throughput"]
             leader = run.world_.places["r1"].node
             assert isinstance(leader, Replica)

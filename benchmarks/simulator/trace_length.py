@@ -38,13 +38,13 @@ def main() -> None:
     parser.add_argument("--requests", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--protocol", default="raft")
-    arguments = parser.parse_args()
+    args = parser.parse_args()
     ratios = []
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "ops.csv")
-        cpu_s(arguments.protocol, path, 100)  # warm up imports and lookup tables
-        for _ in range(arguments.rounds):
-            short, long = (cpu_s(arguments.protocol, path, arguments.requests * n) for n in (1, 10))
+        cpu_s(args.protocol, path, 100)  # warm up imports and lookup tables
+        for _ in range(args.rounds):
+            short, long = (cpu_s(args.protocol, path, args.requests * n) for n in (1, 10))
             ratios.append(long / short)
             print(f"{short:.2f} s, {long:.2f} s: {ratios[-1]:.1f} times", flush=True)
     print(f"median: {statistics.median(ratios):.1f} times the time for 10 times the requests")

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.cluster.harness.processes import Process
-from benchmarks.cluster.harness.system import System, four_letters, http_get
+from benchmarks.cluster.harness.system import System, http_get, send_raw
 from concur.protocols import protocol
 from concur.serve import local
 from concur.serve.config import NodeConfig
@@ -18,7 +18,7 @@ from concur.serve.load.resp import RespWire
 from concur.serve.net.addresses import split_address
 
 
-class Ours(System):
+class ConcurSystem(System):
     """A cluster of the named protocol, with the settings of `concur up` and the `redis` machine."""
 
     wire = RespWire
@@ -41,7 +41,7 @@ class Ours(System):
         )
         self.about += f" ({self.configs[0].parameters})"
         where = [split_address(config.listen.redis, "redis") for config in self.configs]
-        self.doors = [(host, port) for host, port in where]
+        self.endpoints = [(host, port) for host, port in where]
 
     def spawn(self, index: int) -> Process:
         folder = self.folder / self.configs[index].node
@@ -53,13 +53,13 @@ class Ours(System):
     def statuses(self) -> list[dict[str, Any]]:
         """Return the `/status` document of every node that responds."""
         ports = [split_address(config.listen.admin, "admin")[1] for config in self.configs]
-        said = [http_get(port, "/status") for port in ports]
-        return [json.loads(one) for one in said if one is not None]
+        bodies = [http_get(port, "/status") for port in ports]
+        return [json.loads(one) for one in bodies if one is not None]
 
     def layers(self) -> list[dict[str, float]]:
         return [status["cpu_s"] for status in self.statuses()]
 
-    def counted(self, name: str) -> int:
+    def counter(self, name: str) -> int:
         """Return the sum of an observation counter over the running nodes, since they started."""
         return sum(status["counters"].get(name, 0) for status in self.statuses())
 
@@ -76,6 +76,6 @@ class Ours(System):
             leader = status["leader"] if self.replicas > 1 else status["node"]
             if leader in names:
                 found = names.index(leader)
-                if four_letters(self.doors[found], b"GET -\r\nQUIT\r\n").startswith(b"$"):
+                if send_raw(self.endpoints[found], b"GET -\r\nQUIT\r\n").startswith(b"$"):
                     return found
         return None

@@ -34,8 +34,8 @@ def literal(name: bytes, value: bytes) -> bytes:
     """Encode a header as an HPACK literal without indexing. A one-byte `name` below 16 is an
     index.
     """
-    said = name if len(name) == 1 else b"\0" + bytes((len(name),)) + name
-    return said + bytes((len(value),)) + value
+    prefix = name if len(name) == 1 else b"\0" + bytes((len(name),)) + name
+    return prefix + bytes((len(value),)) + value
 
 
 def headers(path: bytes) -> bytes:
@@ -139,14 +139,16 @@ class EtcdWire(Wire):
             at = stop
             if stream:
                 if stream == self.stream:
-                    answer = self._of_call(kind, flags, body, answer)
+                    answer = self._on_stream_frame(kind, flags, body, answer)
             else:
-                self._of_connection(kind, flags, body)
+                self._on_control_frame(kind, flags, body)
         if at < end:
             self._rest = data[at:]
         return answer
 
-    def _of_call(self, kind: int, flags: int, body: bytes, answer: Answer | More) -> Answer | More:
+    def _on_stream_frame(
+        self, kind: int, flags: int, body: bytes, answer: Answer | More
+    ) -> Answer | More:
         if kind == DATA:
             self._body += body
             self._received += len(body)
@@ -154,12 +156,12 @@ class EtcdWire(Wire):
                 self.send(self._widen(self._received))
                 self._received = 0
         elif kind == HEADERS and flags & END_STREAM:
-            return self._result() if STATUS_OK in body else _refusal(body)
+            return self._result() if STATUS_OK in body else _error_reply(body)
         elif kind == RST_STREAM:
             return ErrorReply("info", "it reset the stream")
         return answer
 
-    def _of_connection(self, kind: int, flags: int, body: bytes) -> None:
+    def _on_control_frame(self, kind: int, flags: int, body: bytes) -> None:
         if kind == SETTINGS and not flags & ACK:
             self.send(frame(SETTINGS, ACK, 0, b""))
         elif kind == PING and not flags & ACK:
@@ -179,7 +181,7 @@ class EtcdWire(Wire):
         return None
 
 
-def _refusal(body: bytes) -> ErrorReply:
+def _error_reply(body: bytes) -> ErrorReply:
     """Report a non-zero gRPC status. The outcome of the call is unknown, whatever the status."""
     at = body.find(STATUS)
     status = body[at + len(STATUS) + 1 :][:2] if at >= 0 else body

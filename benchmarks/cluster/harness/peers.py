@@ -5,8 +5,8 @@ import shutil
 from pathlib import Path
 
 from benchmarks.cluster.harness.etcd_wire import EtcdWire
-from benchmarks.cluster.harness.processes import Absent, Process
-from benchmarks.cluster.harness.system import HOST, System, four_letters, http_get
+from benchmarks.cluster.harness.processes import NotInstalled, Process
+from benchmarks.cluster.harness.system import HOST, System, http_get, send_raw
 from benchmarks.cluster.harness.zookeeper_wire import ZooKeeperWire
 from concur.serve.load.resp import RespWire
 from concur.serve.local import free_ports
@@ -21,15 +21,15 @@ class Etcd(System):
 
     def require(self) -> None:
         if shutil.which("etcd") is None:
-            raise Absent("no etcd, expected Debian's etcd-server")
+            raise NotInstalled("no etcd, expected Debian's etcd-server")
 
     def prepare(self) -> None:
         ports = free_ports(2 * self.replicas)
-        self.doors = [(HOST, port) for port in ports[: self.replicas]]
+        self.endpoints = [(HOST, port) for port in ports[: self.replicas]]
         self.peers = [f"http://{HOST}:{port}" for port in ports[self.replicas :]]
 
     def spawn(self, index: int) -> Process:
-        host, port = self.doors[index]
+        host, port = self.endpoints[index]
         client, peer = f"http://{host}:{port}", self.peers[index]
         cluster = ",".join(f"n{i}={url}" for i, url in enumerate(self.peers))
         command = [
@@ -42,10 +42,10 @@ class Etcd(System):
         return Process(f"etcd {index}", command, self.folder / f"n{index}.log")
 
     def leader(self) -> int | None:
-        for index, (_, port) in enumerate(self.doors):
-            said = http_get(port, "/v3/maintenance/status", "{}")
-            if said is not None:
-                status = json.loads(said)
+        for index, (_, port) in enumerate(self.endpoints):
+            body = http_get(port, "/v3/maintenance/status", "{}")
+            if body is not None:
+                status = json.loads(body)
                 if status.get("leader") == status["header"]["member_id"]:
                     return index
         return None
@@ -61,18 +61,18 @@ class ZooKeeper(System):
 
     def require(self) -> None:
         if not self.jar.exists():
-            raise Absent(f"no {self.jar}, expected Debian's zookeeper")
+            raise NotInstalled(f"no {self.jar}, expected Debian's zookeeper")
         if shutil.which("java") is None:
-            raise Absent("no java")
+            raise NotInstalled("no java")
 
     def prepare(self) -> None:
         ports = free_ports(3 * self.replicas)
-        self.doors = [(HOST, port) for port in ports[: self.replicas]]
+        self.endpoints = [(HOST, port) for port in ports[: self.replicas]]
         members = [
             f"server.{i + 1}={HOST}:{ports[self.replicas + i]}:{ports[2 * self.replicas + i]}"
             for i in range(self.replicas)
         ]
-        for index, (_, port) in enumerate(self.doors):
+        for index, (_, port) in enumerate(self.endpoints):
             folder = self.folder / f"n{index}"
             (folder / "data").mkdir(parents=True)
             (folder / "data" / "myid").write_text(f"{index + 1}\n")
@@ -97,8 +97,8 @@ class ZooKeeper(System):
         return Process(f"zookeeper {index}", command, folder / "log")
 
     def leader(self) -> int | None:
-        for index, door in enumerate(self.doors):
-            if b"Mode: leader" in four_letters(door, b"srvr"):
+        for index, endpoint in enumerate(self.endpoints):
+            if b"Mode: leader" in send_raw(endpoint, b"srvr"):
                 return index
         return None
 
@@ -113,17 +113,17 @@ class Redis(System):
 
     def require(self) -> None:
         if shutil.which("redis-server") is None:
-            raise Absent("no redis-server, expected Debian's redis-server")
+            raise NotInstalled("no redis-server, expected Debian's redis-server")
 
     def prepare(self) -> None:
-        self.doors = [(HOST, free_ports(1)[0])]
+        self.endpoints = [(HOST, free_ports(1)[0])]
 
     def spawn(self, index: int) -> Process:
         command = [
-            "redis-server", "--bind", HOST, "--port", str(self.doors[0][1]), "--save", "",
+            "redis-server", "--bind", HOST, "--port", str(self.endpoints[0][1]), "--save", "",
             "--dir", str(self.folder), "--appendonly", "yes", "--appendfsync", "always",
         ]  # fmt: skip
         return Process("redis", command, self.folder / "log")
 
     def leader(self) -> int | None:
-        return 0 if four_letters(self.doors[0], b"PING\r\nQUIT\r\n").startswith(b"+PONG") else None
+        return 0 if send_raw(self.endpoints[0], b"PING\r\nQUIT\r\n").startswith(b"+PONG") else None

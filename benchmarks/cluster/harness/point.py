@@ -62,7 +62,7 @@ async def measure(
     folder: Path,
 ) -> Point:
     placement.place(setting.placement, system, cpus)
-    canary, led = look(folder), system.wait_for_leader()
+    canary, first_leader = look(folder), system.wait_for_leader()
     idle = [pid for other in others for pid in other.pids]
     marks: list[tuple[float, list[float], float, list[dict[str, float]]]] = []
 
@@ -70,7 +70,7 @@ async def measure(
         servers = [cpu_s(pid) for pid in system.pids]
         marks.append((time.perf_counter(), servers, sum(map(cpu_s, idle)), system.layers()))
 
-    figures: dict[str, Any] = await system.load(
+    metrics: dict[str, Any] = await system.load(
         setting.workload,
         setting.connections,
         warmup_s=warmup_s,
@@ -78,32 +78,32 @@ async def measure(
         spread=spread,
         mark=mark,
     )
-    (begin, before, idle_before, said), (end, after, idle_after, says) = marks
-    commands = max(figures["commands"], 1)
+    (begin, before, idle_before, layers_before), (end, after, idle_after, layers_after) = marks
+    commands = max(metrics["commands"], 1)
     leader = system.wait_for_leader()
     used = [(b - a) * 1e6 / commands for a, b in zip(before, after, strict=True)]
     layers = [
         {layer: (b[layer] - a.get(layer, 0.0)) * 1e6 / commands for layer in b}
-        for a, b in zip(said, says, strict=True)
+        for a, b in zip(layers_before, layers_after, strict=True)
     ]
     return Point(
         system=system.name,
         setting=setting,
-        throughput=figures["throughput"],
-        p10_ms=figures["latency_ms_p10"] or 0.0,
-        p50_ms=figures["latency_ms_p50"] or 0.0,
-        p99_ms=figures["latency_ms_p99"] or 0.0,
-        generator_cores=figures["generator_cpu_s"] / figures["span_s"],
-        server_us=_first(used, leader),
-        layers_us=_first(layers, leader) if layers else (),
+        throughput=metrics["throughput"],
+        p10_ms=metrics["latency_ms_p10"] or 0.0,
+        p50_ms=metrics["latency_ms_p50"] or 0.0,
+        p99_ms=metrics["latency_ms_p99"] or 0.0,
+        generator_cores=metrics["generator_cpu_s"] / metrics["span_s"],
+        server_us=_leader_first(used, leader),
+        layers_us=_leader_first(layers, leader) if layers else (),
         others_cores=(idle_after - idle_before) / (end - begin),
         sync_ms=canary.sync_ms,
         loop_ms=canary.loop_ms,
-        refusals=figures["refusals"],
-        deposed=leader != led,
+        refusals=metrics["refusals"],
+        deposed=leader != first_leader,
     )
 
 
-def _first(nodes: Sequence[T], leader: int) -> tuple[T, ...]:
+def _leader_first(nodes: Sequence[T], leader: int) -> tuple[T, ...]:
     """Return the values with the leader's first."""
     return (nodes[leader], *nodes[:leader], *nodes[leader + 1 :])

@@ -10,11 +10,11 @@ TICKS = os.sysconf("SC_CLK_TCK")
 STOP_S_MAX = 10.0
 
 
-class Absent(Exception):
+class NotInstalled(Exception):
     """A system cannot run on this machine. The message says what to install."""
 
 
-class Broken(Exception):
+class ClusterError(Exception):
     """A running cluster failed or did not become available in time."""
 
 
@@ -28,18 +28,18 @@ class Process:
         log: Path,
         *,
         environment: Mapping[str, str] | None = None,
-        talks: bool = False,
+        interactive: bool = False,
     ) -> None:
         """Start the process. If `interactive`, its standard input and output are pipes."""
         self.name = name
         self.command = list(command)
         self.log = log
-        pipe = subprocess.PIPE if talks else subprocess.DEVNULL
+        pipe = subprocess.PIPE if interactive else subprocess.DEVNULL
         with log.open("ab") as output:
             self.popen = subprocess.Popen(
                 self.command,
                 stdin=pipe,
-                stdout=subprocess.PIPE if talks else output,
+                stdout=subprocess.PIPE if interactive else output,
                 stderr=output,
                 env=None if environment is None else {**os.environ, **environment},
                 start_new_session=True,  # only the benchmark gets Ctrl-C, and stops the servers
@@ -69,7 +69,7 @@ class Process:
             if stream is not None:
                 stream.close()
 
-    def last_words(self) -> str:
+    def last_log_line(self) -> str:
         lines = self.log.read_text("utf-8", "replace").splitlines()
         return lines[-1] if lines else "nothing"
 
@@ -117,7 +117,7 @@ def wait_for(
         for process in processes:
             if not process.running:
                 how = process.popen.returncode
-                raise Broken(f"{process.name} ended with {how}: {process.last_words()}")
+                raise ClusterError(f"{process.name} ended with {how}: {process.last_log_line()}")
         if time.monotonic() > deadline:
-            raise Broken(f"{what}: not within {seconds:g} s")
+            raise ClusterError(f"{what}: not within {seconds:g} s")
         time.sleep(0.05)

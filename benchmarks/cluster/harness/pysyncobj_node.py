@@ -21,7 +21,13 @@ import threading
 import time
 from typing import Any
 
-from benchmarks.cluster.harness.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
+from benchmarks.cluster.harness.workload import (
+    WORKLOADS,
+    GetEachKey,
+    KeyTable,
+    PutEachKey,
+    Workload,
+)
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Answer, ErrorReply, More, Wire
 
@@ -32,7 +38,7 @@ PERIOD_S = 0.0003
 TICK_S = 0.0001
 IDLE_TICK_S = 0.02
 """A tick returns as soon as a message arrives, so this timeout does not delay a follower."""
-FILLING = 64
+SWEEP_CLIENTS = 64
 
 
 class Store(pysyncobj.SyncObj):  # type: ignore[misc]
@@ -70,7 +76,7 @@ class Calls(Wire):
 class Loop:
     """A closed loop that keeps one request outstanding per source."""
 
-    def __init__(self, store: Store, sources: list[Asks]) -> None:
+    def __init__(self, store: Store, sources: list[Workload]) -> None:
         self.store = store
         self.calls = Calls()
         self.stopping = False
@@ -78,7 +84,7 @@ class Loop:
         for source in sources:
             self.next(source)
 
-    def next(self, source: Asks) -> None:
+    def next(self, source: Workload) -> None:
         now = time.perf_counter_ns()
         what = None if self.stopping else source.next_request(self.calls, now)
         if what is None:
@@ -108,7 +114,7 @@ class Node:
                 logCompactionMinTime=10**9,
             )
         self.store = Store(me, others, conf)
-        self.table: Table | None = None
+        self.table: KeyTable | None = None
 
     def idle(self) -> None:
         if self.ticks:
@@ -123,50 +129,50 @@ class Node:
                 return
             self.store.doTick(TICK_S)
 
-    def once(self, asks: type[Asks], table: Table) -> None:
-        sources = [asks(table, Latencies(), i, FILLING) for i in range(FILLING)]
+    def sweep(self, kind: type[Workload], table: KeyTable) -> None:
+        sources = [kind(table, Latencies(), i, SWEEP_CLIENTS) for i in range(SWEEP_CLIENTS)]
         self.tick(None, Loop(self.store, sources))
 
-    def load(self, order: dict[str, Any]) -> None:
+    def load(self, request: dict[str, Any]) -> None:
         if self.table is None:
-            table = Table()
-            self.once(PutsOfAll, table)
+            table = KeyTable()
+            self.sweep(PutEachKey, table)
             self.table = table
-        table, answers = self.table, Latencies()
-        count = order["connections"]
-        asks = ASKS[order["workload"]]
-        loop = Loop(self.store, [asks(table, answers, i, count) for i in range(count)])
-        self.tick(time.perf_counter() + order["warmup_s"])
+        table, latencies = self.table, Latencies()
+        count = request["connections"]
+        kind = WORKLOADS[request["workload"]]
+        loop = Loop(self.store, [kind(table, latencies, i, count) for i in range(count)])
+        self.tick(time.perf_counter() + request["warmup_s"])
         begin, used = time.perf_counter_ns(), cpu_s()
-        say({"mark": "begin"})
-        self.tick(time.perf_counter() + order["seconds"])
+        emit({"mark": "begin"})
+        self.tick(time.perf_counter() + request["seconds"])
         end, used = time.perf_counter_ns(), cpu_s() - used
-        say({"mark": "end"})
+        emit({"mark": "end"})
         loop.stopping = True
         self.tick(None, loop)
-        figures = answers.figures(begin, end) | {"generator_cpu_s": used}
-        if order["workload"] == "puts":
-            self.once(GetsOfAll, table)
-        say(figures | {"refusals": table.refusals, "span_s": (end - begin) / 1e9})
+        metrics = latencies.figures(begin, end) | {"generator_cpu_s": used}
+        if request["workload"] == "puts":
+            self.sweep(GetEachKey, table)
+        emit(metrics | {"refusals": table.refusals, "span_s": (end - begin) / 1e9})
 
-    def probe(self, order: dict[str, Any]) -> None:
+    def probe(self, request: dict[str, Any]) -> None:
         """Issue a put at intervals until one that was issued after `after` is acknowledged."""
         found: list[float] = []
 
         def next_request() -> None:
-            asked = time.monotonic()
+            issued = time.monotonic()
 
             def on_reply(result: Any, error: int) -> None:
-                if not error and asked >= order["after"]:
+                if not error and issued >= request["after"]:
                     found.append(time.monotonic())
 
             self.store.put(b"probe", b"v", callback=on_reply)
 
-        deadline = time.monotonic() + order["seconds_max"]
+        deadline = time.monotonic() + request["seconds_max"]
         while not found and time.monotonic() < deadline:
             next_request()
-            time.sleep(order["interval_s"])
-        say({"served": found[0] if found else None})
+            time.sleep(request["interval_s"])
+        emit({"served": found[0] if found else None})
 
 
 def cpu_s() -> float:
@@ -174,7 +180,7 @@ def cpu_s() -> float:
     return used.ru_utime + used.ru_stime
 
 
-def say(what: dict[str, Any]) -> None:
+def emit(what: dict[str, Any]) -> None:
     print(json.dumps(what), flush=True)
 
 
@@ -192,17 +198,17 @@ def main() -> None:
     while True:
         node.idle()
         try:
-            order = orders.get_nowait()
+            request = orders.get_nowait()
         except queue.Empty:
             continue
-        if order is None:
+        if request is None:
             return
-        if order["do"] == "status":
-            say({"leads": node.store._isLeader()})
-        elif order["do"] == "load":
-            node.load(order)
+        if request["do"] == "status":
+            emit({"leads": node.store._isLeader()})
+        elif request["do"] == "load":
+            node.load(request)
         else:
-            node.probe(order)
+            node.probe(request)
 
 
 if __name__ == "__main__":

@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from benchmarks.cluster.harness.gap import GAP_S_MAX, INTERVAL_S
-from benchmarks.cluster.harness.processes import Absent, Broken, Process
+from benchmarks.cluster.harness.probe import GAP_S_MAX, INTERVAL_S
+from benchmarks.cluster.harness.processes import ClusterError, NotInstalled, Process
 from benchmarks.cluster.harness.system import HOST, System
 from concur.serve.local import free_ports
 
@@ -23,55 +23,57 @@ class PySyncObj(System):
 
     def require(self) -> None:
         if importlib.util.find_spec("pysyncobj") is None:
-            raise Absent("no pysyncobj, expected: pip install pysyncobj")
+            raise NotInstalled("no pysyncobj, expected: pip install pysyncobj")
 
     def prepare(self) -> None:
-        self.doors = [(HOST, port) for port in free_ports(self.replicas)]
+        self.endpoints = [(HOST, port) for port in free_ports(self.replicas)]
 
     def spawn(self, index: int) -> Process:
-        me, *others = [f"{host}:{port}" for host, port in self.doors[index:] + self.doors[:index]]
+        me, *others = [
+            f"{host}:{port}" for host, port in self.endpoints[index:] + self.endpoints[:index]
+        ]
         command = [sys.executable, "-m", f"{__package__}.pysyncobj_node", self.setting, me, *others]
         log = self.folder / f"n{index}.log"
-        return Process(f"pysyncobj {index}", command, log, talks=True)
+        return Process(f"pysyncobj {index}", command, log, interactive=True)
 
-    def tell(self, index: int, order: dict[str, Any]) -> None:
+    def send(self, index: int, request: dict[str, Any]) -> None:
         node = self.nodes[index]
         assert node.popen.stdin is not None
         try:
-            node.popen.stdin.write(json.dumps(order).encode() + b"\n")
+            node.popen.stdin.write(json.dumps(request).encode() + b"\n")
             node.popen.stdin.flush()
         except BrokenPipeError:
-            raise Broken(f"{node.name} ended: {node.last_words()}") from None
+            raise ClusterError(f"{node.name} ended: {node.last_log_line()}") from None
 
-    def hear(self, index: int) -> dict[str, Any]:
+    def receive(self, index: int) -> dict[str, Any]:
         node = self.nodes[index]
         assert node.popen.stdout is not None
         line = node.popen.stdout.readline()
         if not line:
-            raise Broken(f"{node.name} ended: {node.last_words()}")
+            raise ClusterError(f"{node.name} ended: {node.last_log_line()}")
         return dict(json.loads(line))
 
     def leader(self) -> int | None:
         for index, node in enumerate(self.nodes):
             if node.running:
-                self.tell(index, {"do": "status"})
-                if self.hear(index)["leads"]:
+                self.send(index, {"do": "status"})
+                if self.receive(index)["leads"]:
                     return index
         return None
 
-    async def served(self, without: int) -> float:
+    async def first_ack(self, without: int) -> float:
         """Issue puts inside all surviving nodes. The library queues them until there is a
         leader.
         """
         left = [index for index in range(self.replicas) if index != without]
-        order = {"do": "probe", "after": time.monotonic(), "interval_s": INTERVAL_S,
+        request = {"do": "probe", "after": time.monotonic(), "interval_s": INTERVAL_S,
                  "seconds_max": GAP_S_MAX}  # fmt: skip
         for index in left:
-            self.tell(index, order)
-        said = await asyncio.gather(*(asyncio.to_thread(self.hear, index) for index in left))
-        moments = [found for one in said if (found := one["served"]) is not None]
+            self.send(index, request)
+        reply = await asyncio.gather(*(asyncio.to_thread(self.receive, index) for index in left))
+        moments = [found for one in reply if (found := one["served"]) is not None]
         if not moments:
-            raise Broken(f"{self.name}: nobody is served within {GAP_S_MAX:g} s")
+            raise ClusterError(f"{self.name}: nobody is served within {GAP_S_MAX:g} s")
         return float(min(moments))
 
     async def load(
@@ -85,17 +87,17 @@ class PySyncObj(System):
         mark: Callable[[], None],
     ) -> dict[str, Any]:
         leader = self.wait_for_leader()
-        order = {"do": "load", "workload": workload, "connections": connections,
+        request = {"do": "load", "workload": workload, "connections": connections,
                  "warmup_s": warmup_s, "seconds": seconds}  # fmt: skip
-        self.tell(leader, order)
+        self.send(leader, request)
         while True:
-            said = await asyncio.to_thread(self.hear, leader)
-            if "mark" not in said:
-                return said
+            reply = await asyncio.to_thread(self.receive, leader)
+            if "mark" not in reply:
+                return reply
             mark()
 
 
-class PySyncObjByDefault(PySyncObj):
+class PySyncObjDefault(PySyncObj):
     """PySyncObj with its default timeouts and its own thread, for the failover benchmark."""
 
     name = "pysyncobj-default"

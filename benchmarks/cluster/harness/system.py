@@ -11,14 +11,20 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.cluster.harness.processes import Process, wait_for
-from benchmarks.cluster.harness.workload import ASKS, Asks, GetsOfAll, PutsOfAll, Table
+from benchmarks.cluster.harness.workload import (
+    WORKLOADS,
+    GetEachKey,
+    KeyTable,
+    PutEachKey,
+    Workload,
+)
 from concur.serve.load.drive import Address, Load
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Wire
 
 START_S_MAX = 60.0
 HOST = "127.0.0.1"
-FILLING = 64
+SWEEP_CLIENTS = 64
 """Connections used to write all keys initially and to read them back."""
 
 
@@ -36,9 +42,9 @@ class System(ABC):
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.nodes: list[Process] = []
-        self.doors: list[Address] = []
+        self.endpoints: list[Address] = []
         """The client endpoint of each node."""
-        self.table: Table | None = None
+        self.table: KeyTable | None = None
 
     @abstractmethod
     def require(self) -> None:
@@ -83,7 +89,7 @@ class System(ABC):
 
     def addresses(self, spread: bool) -> list[Address]:
         """Return the endpoints for a load: all nodes if `spread`, otherwise only the leader."""
-        return self.doors if spread else [self.doors[self.wait_for_leader()]]
+        return self.endpoints if spread else [self.endpoints[self.wait_for_leader()]]
 
     async def load(
         self,
@@ -102,12 +108,12 @@ class System(ABC):
         """
         addresses = self.addresses(spread)
         if self.table is None:
-            table = Table()
-            await self.once(PutsOfAll, table, addresses)
+            table = KeyTable()
+            await self.sweep(PutEachKey, table, addresses)
             self.table = table
-        table, answers = self.table, Latencies()
-        asks = ASKS[workload]
-        sources = [asks(table, answers, i, connections) for i in range(connections)]
+        table, latencies = self.table, Latencies()
+        kind = WORKLOADS[workload]
+        sources = [kind(table, latencies, i, connections) for i in range(connections)]
         load = Load(addresses, self.wire, sources)
         gc.collect()
         gc.disable()  # the load creates no cycles, and a collection would pause the generator
@@ -126,16 +132,16 @@ class System(ABC):
         finally:
             gc.enable()
             await load.close()
-        figures = answers.figures(begin, end) | {"generator_cpu_s": used}
-        figures["refusals"] = table.refusals - refusals
-        figures["span_s"] = (end - begin) / 1e9
+        metrics = latencies.figures(begin, end) | {"generator_cpu_s": used}
+        metrics["refusals"] = table.refusals - refusals
+        metrics["span_s"] = (end - begin) / 1e9
         if workload == "puts":
-            await self.once(GetsOfAll, table, addresses)
-        return figures
+            await self.sweep(GetEachKey, table, addresses)
+        return metrics
 
-    async def once(self, asks: type[Asks], table: Table, addresses: list[Address]) -> None:
+    async def sweep(self, kind: type[Workload], table: KeyTable, addresses: list[Address]) -> None:
         """Send one request of the given kind for every key."""
-        sources = [asks(table, Latencies(), i, FILLING) for i in range(FILLING)]
+        sources = [kind(table, Latencies(), i, SWEEP_CLIENTS) for i in range(SWEEP_CLIENTS)]
         load = Load(addresses, self.wire, sources)
         try:
             await load.connect()
@@ -146,11 +152,11 @@ class System(ABC):
         finally:
             await load.close()
 
-    async def served(self, without: int) -> float:
+    async def first_ack(self, without: int) -> float:
         """Send puts to all nodes except `without`; return the monotonic time of the first ack."""
-        from benchmarks.cluster.harness.gap import served
+        from benchmarks.cluster.harness.probe import first_ack
 
-        return await served(self, [d for i, d in enumerate(self.doors) if i != without])
+        return await first_ack(self, [d for i, d in enumerate(self.endpoints) if i != without])
 
     def stop(self) -> None:
         for node in self.nodes:
@@ -179,13 +185,13 @@ def http_get(port: int, path: str, body: str | None = None) -> bytes | None:
         connection.close()
 
 
-def four_letters(address: Address, word: bytes) -> bytes:
+def send_raw(address: Address, word: bytes) -> bytes:
     """Send `word` and return all bytes received until the server closes, or b"" if it is down."""
     try:
-        with socket.create_connection(address, timeout=1.0) as asking:
-            asking.sendall(word)
+        with socket.create_connection(address, timeout=1.0) as connection:
+            connection.sendall(word)
             found = b""
-            while data := asking.recv(65536):
+            while data := connection.recv(65536):
                 found += data
             return found
     except OSError:

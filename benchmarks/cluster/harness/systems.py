@@ -7,10 +7,10 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from benchmarks.cluster.harness.concur_system import Ours
+from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.peers import Etcd, Redis, ZooKeeper
-from benchmarks.cluster.harness.processes import Absent, Broken
-from benchmarks.cluster.harness.pysyncobj_system import PySyncObj, PySyncObjByDefault
+from benchmarks.cluster.harness.processes import ClusterError, NotInstalled
+from benchmarks.cluster.harness.pysyncobj_system import PySyncObj, PySyncObjDefault
 from benchmarks.cluster.harness.system import System
 from concur.protocols import all_protocols
 from concur.serve.load.drive import Unreachable
@@ -18,16 +18,16 @@ from concur.serve.load.drive import Unreachable
 PEERS: dict[str, Callable[[Path], System]] = {
     kind.name: kind for kind in (Etcd, ZooKeeper, PySyncObj, Redis)
 }
-OURS: dict[str, Callable[[Path], System]] = {
-    kind.name: partial(Ours, name=kind.name)
+CONCUR_SYSTEMS: dict[str, Callable[[Path], System]] = {
+    kind.name: partial(ConcurSystem, name=kind.name)
     for kind in all_protocols()
     if not kind.tags.needs and kind.name != "paxos"
 }
-OURS["raft-quorum"] = partial(Ours, name="raft", reads="quorum")  # without leases
+CONCUR_SYSTEMS["raft-quorum"] = partial(ConcurSystem, name="raft", reads="quorum")  # without leases
 SYSTEMS: dict[str, Callable[[Path], System]] = {
-    **OURS,
+    **CONCUR_SYSTEMS,
     **PEERS,
-    PySyncObjByDefault.name: PySyncObjByDefault,
+    PySyncObjDefault.name: PySyncObjDefault,
 }
 
 
@@ -43,7 +43,7 @@ def running(names: Sequence[str], where: Path) -> Iterator[list[System]]:
                 started.append(system)
                 system.start()
                 print(f"{name}: {system.about}", flush=True)
-            except (Absent, Broken, Unreachable) as why:
+            except (NotInstalled, ClusterError, Unreachable) as why:
                 print(f"{name}: skipped, {why}", flush=True)
                 started.remove(system)
                 system.stop()

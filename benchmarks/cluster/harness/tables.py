@@ -55,10 +55,10 @@ def show_layers(points: Sequence[Point]) -> None:
 
     The profiler samples, so the values are means, which add up to the total, rather than medians.
     """
-    telling = [point for point in points if point.layers_us]
-    names = sorted({layer for point in telling for node in point.layers_us for layer in node})
-    for system, setting in dict.fromkeys((p.system, p.setting) for p in telling):
-        same = [p for p in telling if (p.system, p.setting) == (system, setting)]
+    profiled = [point for point in points if point.layers_us]
+    names = sorted({layer for point in profiled for node in point.layers_us for layer in node})
+    for system, setting in dict.fromkeys((p.system, p.setting) for p in profiled):
+        same = [p for p in profiled if (p.system, p.setting) == (system, setting)]
         title = f"{system}, {setting.workload} {setting.connections}, {setting.placement}"
         nodes = ["leader", *(f"node {at + 2}" for at in range(len(same[0].layers_us) - 1))]
         print(f"\n{title + ', CPU us/command':60}{''.join(f'{node:>10}' for node in nodes)}")

@@ -17,18 +17,18 @@ KEYS = 10_000
 VALUE_BYTES = 128
 
 
-class Wrong(ConcurError):
+class WrongReply(ConcurError):
     """A server returned a result that is impossible for a correct system."""
 
 
-class Table:
+class KeyTable:
     """The expected contents of the store: the values that a read of each key may return."""
 
     def __init__(self, keys: int = KEYS, value_bytes: int = VALUE_BYTES) -> None:
         self.keys = [b"k%06d" % i for i in range(keys)]
         self.value_bytes = value_bytes
         self.values: list[bytes] = [b""] * keys
-        self.doubtful: dict[int, set[bytes]] = {}
+        self.uncertain: dict[int, set[bytes]] = {}
         """The values of puts with an unknown outcome, by key index."""
         self.puts = 0
         self.refusals = 0
@@ -39,14 +39,14 @@ class Table:
 
     def check(self, number: int, got: Answer) -> None:
         """Raise `WrongReply` unless `got` is a valid result for a read of key `number`."""
-        if got == self.values[number] or got in self.doubtful.get(number, ()):
+        if got == self.values[number] or got in self.uncertain.get(number, ()):
             return
-        raise Wrong(
+        raise WrongReply(
             f"a read of {self.keys[number]!r} returned {got!r}, expected {self.values[number]!r}"
         )
 
 
-class Asks(RequestSource):
+class Workload(RequestSource):
     """The requests of one connection, over the keys that it owns.
 
     The random key order is drawn in advance, because the generator shares its cores with the
@@ -55,11 +55,11 @@ class Asks(RequestSource):
 
     endless = True
 
-    def __init__(self, table: Table, answers: Latencies, index: int, count: int) -> None:
+    def __init__(self, table: KeyTable, latencies: Latencies, index: int, count: int) -> None:
         self.table = table
         mine = range(index, len(table.keys), count)
         self.at = -1
-        self.add = answers.add
+        self.add = latencies.add
         drawn = random.Random(f"{index} {table.puts}").sample(mine, len(mine))
         self.order = cycle(drawn) if self.endless else iter(drawn)
 
@@ -67,39 +67,39 @@ class Asks(RequestSource):
         self.table.refusals += 1
 
 
-class Puts(Asks):
+class Puts(Workload):
     """An endless stream of puts to random keys."""
 
-    putting = b""
+    pending = b""
 
     def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
         at = self.at = next(self.order, -1)
         if at < 0:
             return None
-        self.putting = self.table.value()
-        return wire.put(self.table.keys[at], self.putting)
+        self.pending = self.table.value()
+        return wire.put(self.table.keys[at], self.pending)
 
     def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
         if answer is True:
             self.add(started_ns, now_ns)
-            self.table.values[self.at] = self.putting
+            self.table.values[self.at] = self.pending
         elif isinstance(answer, ErrorReply):
             self.lost(answer.text, now_ns)
         else:
-            raise Wrong(f"a put was answered {answer!r}")
+            raise WrongReply(f"a put was answered {answer!r}")
 
     def lost(self, why: str, now_ns: int) -> None:
         super().lost(why, now_ns)
-        self.table.doubtful.setdefault(self.at, set()).add(self.putting)
+        self.table.uncertain.setdefault(self.at, set()).add(self.pending)
 
 
-class PutsOfAll(Puts):
+class PutEachKey(Puts):
     """One put per key. This fills the store before reads, and creates ZooKeeper's znodes."""
 
     endless = False
 
 
-class Gets(Asks):
+class Gets(Workload):
     """An endless stream of linearizable reads of random keys."""
 
     def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
@@ -114,10 +114,10 @@ class Gets(Asks):
         self.add(started_ns, now_ns)
 
 
-class GetsOfAll(Gets):
+class GetEachKey(Gets):
     """One read per key, to check the contents of the store."""
 
     endless = False
 
 
-ASKS: dict[str, type[Asks]] = {"puts": Puts, "reads": Gets}
+WORKLOADS: dict[str, type[Workload]] = {"puts": Puts, "reads": Gets}

@@ -29,7 +29,7 @@ def framed(body: bytes) -> bytes:
     return INT.pack(len(body)) + body
 
 
-EVERYBODY = INT.pack(1) + INT.pack(ALL_PERMISSIONS) + buffer(b"world") + buffer(b"anyone")
+OPEN_ACL = INT.pack(1) + INT.pack(ALL_PERMISSIONS) + buffer(b"world") + buffer(b"anyone")
 
 
 class ZooKeeperWire(Wire):
@@ -80,7 +80,7 @@ class ZooKeeperWire(Wire):
             if size < 16:
                 raise Garbled(f"it answered {data[:40]!r}, expected what ZooKeeper says")
             frame, data = data[: 4 + size], data[4 + size :]
-            answer = self._understand(frame)
+            answer = self._parse_reply(frame)
             if answer is not MORE:
                 if data:
                     raise Garbled(f"it answered {data[:40]!r}, unasked")
@@ -88,7 +88,7 @@ class ZooKeeperWire(Wire):
             if not data:
                 return MORE
 
-    def _understand(self, frame: bytes) -> Answer | More:
+    def _parse_reply(self, frame: bytes) -> Answer | More:
         if not self.session:
             self.session = True
             if not INT.unpack_from(frame, 8)[0]:
@@ -106,7 +106,7 @@ class ZooKeeperWire(Wire):
             self.send(self._create())
             return MORE
         if error:
-            return _refusal(error)
+            return _error_reply(error)
         if not self._getting:
             return True
         (size,) = INT.unpack_from(frame, 20)
@@ -117,11 +117,11 @@ class ZooKeeperWire(Wire):
         key, value = self._putting
         return framed(
             HEADER.pack(self.xid, CREATE)
-            + buffer(b"/" + key) + buffer(value) + EVERYBODY + INT.pack(0)
+            + buffer(b"/" + key) + buffer(value) + OPEN_ACL + INT.pack(0)
         )  # fmt: skip
 
 
-def _refusal(error: int) -> Answer:
+def _error_reply(error: int) -> Answer:
     if error == NO_NODE:
         return None
     if error in (CONNECTION_LOSS, OPERATION_TIMEOUT):

@@ -8,7 +8,7 @@ import asyncio
 import time
 from itertools import count
 
-from benchmarks.cluster.harness.processes import Broken
+from benchmarks.cluster.harness.processes import ClusterError
 from benchmarks.cluster.harness.system import System
 from concur.errors import ConcurError
 from concur.serve.load.drive import Address, Load, RequestSource
@@ -24,12 +24,12 @@ class _Probe(RequestSource):
 
     def __init__(self, found: "asyncio.Future[float]") -> None:
         self.found = found
-        self.asked = False
+        self.sent = False
 
     def next_request(self, wire: Wire, now_ns: int) -> bytes | None:
-        if self.asked:
+        if self.sent:
             return None
-        self.asked = True
+        self.sent = True
         return wire.put(b"probe", b"%d" % next(_numbers))
 
     def on_reply(self, answer: Answer, started_ns: int, now_ns: int) -> None:
@@ -40,7 +40,7 @@ class _Probe(RequestSource):
         pass
 
 
-async def served(system: System, doors: list[Address]) -> float:
+async def first_ack(system: System, endpoints: list[Address]) -> float:
     """Send puts from now on, and return the monotonic time of the first acknowledgement.
 
     Raises `ClusterError` if no put is acknowledged within `GAP_S_MAX`.
@@ -48,8 +48,8 @@ async def served(system: System, doors: list[Address]) -> float:
     found: asyncio.Future[float] = asyncio.get_running_loop().create_future()
     probes: set[asyncio.Task[None]] = set()
 
-    async def probe(door: Address) -> None:
-        load = Load([door], system.wire, [_Probe(found)], timeout_s=GAP_S_MAX)
+    async def probe(endpoint: Address) -> None:
+        load = Load([endpoint], system.wire, [_Probe(found)], timeout_s=GAP_S_MAX)
         try:
             await load.connect()
             load.begin()
@@ -63,9 +63,9 @@ async def served(system: System, doors: list[Address]) -> float:
     try:
         while not found.done():
             if time.monotonic() > deadline:
-                raise Broken(f"{system.name}: nobody is served within {GAP_S_MAX:g} s")
-            for door in doors:
-                task = asyncio.create_task(probe(door))
+                raise ClusterError(f"{system.name}: nobody is served within {GAP_S_MAX:g} s")
+            for endpoint in endpoints:
+                task = asyncio.create_task(probe(endpoint))
                 probes.add(task)
                 task.add_done_callback(probes.discard)
             await asyncio.wait([found], timeout=INTERVAL_S)
