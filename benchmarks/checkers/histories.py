@@ -14,19 +14,18 @@ Each row runs in its own process. The columns are:
 The table `stream` times `check_stream` on events that were created in advance.
 """
 
-import argparse
 import heapq
 import multiprocessing
 import os
-import resource
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
+from itertools import count
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from benchmarks import calibration
+from benchmarks.common import Parser, Table, calibration_s, peak_bytes, timed
 from concur._internal.rng import Stream
 from concur.histories import History, check, model, read_jsonl
 from concur.histories.stream import check_stream
@@ -38,6 +37,10 @@ Invocation = tuple[str, Any, Any]
 Workload = Callable[[int], Invocation]
 """A function that returns the next (f, key, value) for the given client process."""
 SEED = 7
+TABLE = Table(
+    "history:<45 | ops:9, | clients:7 | valid:10 | seconds:8.3f | calib:7.3f | history:7, | MB:6,"
+    " | algorithm:<14 | Porcupine, on another machine:<"
+)
 CORRUPTIBLE = ("dequeue", "pop", "delete-min", "fetch-add", "acquire")
 """Operations that change the state and return a result. `generate` can corrupt these and reads."""
 
@@ -116,7 +119,7 @@ def generate(
 def register(values: int | None = None) -> Workload:
     """Half reads and half writes, of unique values or of `values` distinct ones."""
     rng = Stream(SEED, "register")
-    numbers = iter(range(1, 1 << 60))
+    numbers = count(1)
 
     def next_op(process: int) -> Invocation:
         if rng.chance(0.5):
@@ -142,7 +145,7 @@ def cas(values: int) -> Workload:
 def unique(keys: int, values: int | None = None) -> Workload:
     """Half gets and half puts, of unique values or of `values` distinct ones."""
     rng = Stream(SEED, "unique")
-    numbers = iter(range(1, 1 << 60))
+    numbers = count(1)
 
     def next_op(process: int) -> Invocation:
         key = f"k{rng.below(keys)}"
@@ -176,18 +179,16 @@ def mixed(keys: int) -> Workload:
 def appends(keys: int) -> Workload:
     """50 % gets, 5 % puts and 45 % appends, all with unique values."""
     rng = Stream(SEED, "appends")
-    numbers = iter(range(1, 1 << 60))
+    numbers = count(1)
 
     def next_op(process: int) -> Invocation:
         key = f"k{rng.below(keys)}"
         draw = rng.below(100)
         if draw < 50:
             return "get", key, None
-        return (
-            ("put", key, f"<{next(numbers)}>")
-            if draw < 55
-            else ("append", key, f"{next(numbers)},")
-        )
+        if draw < 55:
+            return "put", key, f"<{next(numbers)}>"
+        return "append", key, f"{next(numbers)},"
 
     return next_op
 
@@ -195,7 +196,7 @@ def appends(keys: int) -> Workload:
 def pairs(put: str, take: str) -> Workload:
     """52 % `put` operations with unique values, and 48 % `take` operations."""
     rng = Stream(SEED, put)
-    numbers = iter(range(1, 1 << 60))
+    numbers = count(1)
 
     def next_op(process: int) -> Invocation:
         return (put, None, next(numbers)) if rng.chance(0.52) else (take, None, None)
@@ -206,7 +207,7 @@ def pairs(put: str, take: str) -> Workload:
 def members() -> Workload:
     """Set operations. Each value is added once, then queried, and possibly removed."""
     rng = Stream(SEED, "members")
-    numbers = iter(range(1, 1 << 60))
+    numbers = count(1)
     recent = [0]
 
     def next_op(process: int) -> Invocation:
@@ -216,13 +217,9 @@ def members() -> Workload:
             return "add", None, recent[-1]
         if draw < 8:
             return "contains", None, rng.choice(recent[-200:])
-        return (
-            "remove",
-            None,
-            recent.pop(rng.between(max(0, len(recent) - 200), len(recent) - 1))
-            if len(recent) > 1
-            else 0,
-        )
+        if len(recent) == 1:
+            return "remove", None, 0
+        return "remove", None, recent.pop(rng.between(max(0, len(recent) - 200), len(recent) - 1))
 
     return next_op
 
@@ -272,8 +269,9 @@ HOT = [
 and Porcupine's time, measured on another two-core machine with a limit of 30 s.
 """
 
+CAS_5 = partial(cas, 5)
 TYPES: dict[str, tuple[str, Callable[[], Workload]]] = {
-    "cas register, 5 values": ("cas-register", partial(cas, 5)),
+    "cas register, 5 values": ("cas-register", CAS_5),
     "queue": ("queue", partial(pairs, "enqueue", "dequeue")),
     "stack": ("stack", partial(pairs, "push", "pop")),
     "priority queue": ("priority-queue", partial(pairs, "insert", "delete-min")),
@@ -284,17 +282,8 @@ TYPES: dict[str, tuple[str, Callable[[], Workload]]] = {
 
 TABLES: dict[str, list[Row]] = {
     "hot": [
-        Row(
-            "one register, unique writes",
-            "register",
-            register,
-            size,
-            clients,
-            0.0,
-            bad,
-            porcupine=porcupine,
-        )
-        for size, clients, bad, porcupine in HOT
+        Row("register, unique writes", "register", register, size, clients, 0.0, bad, porcupine=t)
+        for size, clients, bad, t in HOT
     ],
     "keys": [
         Row("1,000 keys, unique writes", "kv", partial(unique, 1_000), 1_000_000, 50),
@@ -335,16 +324,7 @@ TABLES: dict[str, list[Row]] = {
     ]
     + [Row("register, unique writes, 1 % lost", "register", register, 10_000, 50, lost=0.01)],
     "short": [
-        Row(
-            "100 short cas histories, 5 % lost",
-            "cas-register",
-            partial(cas, 5),
-            80,
-            5,
-            0.05,
-            bad,
-            100,
-        )
+        Row("100 short cas histories, 5 % lost", "cas-register", CAS_5, 80, 5, 0.05, bad, 100)
         for bad in (False, True)
     ],
     "types": [
@@ -365,7 +345,7 @@ TABLES: dict[str, list[Row]] = {
 }
 
 
-def check_row(row: Row) -> str:
+def check_row(row: Row) -> None:
     """Generate and check the row's histories in this process, and print the result."""
     specification: Any = {"register": Register(), "kv": KeyValue()}.get(row.machine)
     specification = specification or model(row.machine)
@@ -381,21 +361,17 @@ def check_row(row: Row) -> str:
         )
         for number in range(row.histories)
     ]
-    before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    before = peak_bytes() >> 20
     if row.streamed:
         verdicts = [check_stream(list(one.events()), specification) for one in histories]
     else:
         verdicts = [check(history, specification) for history in histories]
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    peak = peak_bytes() >> 20
     answers = "/".join(sorted({str(verdict.valid) for verdict in verdicts}))
     algorithms = ", ".join(sorted({verdict.algorithm for verdict in verdicts}))
-    name = row.name + (", spoilt" if row.corrupt else "")
-    return (
-        f"{name:<42} {row.operations:>9,} "
-        f"{row.clients:>7} {answers:>10} {sum(v.seconds for v in verdicts):>8.3f} "
-        f"{calibration.loop_s():>7.3f} {before >> 10:>7,} {peak >> 10:>6,}  {algorithms:<14} "
-        f"{row.porcupine}"
-    )
+    case = row.name + (", corrupted" if row.corrupt else ""), row.operations, row.clients
+    seconds = sum(verdict.seconds for verdict in verdicts)
+    TABLE.row(*case, answers, seconds, calibration_s(), before, peak, algorithms, row.porcupine)
 
 
 def files(operations: int) -> None:
@@ -410,44 +386,36 @@ def files(operations: int) -> None:
 
     with tempfile.TemporaryDirectory() as folder:
         path = os.path.join(folder, "history.jsonl")
-        for name, event in (
+        for name, work in (
             ("record", record),
             ("write a file", lambda: history.write_jsonl(path)),
             ("read it", lambda: read_jsonl(path)),
         ):
-            started = perf_counter()
-            event()
-            each = (perf_counter() - started) / operations / 2 * 1e6
-            print(f"{name:<14} {each:.2f} us an event (canary {calibration.loop_s():.3f} s)")
+            each = timed(work, perf_counter)[1] / operations / 2 * 1e6
+            print(f"{name:<14} {each:.2f} us per event (calibration {calibration_s():.3f} s)")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     names = (*TABLES, "files")
-    parser.add_argument("tables", nargs="*", metavar="table", help=", ".join(names))
-    parser.add_argument("--quick", action="store_true", help="a tenth of the operations")
+    parser = Parser(__doc__)
+    parser.names("tables", names)
+    parser.flag("--quick", "use a tenth of the operations")
     args = parser.parse_args()
-    wrong = set(args.tables) - set(names)
-    if wrong:
-        parser.error(f"unknown {', '.join(sorted(wrong))}, expected some of {', '.join(names)}")
     divisor = 10 if args.quick else 1
-    print(f"seed {SEED}; the canary is five million additions")
-    heading = (
-        f"{'history':<42} {'ops':>9} {'clients':>7} {'valid':>10} {'seconds':>8} {'canary':>7}"
-    )
-    heading += f" {'history':>7} {'MB':>6}  {'algorithm':<14} Porcupine, elsewhere"
+    print(f"seed {SEED}; the calibration loop is five million additions")
     spawn = multiprocessing.get_context("spawn")
     for name in args.tables or names:
         if name == "files":
             print()
             files(100_000 // divisor)
             continue
-        print(f"\n{name}\n{heading}")
+        print(f"\n{name}", flush=True)
+        TABLE.heading()
         for row in TABLES[name]:
             if divisor > 1:
                 row = row._replace(operations=max(40, row.operations // divisor), porcupine="")
             with ProcessPoolExecutor(1, spawn) as pool:
-                print(pool.submit(check_row, row).result(), flush=True)
+                pool.submit(check_row, row).result()
 
 
 if __name__ == "__main__":

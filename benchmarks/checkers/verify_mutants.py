@@ -14,35 +14,33 @@ the search must find nothing. P4 and P5 are abstract models (`tests/verify/fast_
 which breadth-first search gives the shortest counterexamples.
 """
 
-import argparse
 import statistics
 import sys
-from collections.abc import Iterable
-from time import process_time
 from typing import Any
 
-from benchmarks import calibration
+from benchmarks.common import Parser, Table, print_calibration, timed
 from concur.base import Protocol
 from concur.verify import Budget, Scenario, Verification, explore, verify_scenario
 from concur.verify.counterexamples.counterexample import Counterexample
 from tests.verify.fast_paxos import MODELS
 from tests.verify.mutants_found import BENIGN, DEPTH, MUTANTS, Found, Way
 
-SEEDS, STATES = 5, 1_000_000
+STATES = 1_000_000
 RIGHT_STATES = 50_000
 SEED_STRIDE = 1_000_000
 """Distance between the first seeds of two searches, so that they share no random walk."""
-COLUMNS = "{:4} {:32} {:10} {:>5} {:>8} {:>10}  {:9} {}"
-HEADING = ("bug", "protocol", "way", "found", "CPU s", "states", "events", "breaks")
+TABLE = Table(
+    "bug:<4 | protocol:<32 | strategy:<10 | found:5 | CPU s:8.2f | states:10,.0f | events:<9"
+    " | violates:<"
+)
 
 
 def search(scenario: Scenario, way: Way, states: int, seed: int) -> tuple[Verification, float]:
     """Run one search, and return its result and its CPU time in seconds."""
-    begin = process_time()
-    result = verify_scenario(
-        scenario, strategy=way, budget=Budget(states=states), seed=seed, bug_depth=DEPTH
+    budget = Budget(states=states)
+    return timed(
+        lambda: verify_scenario(scenario, strategy=way, budget=budget, seed=seed, bug_depth=DEPTH)
     )
-    return result, process_time() - begin
 
 
 def find_mutant(found: Found, seeds: int, states: int) -> bool:
@@ -56,14 +54,12 @@ def find_mutant(found: Found, seeds: int, states: int) -> bool:
             hits.append((cpu, result.unique_states, len(result.trace)))
             example = Counterexample.of(scenario, result)
             shortest = min(example, shortest or example, key=lambda example: len(example.events))
-    cells = ["-", "-", "-", "-"]
+    cells: list[object] = ["-"] * 4
     if shortest is not None:
-        medians = [statistics.median(column) for column in zip(*hits, strict=True)]
+        cpu, explored, events = map(statistics.median, zip(*hits, strict=True))
         fewest = len(shortest.minimised(0.0).events)
-        cells = [f"{medians[0]:.2f}", f"{medians[1]:,.0f}", f"{medians[2]:.0f} -> {fewest}"]
-        cells.append(shortest.property)
-    share = f"{len(hits)}/{seeds}"
-    print(COLUMNS.format(found.number, found.name, found.way, share, *cells), flush=True)
+        cells = [cpu, explored, f"{events:.0f} -> {fewest}", shortest.property]
+    TABLE.row(found.number, found.name, found.way, f"{len(hits)}/{seeds}", *cells)
     return len(hits) == seeds
 
 
@@ -72,55 +68,51 @@ def check_correct(protocol: Protocol, bounds: dict[str, Any], way: Way, states: 
     scenario = Scenario(protocol=protocol, **bounds)
     result, cpu = search(scenario, way, states, 0)
     verdict = "WRONG" if result.verdict == "violated" else "-"
-    explored = f"{result.unique_states:,}"
-    row = ("", protocol.label, way, verdict, f"{cpu:.2f}", explored, "", result.reason)
-    print(COLUMNS.format(*row).rstrip(), flush=True)
+    TABLE.row("", protocol.label, way, verdict, cpu, result.unique_states, "", result.reason)
     return result.verdict != "violated"
 
 
 def check_model(bug: str, *, is_right: bool) -> bool:
     """Print the row for an abstract model, and return whether the verdict is the expected one."""
-    model, begin = MODELS[bug][1] if is_right else MODELS[bug][0], process_time()
-    result = explore(model)
-    cells = f"{process_time() - begin:.2f}", f"{result.unique_states:,}", str(len(result.trace[1:]))
+    model = MODELS[bug][1] if is_right else MODELS[bug][0]
+    result, cpu = timed(lambda: explore(model))
     found = "1/1" if result.verdict == "violated" else result.verdict
-    print(COLUMNS.format(bug, model.name, "all states", found, *cells, result.property).rstrip())
+    cells = cpu, result.unique_states, str(len(result.trace[1:])), result.property
+    TABLE.row(bug, model.name, "all states", found, *cells)
     return result.verdict == ("holds" if is_right else "violated")
 
 
-def main(words: Iterable[str]) -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("names", nargs="*", metavar="MUTANT")
-    parser.add_argument("--seeds", type=int, default=SEEDS)
-    parser.add_argument("--states", type=int, help=f"for each search: {STATES}, or {RIGHT_STATES}")
-    parser.add_argument("--quick", action="store_true", help="only what takes seconds")
-    parser.add_argument("--right", action="store_true", help="what is right, instead")
-    args = parser.parse_args(list(words))
+def main() -> int:
+    parser = Parser(__doc__)
+    parser.names("mutants", sorted({found.name for found in MUTANTS}))
+    parser.number("--seeds", 5, "seeds per mutant")
+    parser.add_argument(
+        "--states", type=int, help=f"per search (default: {STATES}; with --right, {RIGHT_STATES})"
+    )
+    parser.flag("--quick", "run only the mutants that are found within seconds")
+    parser.flag("--right", "search the correct protocols instead of the mutants")
+    args = parser.parse_args()
     args.states = args.states or (RIGHT_STATES if args.right else STATES)
-    known = {found.name for found in MUTANTS}
-    if unknown := [name for name in args.names if name not in known]:
-        parser.error(f"no mutant {unknown[0]}, expected one of {', '.join(sorted(known))}")
     chosen = [
         found
         for found in MUTANTS
-        if (not args.names or found.name in args.names) and (found.is_quick or not args.quick)
+        if (not args.mutants or found.name in args.mutants) and (found.is_quick or not args.quick)
     ]
     missed = 0
-    print(COLUMNS.format(*HEADING))
+    TABLE.heading()
     if args.right:
         for found in chosen:
             missed += not check_correct(found.unbroken, found.bounds, found.way, args.states)
-        for protocol, bounds in BENIGN if not args.names else ():
+        for protocol, bounds in BENIGN if not args.mutants else ():
             missed += not check_correct(protocol, bounds, "walks", args.states)
     else:
         for found in chosen:
             missed += not find_mutant(found, args.seeds, args.states)
-    for bug in MODELS if not args.names else ():
+    for bug in MODELS if not args.mutants else ():
         missed += not check_model(bug, is_right=args.right)
-    print(f"canary {calibration.loop_s():.2f} s")
+    print_calibration()
     return 1 if missed else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

@@ -13,71 +13,47 @@ processes. The columns are:
   show the real speed-up.
 """
 
-import argparse
 import os
-import resource
-import subprocess
-import sys
-from collections.abc import Callable
-from functools import partial
-from typing import Any, NamedTuple
+from resource import RUSAGE_CHILDREN
 
-from benchmarks import calibration
+from benchmarks.checkers.models import COMMIT_7, PAXOS_2, PAXOS_3, Case
+from benchmarks.common import Parser, Table, calibration_s, peak_bytes, rerun, used_cpu_s
 from concur.machines.kv import Put
 from concur.protocols.paxos import Paxos
-from concur.verify import Budget, Model, Scenario, explore
+from concur.verify import Budget, Scenario, explore
 from concur.verify.budget import memory_bytes
 from concur.verify.large.parallel import explore_parallel
-from tests.verify.paxos_register import paxos_register
-from tests.verify.two_phase_commit import TwoPhaseCommit
-
-UNIT = 1 if sys.platform == "darwin" else 1024
-"""What `ru_maxrss` counts in, bytes."""
 
 PUTS = ((Put("x", "a"),), (Put("x", "b"),))
 
-
-class Row(NamedTuple):
-    make: Callable[[], Model[Any]]
-    unique: int
-    transitions: int
-    megabytes: int
-    """About half of what `exact` takes, the interpreter not counted; 0 where that is so little that
-    what is kept besides the states counts."""
-    what: str
-
-
+PAXOS = Scenario(protocol=Paxos(), commands=PUTS, timeouts_max=0)
 ROWS = {
-    "paxos-2": Row(partial(paxos_register, 2), 16_668, 32_971, 0, "Paxos register, 2 clients"),
-    "paxos-3": Row(
-        partial(paxos_register, 3), 1_194_428, 2_420_477, 100, "Paxos register, 3 clients"
-    ),
-    "commit-7": Row(
-        partial(TwoPhaseCommit, 7), 296_448, 2_744_706, 0, "two-phase commit, 7 managers"
-    ),
-    "paxos": Row(
-        Scenario(protocol=Paxos(), commands=PUTS, timeouts_max=0).system,
-        101_674,
-        368_868,
-        0,
-        "Paxos, 2 proposers",
-    ),
+    "paxos-2": PAXOS_2,
+    "paxos-3": PAXOS_3,
+    "commit-7": COMMIT_7,
+    "paxos": Case("Paxos, 2 proposers", PAXOS.system, 101_674, 368_868),
 }
 DEFAULT = ["paxos-3", "commit-7", "paxos"]
+FINGERPRINT_MB = {"paxos-3": 100}
+"""About half of the memory that `exact` needs, excluding the interpreter. The other models are so
+small that the search's other data structures would dominate, so they skip this mode."""
+TABLE = Table(
+    "row:<9 | model:<29 | mode:<13 | unique:10, | CPU s:6.2f | wall s:6.2f | MB:5.0f | bytes:6.0f"
+    " | missed:6 | ended:<7 | calib:6.3f | calib:6.3f | load:5.1f"
+)
 
 
 def cpu_s() -> float:
-    used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
-    return sum(usage.ru_utime + usage.ru_stime for usage in used)
+    return used_cpu_s() + used_cpu_s(RUSAGE_CHILDREN)
 
 
 def run(name: str, mode: str) -> None:
     row = ROWS[name]
-    before, begin, idle = calibration.loop_s(), cpu_s(), memory_bytes()
+    before, begin, idle = calibration_s(), cpu_s(), memory_bytes()
     if mode == "exact":
         found = explore(row.make(), symmetry=False)
     elif mode == "fingerprints":
-        budget = Budget(bytes=idle + row.megabytes * 1_000_000)
+        budget = Budget(bytes=idle + FINGERPRINT_MB.get(name, 0) * 1_000_000)
         found = explore(row.make(), symmetry=False, budget=budget, fingerprints=True)
     else:
         found = explore_parallel(row.make, int(mode), symmetry=False)
@@ -86,44 +62,31 @@ def run(name: str, mode: str) -> None:
     ended = found.stopped_by or found.verdict
     if not found.stopped_by:
         assert (*counts, ended) == (row.unique, row.transitions, "holds"), found
-    used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
-    peak = max(usage.ru_maxrss for usage in used) * UNIT
+    peak = max(peak_bytes(), peak_bytes(RUSAGE_CHILDREN))
     share = found.unique_states if mode in ("exact", "fingerprints") else row.unique / int(mode)
     missed = f"{found.missed_below:.0e}" if found.missed_below else "exact"
     label = mode if not mode.isdecimal() else f"{mode} processes"
-    print(
-        f"{name:9} {row.what:29} {label:13} {found.unique_states:>10,} {cpu:6.2f} "
-        f"{found.seconds:6.2f} {peak / 1e6:5.0f} {(peak - idle) / share:6.0f}  {missed:6} "
-        f"{ended:7} {before:.3f} {calibration.loop_s():.3f} {os.getloadavg()[0]:5.1f}",
-        flush=True,
-    )
+    cost = cpu, found.seconds, peak / 1e6, (peak - idle) / share
+    machine = before, calibration_s(), os.getloadavg()[0]
+    TABLE.row(name, row.title, label, found.unique_states, *cost, missed, ended, *machine)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("rows", nargs="*", help=", ".join(ROWS))
-    parser.add_argument("--times", type=int, default=1)
-    parser.add_argument("--processes", type=int, default=os.cpu_count() or 1)
-    parser.add_argument("--one", help="this way, in this process")
+    parser = Parser(__doc__)
+    parser.names("rows", ROWS)
+    parser.number("--times", 1, "rounds, each of which runs every mode")
+    parser.number("--processes", os.cpu_count() or 1, "processes in the parallel mode")
+    parser.add_argument("--one", metavar="MODE", help="run only this mode, in this process")
     args = parser.parse_args()
-    for name in args.rows:
-        if name not in ROWS:
-            parser.error(f"row {name!r}: expected one of {', '.join(ROWS)}")
+    names = args.rows or DEFAULT
     if args.one:
-        run(args.rows[0], args.one)
+        run(names[0], args.one)
         return
-    print(
-        f"{'row':9} {'model':29} {'way':13} {'unique':>10} {'CPU s':>6} {'wall s':>6} {'MB':>5} "
-        f"{'bytes':>6}  missed ended   canary       load"
-    )
-    for name in args.rows or DEFAULT:
-        for _ in range(args.times):
-            for mode in ("exact", "fingerprints", str(args.processes)):
-                if mode == "fingerprints" and not ROWS[name].megabytes:
-                    continue
-                subprocess.run(
-                    [sys.executable, "-m", __spec__.name, "--one", mode, name], check=True
-                )
+    TABLE.heading()
+    for name in names:
+        for mode in ("exact", "fingerprints", str(args.processes)) * args.times:
+            if mode != "fingerprints" or name in FINGERPRINT_MB:
+                rerun("--one", mode, name)
 
 
 if __name__ == "__main__":

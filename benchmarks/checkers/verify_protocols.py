@@ -13,53 +13,42 @@ Each row runs in its own process. `MB` is its peak memory, and `calib` the time 
 loop right after the search. Reported times are CPU time; the budget is wall-clock time.
 """
 
-import argparse
-import resource
-import subprocess
-import sys
+from functools import partial
 from time import process_time
 from typing import Any
 
-from benchmarks import calibration
+from benchmarks.common import (
+    Parser,
+    Table,
+    calibration_s,
+    peak_bytes,
+    print_calibration,
+    rerun,
+    timed,
+)
+from concur import MultiPaxos, Paxos, Raft, ViewstampedReplication, ViewstampedReplicationOnDisk
 from concur._internal.plural import counted
 from concur.machines.kv import Put
 from concur.protocols import all_protocols
-from concur.protocols.multi_paxos import MultiPaxos
-from concur.protocols.paxos import Paxos
-from concur.protocols.raft import Raft
-from concur.protocols.viewstamped_replication import (
-    ViewstampedReplication,
-    ViewstampedReplicationOnDisk,
-)
 from concur.verify import Budget, Scenario, verify_scenario
 from concur.verify.reductions.cross_check import cross_check
 
-PLAIN_RAFT: dict[str, Any] = {
-    "pre_vote": False,
-    "check_quorum": False,
-    "batch_max": 1,
-    "window_max": 1,
-    "reads": "log",
-}
 LEADER = ("r1 timer election", "quiet")
 DONE = ("asks for its command 1", "quiet")
 RATE_STATES = 100_000
-UNIT = 1 if sys.platform == "darwin" else 1024
-"""What `ru_maxrss` counts in, bytes."""
+TABLE = Table(
+    "3 replicas:<58 | verdict:<28 | states:11, | transitions:12, | CPU s:7.1f | MB:6.0f"
+    " | states/s:9,.0f | calib:6.3f"
+)
 
 
 def put_scenario(
     protocol: Any, commands: int, timeouts: Any, faults: str = "", **more: Any
 ) -> Scenario:
     """Return a scenario in which one client puts `commands` distinct values, one at a time."""
-    puts = tuple(Put("x", f"v{at}") for at in range(commands))
+    puts = (tuple(Put("x", f"v{at}") for at in range(commands)),)
     return Scenario(
-        protocol=protocol,
-        clients=1,
-        commands=(puts,),
-        timeouts_max=timeouts,
-        faults=faults,
-        **more,
+        protocol=protocol, clients=1, commands=puts, timeouts_max=timeouts, faults=faults, **more
     )
 
 
@@ -67,9 +56,11 @@ def two_proposers(timeouts: Any, faults: str) -> Scenario:
     return Scenario(protocol=Paxos(), clients=2, commands=2, timeouts_max=timeouts, faults=faults)
 
 
+search = partial(verify_scenario, strategy="breadth-first")
+
 SERVERS = "duplicate=servers"
 MULTI = MultiPaxos(batch_max=1)
-RAFT = Raft(**PLAIN_RAFT)
+RAFT = Raft(pre_vote=False, check_quorum=False, batch_max=1, window_max=1, reads="log")
 VR = ViewstampedReplication(batch_max=1)
 BOTH = "election@r1=1,election@r2=1"
 
@@ -134,20 +125,12 @@ FACTORS: dict[str, Scenario] = {
 
 def run(name: str, budget_s: float) -> None:
     """Verify one scenario in this process and print its row."""
-    begin = process_time()
-    result = verify_scenario(
-        ROWS[name], strategy="breadth-first", budget=Budget(budget_s, bytes=12 << 30)
-    )
-    took = process_time() - begin
-    memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * UNIT / 1e6
+    budget = Budget(budget_s, bytes=12 << 30)
+    result, cpu = timed(lambda: search(ROWS[name], budget=budget))
+    cost = cpu, peak_bytes() / 1e6, result.unique_states / max(cpu, 1e-9), calibration_s()
     stopped = f" ({result.stopped_by}, depth {result.depth})" if result.stopped_by else ""
-    print(
-        f"{name:58} {result.verdict + stopped:28} {result.unique_states:>11,} "
-        f"{result.transitions:>12,} {took:>7.1f} s {memory:>6.0f} MB   "
-        f"{result.unique_states / max(took, 1e-9):>8,.0f}/s   "
-        f"{calibration.loop_s():.3f}\n    {result.bounds}",
-        flush=True,
-    )
+    TABLE.row(name, result.verdict + stopped, result.unique_states, result.transitions, *cost)
+    print(f"    {result.bounds}")
 
 
 def factors(name: str, budget_s: float) -> None:
@@ -156,23 +139,17 @@ def factors(name: str, budget_s: float) -> None:
     "none" uses the plain search, which is faster per state than the reducing search with every
     reduction turned off.
     """
-    print(f"\n{name}  (canary {calibration.loop_s():.3f} s)")
+    print(f"\n{name}  (calibration {calibration_s():.3f} s)")
     budget = Budget(budget_s, bytes=12 << 30)
+    table = Table("search:<42 | states:10, | transitions:12, | CPU s:8.2f | verdict:<")
     took: list[float] = []
     for reductions in ("all", "none"):
-        begin = process_time()
-        result = verify_scenario(
-            FACTORS[name], strategy="breadth-first", reductions=reductions, budget=budget
-        )
-        took.append(process_time() - begin)
+        result, cpu = timed(partial(search, FACTORS[name], reductions=reductions, budget=budget))
+        took.append(cpu)
         label = f"concur verify --reductions {reductions}"
-        print(
-            f"{label:42} {result.unique_states:>10,} {result.transitions:>12,} "
-            f"{took[-1]:>8.2f}  {result.verdict}",
-            flush=True,
-        )
+        table.row(label, result.unique_states, result.transitions, cpu, result.verdict)
     decided = result.verdict != "unknown"
-    print(f"{'' if decided else 'more than '}{took[1] / took[0]:.1f} times as long without")
+    print(f"{'' if decided else 'more than '}{took[1] / took[0]:.1f} times as long with none")
     if decided:
         print(cross_check(FACTORS[name], budget), flush=True)
 
@@ -180,27 +157,25 @@ def factors(name: str, budget_s: float) -> None:
 def rates() -> None:
     """Print the plain search's unique states per second, for each protocol with its defaults."""
     print(f"the first {RATE_STATES:,} states: 3 replicas, 2 clients, 2 commands, 2 timeouts")
+    budget = Budget(states=RATE_STATES)
     for kind in all_protocols():
         clock_max = int("synchronized_clock" in kind.tags.needs)
         scenario = Scenario(protocol=kind(), commands=2, clock_max=clock_max)
-        begin = process_time()
-        result = verify_scenario(
-            scenario, strategy="breadth-first", reductions="none", budget=Budget(states=RATE_STATES)
-        )
-        rate = result.unique_states / (process_time() - begin)
+        result, cpu = timed(partial(search, scenario, reductions="none", budget=budget))
+        rate = result.unique_states / cpu
         print(f"{kind.name:32} {result.unique_states:>8,} states {rate:>8,.0f}/s", flush=True)
-    calibration.show(process_time)
+    print_calibration(process_time)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    parser = Parser(__doc__)
+    parser.number("--budget-s", 60.0, "wall-clock seconds per row")
+    parser.add_argument(
+        "--only", default="", help="run only the rows whose name contains this text"
     )
-    parser.add_argument("--budget-s", type=float, default=60.0, help="of each row")
-    parser.add_argument("--only", default="", help="rows whose name has this in it")
-    parser.add_argument("--factors", action="store_true", help="what each reduction brings")
-    parser.add_argument("--row", help="one row, by its whole name")
-    parser.add_argument("--rates", action="store_true", help="states a second, of every protocol")
+    parser.flag("--factors", "measure what each reduction saves")
+    parser.add_argument("--row", help="run one row, given by its full name, in this process")
+    parser.flag("--rates", "measure the states per second of every protocol")
     args = parser.parse_args()
     if args.rates:
         rates()
@@ -212,22 +187,12 @@ def main() -> None:
         (factors if args.factors else run)(args.row, args.budget_s)
         return
     if not any(args.only in name for name in table):
-        parser.error(f"--only {args.only}: expected a part of one of: {'; '.join(table)}")
+        parser.error(f"--only {args.only}: expected part of one of: {'; '.join(table)}")
     if not args.factors:
-        print(f"{'3 replicas':58} {'verdict':28} {'states':>11} {'transitions':>12}")
+        TABLE.heading()
     for name in table:
         if args.only in name:
-            more = ["--factors"] if args.factors else []
-            command = [
-                sys.executable,
-                "-m",
-                __spec__.name,
-                "--row",
-                name,
-                "--budget-s",
-                str(args.budget_s),
-            ]
-            subprocess.run([*command, *more], check=True)
+            rerun("--row", name, "--budget-s", args.budget_s, *["--factors"] * args.factors)
 
 
 if __name__ == "__main__":

@@ -8,97 +8,58 @@ CPU time and wall-clock time differ on a busy machine. `MB` is the peak memory o
 including the interpreter. `calib` is the time of the calibration loop, right after the search.
 """
 
-import argparse
-import resource
-import subprocess
-import sys
-from collections.abc import Callable
-from time import process_time
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from benchmarks import calibration
-from concur.verify import Model, explore
+from benchmarks.checkers.models import COMMIT_7, COMMIT_8, PAXOS_2, PAXOS_3, Case
+from benchmarks.common import Parser, Table, calibration_s, peak_bytes, rerun, timed
+from concur.verify import explore
 from concur.verify.exploration import Strategy
-from tests.verify.paxos_register import paxos_register
-from tests.verify.two_phase_commit import TwoPhaseCommit
 
-UNIT = 1 if sys.platform == "darwin" else 1024
-"""What `ru_maxrss` counts in, bytes."""
+TABLE = Table(
+    "row:<18 | model:<29 | unique:10, | generated:11, | CPU s:6.2f | wall s:6.2f"
+    " | states/s:10,.0f | MB:5.0f | calib:6.3f | target:<"
+)
 
 
 class Row(NamedTuple):
-    make: Callable[[], Model[Any]]
-    unique: int
-    transitions: int
-    what: str
-    target: str
+    case: Case
+    target: str = ""
     symmetry: bool = False
     strategy: Strategy = "breadth-first"
 
 
 ROWS = {
-    "paxos-2": Row(lambda: paxos_register(2), 16_668, 32_971, "Paxos register, 2 clients", ""),
-    "paxos-3": Row(
-        lambda: paxos_register(3),
-        1_194_428,
-        2_420_477,
-        "Paxos register, 3 clients",
-        "10 s and 400 MB",
-    ),
-    "paxos-3-depth": Row(
-        lambda: paxos_register(3),
-        1_194_428,
-        2_420_477,
-        "the same, depth-first",
-        "",
-        strategy="depth-first",
-    ),
-    "commit-7": Row(
-        lambda: TwoPhaseCommit(7), 296_448, 2_744_706, "two-phase commit, 7 managers", ""
-    ),
-    "commit-8": Row(
-        lambda: TwoPhaseCommit(8), 1_745_408, 18_507_778, "two-phase commit, 8 managers", "20 s"
-    ),
-    "commit-8-symmetry": Row(
-        lambda: TwoPhaseCommit(8), 1_461, 15_287, "the same, symmetry", "1 s", symmetry=True
-    ),
+    "paxos-2": Row(PAXOS_2),
+    "paxos-3": Row(PAXOS_3, "10 s and 400 MB"),
+    "paxos-3-depth": Row(PAXOS_3, strategy="depth-first"),
+    "commit-7": Row(COMMIT_7),
+    "commit-8": Row(COMMIT_8, "20 s"),
+    "commit-8-symmetry": Row(COMMIT_8._replace(unique=1_461, transitions=15_287), "1 s", True),
 }
 
 
 def run(name: str) -> None:
-    row = ROWS[name]
-    begin = process_time()
-    found = explore(row.make(), row.strategy, symmetry=row.symmetry)
-    cpu = process_time() - begin
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * UNIT / 1e6
-    assert found.verdict == "holds", found
-    assert (found.unique_states, found.transitions) == (row.unique, row.transitions), found
+    case, target, symmetry, strategy = ROWS[name]
+    found, cpu = timed(lambda: explore(case.make(), strategy, symmetry=symmetry))
+    peak = peak_bytes() / 1e6
+    counts = found.unique_states, found.transitions
+    assert (*counts, found.verdict) == (case.unique, case.transitions, "holds"), found
     rate = found.unique_states / cpu
-    print(
-        f"{name:18} {row.what:29} {found.unique_states:>10,} {found.transitions:>11,} "
-        f"{cpu:6.2f} {found.seconds:6.2f} {rate:>10,.0f} {peak:5.0f}  {calibration.loop_s():.3f}  "
-        f"{row.target}",
-        flush=True,
-    )
+    TABLE.row(name, case.title, *counts, cpu, found.seconds, rate, peak, calibration_s(), target)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("rows", nargs="*", help=", ".join(ROWS))
-    parser.add_argument("--one", action="store_true", help="in this process")
+    parser = Parser(__doc__)
+    parser.names("rows", ROWS)
+    parser.flag("--one", "run only the first row, in this process")
     args = parser.parse_args()
-    for name in args.rows:
-        if name not in ROWS:
-            parser.error(f"row {name!r}: expected one of {', '.join(ROWS)}")
+    names = args.rows or list(ROWS)
     if args.one:
-        run(args.rows[0])
+        run(names[0])
         return
-    print(
-        f"{'row':18} {'model':29} {'unique':>10} {'generated':>11} {'CPU s':>6} {'wall s':>6} "
-        f"{'states/s':>10} {'MB':>5}  canary  target"
-    )
-    for name in args.rows or ROWS:
-        subprocess.run([sys.executable, "-m", __spec__.name, "--one", name], check=True)
+    TABLE.heading()
+    for name in names:
+        rerun("--one", name)
 
 
 if __name__ == "__main__":

@@ -17,14 +17,13 @@ import time
 from pathlib import Path
 from statistics import median, quantiles
 
-from benchmarks.cluster.harness.calibration import look
 from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.processes import ClusterError
 from benchmarks.cluster.harness.system import System
-from benchmarks.cluster.harness.systems import SYSTEMS, running
-from concur._internal.parallel import unwinding
+from benchmarks.cluster.harness.systems import SYSTEMS, cluster_parser, run_benchmark, running
+from benchmarks.cluster.harness.workload import Run
+from benchmarks.common import Table, host_calibration
 from concur.errors import ConcurError
-from concur.serve.system.process import run_loop
 
 DEFAULT = (
     "raft", "multi-paxos", "viewstamped-replication", "viewstamped-replication-on-disk", "etcd",
@@ -34,27 +33,14 @@ CALM_CONNECTIONS = 64
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("systems", nargs="*", help=", ".join(SYSTEMS))
-    parser.add_argument("--rounds", type=int, default=20)
-    parser.add_argument("--calm", type=float, default=0.0, metavar="SECONDS")
-    parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
+    parser = cluster_parser(__doc__, SYSTEMS)
+    parser.number("--rounds", 20, "leaders killed per system", minimum=1)
+    parser.number("--calm", 0.0, "instead, count spurious elections for this many seconds")
     args = parser.parse_args()
-    if args.rounds < 1:
-        parser.error(f"--rounds {args.rounds}: expected at least 1")
-    for name in args.systems:
-        if name not in SYSTEMS:
-            parser.error(f"{name}: expected some of {', '.join(SYSTEMS)}")
-    try:
-        with unwinding():
-            return run_loop(lambda: run(args))
-    except KeyboardInterrupt:
-        print("stopped")
-    return 130
+    return run_benchmark(lambda: run(args), args.dir)
 
 
 async def run(args: argparse.Namespace) -> int:
-    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {args.dir.resolve()}")
     with running(args.systems or list(DEFAULT), args.dir) as systems:
         if args.calm:
             ours = [system for system in systems if isinstance(system, ConcurSystem)]
@@ -73,7 +59,7 @@ async def run(args: argparse.Namespace) -> int:
 
 async def kill_leader(system: System, number: int, gaps: list[float], folder: Path) -> None:
     """Run one round: kill the leader, append the outage to `gaps`, and restart the node."""
-    canary = look(folder)
+    calibration = host_calibration(folder)
     try:
         leader = system.wait_for_leader()
         await system.first_ack(without=-1)  # wait until the leader serves
@@ -84,43 +70,37 @@ async def kill_leader(system: System, number: int, gaps: list[float], folder: Pa
         print(f"{system.name}: round {number + 1} FAILED, {why}", flush=True)
         return
     gaps.append(gap)
-    print(
-        f"{system.name:34} round {number + 1:>2}: {gap * 1e3:7.0f} ms   "
-        f"(sync {canary.sync_ms:.2f} ms, loop {canary.loop_ms:.0f} ms)",
-        flush=True,
-    )
+    print(f"{system.name:34} #{number + 1:<2} {gap * 1e3:7.0f} ms ({calibration})", flush=True)
     system.restart(leader)
     system.wait_for_leader()
     await asyncio.sleep(system.settle_s)
 
 
 def show(gaps: dict[str, list[float]]) -> None:
-    heads = "".join(f"{head:>8}" for head in ("rounds", "median", "least", "p90", "most"))
-    print(f"\n{'without service, ms':34}{heads}")
+    table = Table("outage, ms:<34 | rounds:7 | median:7.0f | min:7.0f | p90:7.0f | max:7.0f")
+    print()
+    table.heading()
     for name, all_of in gaps.items():
         ms = sorted(gap * 1e3 for gap in all_of)
         if ms:
             p90 = quantiles(ms, n=10, method="inclusive")[-1] if len(ms) > 1 else ms[0]
-            print(f"{name:34}{len(ms):>8}{median(ms):>8.0f}{ms[0]:>8.0f}{p90:>8.0f}{ms[-1]:>8.0f}")
+            table.row(name, len(ms), median(ms), ms[0], p90, ms[-1])
 
 
 async def calm(system: ConcurSystem, seconds: float, folder: Path) -> int:
     """Run puts at full load with no faults. Return the number of elections, which should be 0."""
     names = "leader", "snapshots saved", "log_cut", "slow syncs", "stalls"
     before = [system.counter(name) for name in names]
-    canary = look(folder)
-    metrics = await system.load(
-        "puts", CALM_CONNECTIONS, warmup_s=1.0, seconds=seconds, spread=False, mark=lambda: None
-    )
+    calibration = host_calibration(folder)
+    metrics = await system.load(Run("puts", CALM_CONNECTIONS, warmup_s=1.0, seconds=seconds))
     elections, saved, cut, slow, stalls = (
         system.counter(name) - count for name, count in zip(names, before, strict=True)
     )
     print(
         f"{system.name:34} {metrics['span_s']:.0f} s, {metrics['commands']:,} puts "
         f"({metrics['throughput']:,.0f} per s, p99 {metrics['latency_ms_p99']:.1f} ms): "
-        f"{elections} elections, {saved} snapshots, logs cut {cut} times, {slow} slow syncs, "
-        f"{stalls} stalls   (sync {canary.sync_ms:.2f} ms, loop {canary.loop_ms:.0f} ms, "
-        f"load {os.getloadavg()[0]:.0f})",
+        f"{elections} elections, {saved} snapshots, {cut} compactions, {slow} slow syncs, "
+        f"{stalls} stalls   ({calibration}, load {os.getloadavg()[0]:.0f})",
         flush=True,
     )
     if elections:

@@ -6,7 +6,6 @@ redis-tools) against a whole gateway that applies commands to a local state mach
 cluster. A calibration precedes each part.
 """
 
-import argparse
 import asyncio
 import resource
 import shutil
@@ -15,17 +14,21 @@ import subprocess
 import time
 import tracemalloc
 from collections.abc import Callable
+from importlib.util import find_spec
 from typing import Any
 
 import msgspec
 
-from benchmarks import calibration
+from benchmarks import common
+from benchmarks.common import print_calibration, used_cpu_s
 from concur.effects import Ok
 from concur.machines import Batch, redis
+from concur.serve.load.resp import command as request
 from concur.serve.redis import MACHINE, Gateway, RedisServer
 from concur.serve.redis.connection import RespConnection
 from concur.serve.redis.replies import BULK, DONE
 from concur.serve.redis.resp import Parser, RequestLimits
+from concur.serve.system.process import run_loop
 
 KEYS = 10_000
 VALUE = b"x" * 128
@@ -43,10 +46,6 @@ def microseconds(action: Callable[[], Any], commands: int, times: int = 30) -> f
             action()
         best = min(best, time.perf_counter() - begin)
     return best / times / commands * 1e6
-
-
-def request(*parts: bytes) -> bytes:
-    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(p), p) for p in parts)
 
 
 class NullTransport:
@@ -146,13 +145,13 @@ def layers(batch: int, name: str) -> dict[str, float]:
 def show_layers() -> None:
     for batch in (64, 1):
         columns = {name: layers(batch, name) for name in ("SET", "GET")}
-        print(f"\nmicroseconds a command, batches of {batch}:        SET     GET")
+        print(f"\nmicroseconds per command, batches of {batch}:      SET     GET")
         for layer in columns["SET"]:
             figures = "".join(f"{columns[name][layer]:8.2f}" for name in columns)
             print(f"  {layer:<36}{figures}")
 
 
-async def serve(use: Callable[[Gateway, int], Any]) -> None:
+async def serve(use: Callable[[Gateway, int], Any]) -> Any:
     loop = asyncio.get_running_loop()
     state = filled()
 
@@ -202,45 +201,34 @@ async def load(port: int, requests: int) -> None:
         print("redis-benchmark is not installed (Debian: redis-tools)")
         return
     for pipeline in (1, 16):
-        used = resource.getrusage(resource.RUSAGE_SELF)
+        used = used_cpu_s()
         process = await asyncio.create_subprocess_exec(
             benchmark, "-p", str(port), "-n", str(requests), "-c", "64", "-P", str(pipeline),
             "-d", "128", "-r", str(KEYS), "-t", "set,get", "--csv", stdout=subprocess.PIPE,
         )  # fmt: skip
         printed, _ = await process.communicate()
-        now = resource.getrusage(resource.RUSAGE_SELF)
-        spent = now.ru_utime + now.ru_stime - used.ru_utime - used.ru_stime
+        spent = used_cpu_s() - used
         for line in printed.decode().splitlines()[1:]:
             test, rate = line.replace('"', "").split(",")[:2]
             print(f"  {test} with 64 connections, pipelines of {pipeline}: {float(rate):,.0f}/s")
-        print(f"  CPU of the gateway: {spent / (2 * requests) * 1e6:.1f} us a command")
-
-
-def run(main: Any) -> None:
-    try:
-        import uvloop
-    except ImportError:
-        print("event loop: asyncio")
-        asyncio.run(main)
-    else:
-        print("event loop: uvloop")
-        uvloop.run(main)
+        print(f"  CPU of the gateway: {spent / (2 * requests) * 1e6:.1f} us per command")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--connections", type=int, default=10_000)
-    parser.add_argument("--requests", type=int, default=200_000)
+    parser = common.Parser(__doc__)
+    parser.number("--connections", 10_000, "idle connections", minimum=1)
+    parser.number("--requests", 200_000, "requests per redis-benchmark test", minimum=1)
     args = parser.parse_args()
-    calibration.show()
+    print_calibration()
     show_layers()
     print()
-    calibration.show()
+    print_calibration()
     files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files[1], files[1]))
     asyncio.run(serve(lambda gateway, port: idle(gateway, port, args.connections)))
-    calibration.show()
-    run(serve(lambda gateway, port: load(port, args.requests)))
+    print_calibration()
+    print("event loop:", "uvloop" if find_spec("uvloop") else "asyncio")
+    run_loop(lambda: serve(lambda gateway, port: load(port, args.requests)))
 
 
 if __name__ == "__main__":

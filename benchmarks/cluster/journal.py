@@ -9,9 +9,7 @@ stalls when a new segment starts with a large copy of the durable state, and whe
 to save a snapshot.
 """
 
-import argparse
 import os
-import resource
 import select
 import sqlite3
 import tempfile
@@ -20,9 +18,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from statistics import median_high
 from typing import Any
 
-from benchmarks import calibration
+from benchmarks.common import Parser, peak_bytes, print_calibration, sync_ms, timed
 from concur.effects import Change, Persist, SaveSnapshot, Snapshot
 from concur.logs import LogDelta
 from concur.machines import machine
@@ -100,8 +99,8 @@ def bare(folder: Path, group: int, size: int) -> Iterator[Turn]:
 
 def compare(folder: Path, seconds: float) -> None:
     """Print the rates of the three writers, interleaved so that disk noise affects them equally."""
-    print(f"records of {RECORD_BYTES} bytes durable per second: by the median turn, by the mean")
-    print(f"{'group':>6} {'ours':>18} {'sqlite':>18} {'bare fdatasync':>18}   ours/sqlite")
+    print(f"records of {RECORD_BYTES} bytes made durable per second: median turn, then mean")
+    print(f"{'group':>6} {'concur':>18} {'sqlite':>18} {'bare fdatasync':>18}   concur/sqlite")
     for group in GROUPS:
         took: dict[str, list[float]] = {"ours": [], "sqlite": [], "bare": []}
         place = folder / f"{group}"
@@ -115,53 +114,48 @@ def compare(folder: Path, seconds: float) -> None:
             end = time.perf_counter() + seconds
             while time.perf_counter() < end:
                 for name, turn in turns.items():
-                    begin = time.perf_counter()
-                    turn()
-                    took[name].append(time.perf_counter() - begin)
-        middle = {name: group / sorted(t)[len(t) // 2] for name, t in took.items()}
+                    took[name].append(timed(turn, time.perf_counter)[1])
+        middle = {name: group / median_high(t) for name, t in took.items()}
         mean = {name: group * len(t) / sum(t) for name, t in took.items()}
         cells = " ".join(f"{middle[name]:>9,.0f}{mean[name]:>9,.0f}" for name in took)
         a, b = middle["ours"] / middle["sqlite"], mean["ours"] / mean["sqlite"]
         print(f"{group:>6} {cells}   {a:.2f} {b:.2f}")
 
 
-def cpu_of_a_turn(folder: Path) -> None:
-    """Print the CPU time per turn without fdatasync: the best of five runs of 1,000 turns."""
-    print("CPU of a turn beside fdatasync: append, encode, fold, seal and write")
+@contextmanager
+def without_sync() -> Iterator[None]:
     sync, os.fdatasync = os.fdatasync, lambda fd: None
     try:
-        for group, size in ((1, 200), (1, 10_240), (10, 200), (100, 200)):
-            with journal(folder / f"cpu-{group}-{size}", group, size) as turn:
-                taken = []
-                for _ in range(5):
-                    begin = time.process_time()
-                    for _ in range(1000):
-                        turn()
-                    taken.append((time.process_time() - begin) * 1e3)
-            print(f"{group:>6} records of {size:>6,} bytes: {min(taken):6.1f} us")
+        yield
     finally:
         os.fdatasync = sync
+
+
+def cpu_of_a_turn(folder: Path) -> None:
+    """Print the CPU time per turn without fdatasync: the best of five runs of 1,000 turns."""
+    print("CPU time per turn, excluding fdatasync: append, encode, fold, seal and write")
+    for group, size in ((1, 200), (1, 10_240), (10, 200), (100, 200)):
+        with without_sync(), journal(folder / f"cpu-{group}-{size}", group, size) as turn:
+            taken = []
+            for _ in range(5):
+                begin = time.process_time()
+                for _ in range(1000):
+                    turn()
+                taken.append((time.process_time() - begin) * 1e3)
+        print(f"{group:>6} records of {size:>6,} bytes: {min(taken):6.1f} us")
 
 
 def stalls(folder: Path) -> None:
     """Print the CPU time of the slowest turns, in which a new segment copies a large state."""
-    sync, os.fdatasync = os.fdatasync, lambda fd: None
-    try:
-        with journal(folder / "stalls", 1, 150, segment_bytes_max=16 << 20) as turn:
-            for _ in range(10_000):
-                turn()
-            taken = []
-            for _ in range(40_000):
-                begin = time.thread_time()
-                turn()
-                taken.append((time.thread_time() - begin) * 1e3)
-    finally:
-        os.fdatasync = sync
+    with without_sync(), journal(folder / "stalls", 1, 150, segment_bytes_max=16 << 20) as turn:
+        for _ in range(10_000):
+            turn()
+        taken = [timed(turn, time.thread_time)[1] * 1e3 for _ in range(40_000)]
     taken.sort()
     print(
         f"40,000 turns of one entry of 150 bytes, log of 10,000 entries and more, segments of "
         f"16 MiB: median {taken[20_000] * 1e3:.0f} us, 99.9 % {taken[39_960]:.2f} ms, "
-        f"longest {taken[-1]:.1f} ms (CPU, beside fdatasync)"
+        f"longest {taken[-1]:.1f} ms (CPU time, excluding fdatasync)"
     )
 
 
@@ -185,24 +179,24 @@ def forks(folder: Path) -> None:
             while not done:
                 select.select([store.completions_fd], [], [])
                 store.completed()
-        memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+        memory = peak_bytes() / 2**20
         print(f"save of {keys:>7,} keys in a process of {memory:4.0f} MiB: {min(took):.1f} ms")
     store.close()
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=3.0, help="of each comparison")
+    parser = Parser(__doc__)
+    parser.number("--seconds", 3.0, "seconds per group size in the comparison")
     args = parser.parse_args()
-    calibration.show()
-    print(f"canary: fsync of 4 KiB in {calibration.fsync_ms():.2f} ms")
+    print_calibration()
+    print(f"calibration: fsync of 4 KiB in {sync_ms(Path(), 20, append=False):.2f} ms")
     with tempfile.TemporaryDirectory(dir=".") as name:
         folder = Path(name)
         cpu_of_a_turn(folder)
         stalls(folder)
         compare(folder, args.seconds)
         forks(folder)
-    print(f"canary: fsync of 4 KiB in {calibration.fsync_ms():.2f} ms")
+    print(f"calibration: fsync of 4 KiB in {sync_ms(Path(), 20, append=False):.2f} ms")
 
 
 if __name__ == "__main__":

@@ -8,23 +8,25 @@ puts. All idle connections must still be open at the end.
 
 import argparse
 import asyncio
-import os
 import resource
 import sys
 import time
 from pathlib import Path
 
-from benchmarks.cluster.harness.calibration import look
 from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.processes import folder_mb, memory_mb
 from benchmarks.cluster.harness.system import System
-from benchmarks.cluster.harness.systems import CONCUR_SYSTEMS, running
+from benchmarks.cluster.harness.systems import (
+    CONCUR_SYSTEMS,
+    cluster_parser,
+    run_benchmark,
+    running,
+)
 from benchmarks.cluster.harness.workload import GetEachKey, KeyTable, Puts
-from concur._internal.parallel import unwinding
-from concur.serve.load.drive import Address, Load
+from benchmarks.common import host_calibration
+from concur.serve.load.drive import Address
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.resp import command
-from concur.serve.system.process import run_loop
 
 CONNECTIONS = 256
 BUSY = 8
@@ -34,30 +36,19 @@ STEPS = 10
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("systems", nargs="*", default=["raft"], help=", ".join(CONCUR_SYSTEMS))
-    parser.add_argument("--puts", type=int, default=1_000_000)
-    parser.add_argument("--idle", type=int, default=10_000, help="connections")
-    parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
+    parser = cluster_parser(__doc__, CONCUR_SYSTEMS)
+    parser.number("--puts", 1_000_000, "puts in total")
+    parser.number("--idle", 10_000, "idle connections")
     args = parser.parse_args()
-    for name in args.systems:
-        if name not in CONCUR_SYSTEMS:
-            parser.error(f"{name}: expected some of {', '.join(CONCUR_SYSTEMS)}")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # the servers inherit this limit
     if most < args.idle + 1000:
-        parser.error(f"--idle {args.idle}: this system allows {most} open files")
-    try:
-        with unwinding():
-            run_loop(lambda: run(args))
-    except KeyboardInterrupt:
-        print("stopped")
-    return 0
+        parser.error(f"--idle {args.idle}: this system allows only {most} open files")
+    return run_benchmark(lambda: run(args), args.dir)
 
 
 async def run(args: argparse.Namespace) -> int:
-    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {args.dir.resolve()}")
-    for name in args.systems:
+    for name in args.systems or ["raft"]:
         with running([name], args.dir) as systems:
             for system in systems:
                 assert isinstance(system, ConcurSystem)
@@ -73,30 +64,22 @@ def show(what: str, system: System) -> None:
     for index in sorted(range(system.replicas), key=lambda i: i != leader):
         now, most = memory_mb(system.pids[index])
         disk = folder_mb(system.folder / f"r{index + 1}")
-        cells.append(f"{now:5.0f} MB (most {most:4.0f}), disk {disk:6.1f} MB")
+        cells.append(f"{now:5.0f} MB (peak {most:4.0f}), disk {disk:6.1f} MB")
     print(f"{what:>16}: " + "; ".join(cells), flush=True)
 
 
 async def puts(system: ConcurSystem, count: int, folder: Path) -> None:
-    canary = look(folder)
-    print(f"(sync {canary.sync_ms:.2f} ms, loop {canary.loop_ms:.0f} ms)")
-    show("at the beginning", system)
+    print(f"calibration: {host_calibration(folder)}")
+    show("at the start", system)
     table = KeyTable()
     addresses = system.addresses(spread=False)
     began = time.perf_counter()
     for step in range(1, STEPS + 1):
         latencies = Latencies()
         sources = [Puts(table, latencies, i, CONNECTIONS) for i in range(CONNECTIONS)]
-        load = Load(addresses, system.wire, sources)
-        try:
-            await load.connect()
-            load.begin()
+        async with system.driving(addresses, sources) as load:
             while table.puts < count * step // STEPS:
                 await load.run_for(0.02)
-            load.stop()
-            await load.drain()
-        finally:
-            await load.close()
         show(f"{table.puts:,} puts", system)
     rate = table.puts / (time.perf_counter() - began)
     written = [i for i, value in enumerate(table.values) if value]
@@ -106,7 +89,7 @@ async def puts(system: ConcurSystem, count: int, folder: Path) -> None:
     await system.sweep(GetEachKey, table, addresses)
     print(f"{rate:,.0f} puts per s; all {len(written):,} keys were read back", flush=True)
     print(
-        f"segments of the journals: {[s['journal_segments'] for s in system.statuses()]}, "
+        f"journal segments: {[s['journal_segments'] for s in system.statuses()]}, "
         f"snapshots: {system.counter('snapshots')}, leaders elected: {system.counter('leader')}"
     )
 
@@ -150,8 +133,8 @@ async def idle(system: ConcurSystem, count: int) -> None:
         protocol.ping()
     alive = sum(await asyncio.gather(*(protocol.pong for protocol in protocols)))
     print(
-        f"{len(protocols):,} connections made in {took:.1f} s, {alive:,} of them answered a "
-        f"PING in the end; meanwhile {BUSY} others had {metrics['throughput']:,.0f} puts per s, "
+        f"{len(protocols):,} connections opened in {took:.1f} s, {alive:,} of them answered a "
+        f"PING at the end; meanwhile {BUSY} others had {metrics['throughput']:,.0f} puts per s, "
         f"p99 {metrics['latency_ms_p99']:.1f} ms",
         flush=True,
     )
@@ -161,18 +144,11 @@ async def idle(system: ConcurSystem, count: int) -> None:
 
 async def _busy(system: ConcurSystem, address: Address) -> dict[str, float]:
     latencies, table = Latencies(), KeyTable()
-    load = Load([address], system.wire, [Puts(table, latencies, i, BUSY) for i in range(BUSY)])
-    try:
-        await load.connect()
-        load.begin()
+    sources = [Puts(table, latencies, i, BUSY) for i in range(BUSY)]
+    async with system.driving([address], sources) as load:
         began = time.perf_counter_ns()
         await load.run_for(IDLE_S)
-        metrics = latencies.figures(began, time.perf_counter_ns())
-        load.stop()
-        await load.drain()
-    finally:
-        await load.close()
-    return metrics
+        return latencies.figures(began, time.perf_counter_ns())
 
 
 if __name__ == "__main__":

@@ -27,30 +27,33 @@ import msgspec
 from benchmarks.cluster.harness.placement import PLACEMENTS
 from benchmarks.cluster.harness.point import Point, Setting, measure
 from benchmarks.cluster.harness.processes import ClusterError
-from benchmarks.cluster.harness.system import SWEEP_CLIENTS, System
-from benchmarks.cluster.harness.systems import CONCUR_SYSTEMS, PEERS, SYSTEMS, running
-from benchmarks.cluster.harness.tables import HEAD, line, show, show_layers, show_ratios
-from benchmarks.cluster.harness.workload import WORKLOADS
-from concur._internal.parallel import unwinding
+from benchmarks.cluster.harness.system import System
+from benchmarks.cluster.harness.systems import (
+    CONCUR_SYSTEMS,
+    PEERS,
+    SYSTEMS,
+    cluster_parser,
+    run_benchmark,
+    running,
+)
+from benchmarks.cluster.harness.tables import TABLE, show, show_layers, show_ratios, show_row
+from benchmarks.cluster.harness.workload import SWEEP_CLIENTS, WORKLOADS, Run
 from concur.errors import ConcurError
-from concur.serve.system.process import run_loop
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("systems", nargs="*", help=", ".join(SYSTEMS))
-    parser.add_argument("--connections", default="1,64,256")
-    parser.add_argument("--workloads", default=",".join(WORKLOADS))
-    parser.add_argument("--placement", default="free,leader", help="; ".join(
-        f"{name}: {what}" for name, what in PLACEMENTS.items()))  # fmt: skip
-    parser.add_argument("--seconds", type=float, default=4.0)
-    parser.add_argument("--warmup", type=float, default=1.0)
-    parser.add_argument("--preheat", type=float, default=40.0, help="seconds, once for a workload")
-    parser.add_argument("--repeat", type=int, default=3)
-    parser.add_argument("--spread", action="store_true", help="connect to all nodes in turn")
-    parser.add_argument("--dir", type=Path, default=Path(), help="where the logs are kept")
-    parser.add_argument("--json", type=Path, help="write all points to this file")
-    parser.add_argument("--quick", action="store_true", help="one short repetition, 64 connections")
+    parser = cluster_parser(__doc__, SYSTEMS)
+    placements = "; ".join(f"{name}: {what}" for name, what in PLACEMENTS.items())
+    parser.add_argument("--connections", default="1,64,256", help="default: %(default)s")
+    parser.add_argument("--workloads", default=",".join(WORKLOADS), help="default: %(default)s")
+    parser.add_argument("--placement", default="free,leader", help=placements)
+    parser.number("--seconds", 4.0, "measured seconds per row")
+    parser.number("--warmup", 1.0, "unmeasured seconds before each row")
+    parser.number("--preheat", 40.0, "unmeasured seconds, once per system and workload")
+    parser.number("--repeat", 3, "repetitions")
+    parser.flag("--spread", "connect to all nodes, not only to the leader")
+    parser.add_argument("--json", type=Path, help="write all measurements to this file")
+    parser.flag("--quick", "run one short repetition with 64 connections")
     args = parser.parse_args()
     if args.quick:
         args.repeat, args.seconds, args.connections, args.placement = 1, 1.0, "64", "free"
@@ -60,17 +63,9 @@ def main() -> int:
     for what, known in (("workloads", WORKLOADS), ("placement", PLACEMENTS)):
         for name in getattr(args, what).split(","):
             if name not in known:
-                parser.error(f"--{what} {name}: expected some of {', '.join(known)}")
-    for name in args.systems:
-        if name not in SYSTEMS:
-            parser.error(f"{name}: expected some of {', '.join(SYSTEMS)}")
+                parser.error(f"--{what} {name}: expected any of {', '.join(known)}")
     points: list[Point] = []
-    try:
-        with unwinding():
-            status = run_loop(lambda: run(args, points))
-    except KeyboardInterrupt:
-        print("stopped")
-        status = 130
+    status = run_benchmark(lambda: run(args, points), args.dir)
     show(points)
     show_ratios(points, tuple(CONCUR_SYSTEMS))
     show_layers(points)
@@ -87,34 +82,26 @@ async def run(args: argparse.Namespace, points: list[Point]) -> int:
         for connections in args.connections.split(",")
         for placement in args.placement.split(",")
     ]
-    print(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}, logs in {args.dir.resolve()}")
     status = 0
     with running(args.systems or [*CONCUR_SYSTEMS, *PEERS], args.dir) as systems:
         if args.preheat > 0:
             for system, workload in product(systems, args.workloads.split(",")):
                 print(f"{system.name}: {args.preheat:g} s of {workload}, unmeasured", flush=True)
                 try:
-                    await system.load(
-                        workload, SWEEP_CLIENTS, warmup_s=0.0, seconds=args.preheat,
-                        spread=args.spread, mark=lambda: None,
-                    )  # fmt: skip
+                    await system.load(Run(workload, SWEEP_CLIENTS, 0.0, args.preheat, args.spread))
                 except (ConcurError, ClusterError) as why:
                     status = failed(system, why)
-        print(HEAD)
-        for _ in range(args.repeat):
-            for setting in settings:
-                for system in list(systems):
-                    others = [other for other in systems if other is not system]
-                    try:
-                        point = await measure(
-                            system, setting, others, cpus, warmup_s=args.warmup,
-                            seconds=args.seconds, spread=args.spread, folder=args.dir,
-                        )  # fmt: skip
-                    except (ConcurError, ClusterError) as why:
-                        status = failed(system, why)
-                        continue
-                    points.append(point)
-                    print(line(system.name, setting, [point]), flush=True)
+        TABLE.heading()
+        for _, setting, system in product(range(args.repeat), settings, systems):
+            others = [other for other in systems if other is not system]
+            job = Run(setting.workload, setting.connections, args.warmup, args.seconds, args.spread)
+            try:
+                point = await measure(system, job, setting, others, cpus, args.dir)
+            except (ConcurError, ClusterError) as why:
+                status = failed(system, why)
+                continue
+            points.append(point)
+            show_row(system.name, setting, [point])
     return status
 
 

@@ -15,18 +15,24 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Coroutine
+from itertools import product
 from pathlib import Path
+from statistics import median_high
 from typing import Any
 
 import trustme
 import uvloop
 
-from benchmarks import calibration
+from benchmarks.common import Parser, Table, calibration_s
 from concur.serve.net.tls import client_context, server_context
 from concur.serve.net.transport import Transport
 
 IN_FLIGHT_MAX = 40
 ROUND_TRIPS = 2_000
+TABLE = Table(
+    "loop:<8 | link:<6 | bytes:6, | batch:5 | frames/s:10,.0f | MB/s:8,.0f | send us:9.2f"
+    " | recv us:9.2f | RTT us:8.0f | calib:7.3f"
+)
 FACTORIES: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {
     "asyncio": asyncio.new_event_loop,
     "uvloop": uvloop.new_event_loop,
@@ -65,9 +71,7 @@ async def receive(batch: int, folder: str) -> None:
     """Run node r2, which acknowledges each batch with the CPU time that its process has used."""
     count = 0
 
-    def on_frame(
-        group: str, source: str, target: str, path: str, message: bytes | memoryview
-    ) -> None:
+    def on_frame(group: str, src: str, dst: str, path: str, message: bytes | memoryview) -> None:
         nonlocal count
         count += 1
         if count % batch == 0:
@@ -80,13 +84,11 @@ async def receive(batch: int, folder: str) -> None:
     await asyncio.Event().wait()
 
 
-async def send(address: str, size: int, batch: int, seconds: float, folder: str) -> str:
+async def send(address: str, size: int, batch: int, seconds: float, folder: str) -> list[object]:
     """Run node r1, which sends to r2 for `seconds`. Return the measured cells of a table row."""
     acks: asyncio.Queue[int] = asyncio.Queue()
 
-    def on_frame(
-        group: str, source: str, target: str, path: str, message: bytes | memoryview
-    ) -> None:
+    def on_frame(group: str, src: str, dst: str, path: str, message: bytes | memoryview) -> None:
         acks.put_nowait(int.from_bytes(message, "big"))
 
     up = asyncio.Event()
@@ -125,11 +127,8 @@ async def send(address: str, size: int, batch: int, seconds: float, folder: str)
     took, used = time.perf_counter() - begin, time.process_time() - used
     frames = batches * batch
     await transport.close()
-    trip = f"{sorted(trips)[len(trips) // 2]:>8.0f}" if trips else f"{'-':>8}"
-    return (
-        f"{frames / took:>10,.0f} {frames * size / took / 1e6:>8,.0f} {used / frames * 1e6:>9.2f} "
-        f"{(last - first) / frames / 1e3:>9.2f} {trip}"
-    )
+    rate, trip = frames / took, median_high(trips) if trips else "-"
+    return [rate, rate * size / 1e6, used / frames * 1e6, (last - first) / frames / 1e3, trip]
 
 
 def measure(loop: str, folder: str, size: int, batch: int, seconds: float) -> None:
@@ -143,14 +142,13 @@ def measure(loop: str, folder: str, size: int, batch: int, seconds: float) -> No
     finally:
         receiver.kill()
         receiver.wait()
-    what = f"{loop:<8} {'TLS' if folder else 'plain':<6} {size:>6,} {batch:>4}"
-    print(f"{what} {row} {calibration.loop_s():>7.3f}", flush=True)
+    TABLE.row(loop, "TLS" if folder else "plain", size, batch, *row, calibration_s())
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=2.0, help="of each row")
-    parser.add_argument("--receive", action="store_true", help=argparse.SUPPRESS)
+    parser = Parser(__doc__)
+    parser.number("--seconds", 2.0, "seconds per row")
+    parser.flag("--receive", argparse.SUPPRESS)
     parser.add_argument("--loop", default="uvloop", help=argparse.SUPPRESS)
     parser.add_argument("--turn", type=int, default=1, help=argparse.SUPPRESS)
     parser.add_argument("--tls", default="", help=argparse.SUPPRESS)
@@ -161,17 +159,11 @@ def main() -> None:
             run(args.loop, receive(args.turn, args.tls))
         return
     pin(0)
-    print(
-        f"{'loop':<8} {'':<6} {'bytes':>6} {'turn':>4} {'frames/s':>10} {'MB/s':>8} "
-        f"{'us, sent':>9} {'us, recvd':>9} {'trip, us':>8} {'canary':>7}"
-    )
+    TABLE.heading()
     with tempfile.TemporaryDirectory() as folder:
         write_certificates(folder)
-        for secured in ("", folder):
-            for loop in FACTORIES:
-                for size in (100, 10_000):
-                    for batch in (1, 50):
-                        measure(loop, secured, size, batch, args.seconds)
+        for secured, loop, size, batch in product(("", folder), FACTORIES, (100, 10_000), (1, 50)):
+            measure(loop, secured, size, batch, args.seconds)
 
 
 if __name__ == "__main__":

@@ -10,14 +10,12 @@ first table therefore also uses sequencers that take 20 µs per message, as a se
 might. A replica delivers a command only after the next message from every other sequencer.
 """
 
-import argparse
-import itertools
 from typing import Any
 
 import msgspec
 
 from benchmarks.papers import setting
-from benchmarks.papers.nopaxos import measure
+from benchmarks.papers.setting import Load, longest_pause_ms, measure, parse_load
 from concur.faults.catalogue import ClockSkew, Crash
 from concur.faults.schedule import Schedule
 from concur.protocols.hydra import Hydra
@@ -36,55 +34,51 @@ def hydra(sequencers: int, flush_us: float = 20) -> Hydra:
     return Hydra(sequencers=sequencers, flush_s=flush_us / 1e6, silence_s=1e-3, **TIMEOUTS)
 
 
-def vary_sequencers(args: argparse.Namespace) -> None:
-    print("\nsequencers that take 20 µs for a message, and others that take next to nothing")
-    print("sequencers          commands/s    commands/s")
+def vary_sequencers(load: Load) -> None:
+    print("\ncommands/s with sequencers that take 20 µs per message, and at line rate")
+    print("sequencers               20 µs     line rate")
     for label, protocol in (
         ("1, nopaxos", NOPaxos(**TIMEOUTS)),
         *((f"{count}, hydra", hydra(count, 100)) for count in COUNTS),
     ):
         slow, quick = (
-            measure(protocol, args, costs=costs).metrics_["throughput"]
+            measure(protocol, load, costs=costs).metrics_["throughput"]
             for costs in (BUSY, setting.COSTS)
         )
         print(f"{label:16} {slow:13,.0f} {quick:13,.0f}")
 
 
-def vary_clocks(args: argparse.Namespace) -> None:
-    print("\none client, two sequencers: latency µs by the time between flushes, and by clock skew")
+def vary_clocks(load: Load) -> None:
+    print("\none client, two sequencers: latency in µs by flush interval and by clock skew")
     for flush_us in FLUSHES_US:
-        found = measure(hydra(2, flush_us), args, clients=1).metrics_
+        found = measure(hydra(2, flush_us), load._replace(clients=1)).metrics_
         print(f"flush {flush_us:3} µs: p50 {found['latency_ms_p50'] * 1e3:6.1f}")
     for skew_us in SKEWS_US:
         skew = ClockSkew(at_s=0.0, host="s2", offset_s=-skew_us / 1e6)
-        faults = Schedule((skew,), args.ms / 1e3)
-        found = measure(hydra(2, 10), args, clients=1, faults=faults).metrics_
+        faults = Schedule((skew,), load.ms / 1e3)
+        found = measure(hydra(2, 10), load._replace(clients=1), faults=faults).metrics_
         print(
             f"s2 {skew_us:3} µs behind: p50 {found['latency_ms_p50'] * 1e3:6.1f}, "
             f"p99 {found['latency_ms_p99'] * 1e3:6.1f}"
         )
 
 
-def fail_over(args: argparse.Namespace) -> None:
+def fail_over(load: Load) -> None:
     """Crash one of two sequencers. Its clients time out after `retry_s` (10 ms), then avoid it."""
-    args = argparse.Namespace(**{**vars(args), "ms": 40.0})
+    load = load._replace(ms=40.0)
     crash = Crash(at_s=0.012, for_s=0.028, host="s2")
-    ends = sorted(measure(hydra(2), args, faults=Schedule((crash,), 0.04)).samples_.ends)
-    pause = max(b - a for a, b in itertools.pairwise(ends))
-    rate = sum(28e6 <= end < 38e6 for end in ends) / 0.01
-    print("\none of two sequencers fails and is left out after 1 ms; clients ask again after 10 ms")
-    print(f"no command completes for {pause / 1e6:.2f} ms; then {rate:,.0f} commands/s without it")
+    run = measure(hydra(2), load, faults=Schedule((crash,), 0.04))
+    pause, _ = longest_pause_ms(run)
+    rate = sum(28e6 <= end < 38e6 for end in run.samples_.ends) / 0.01
+    print("\none of two sequencers fails and is excluded after 1 ms; clients retry after 10 ms")
+    print(f"no command completes for {pause:.2f} ms; then {rate:,.0f} commands/s without it")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--clients", type=int, default=100)
-    parser.add_argument("--ms", type=float, default=10.0, help="virtual time of each run")
-    parser.add_argument("--seed", type=int, default=1)
-    args = parser.parse_args()
+    load = parse_load(__doc__, ms=10.0)
     setting.show()
-    for figure in (vary_sequencers, vary_clocks, fail_over):
-        figure(args)
+    for experiment in (vary_sequencers, vary_clocks, fail_over):
+        experiment(load)
 
 
 if __name__ == "__main__":

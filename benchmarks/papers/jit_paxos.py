@@ -14,15 +14,14 @@ A protocol name may carry parameters, as in `nezha:hold_s=2e-05`. Protocols that
 are skipped with a notice.
 """
 
-import argparse
 from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
-from benchmarks.papers import nopaxos
-from benchmarks.papers.setting import COSTS, RACK, show
+from benchmarks.common import Parser, Table, svg_figure
+from benchmarks.papers import setting
 from concur._internal.parallel import in_processes
 from concur.base import Protocol, parse_parameter
 from concur.errors import BadInput
@@ -50,6 +49,10 @@ FAST: dict[str, Any] = {
     "retry_s": 1e-3,
 }
 """Timing parameters for a network that is a hundred times faster than a LAN."""
+TABLE = Table(
+    "protocol:<20 | rate/s:7 | delay µs:8g | jitter:7g | skew:8g | window:7.3g | fast %:7"
+    " | p50 µs:8.1f | p99 µs:9.1f | msg/cmd:8.2f | history:<"
+)
 
 
 class Point(NamedTuple):
@@ -79,7 +82,7 @@ def build_protocol(name: str) -> Protocol:
 
 def measure(point: Point) -> Metrics:
     where = msgspec.structs.replace(
-        RACK,
+        setting.RACK,
         clock_skew_ns=round(point.skew_us * 1e3),
         one_way_ns=((round(point.delay_us * 1e3),),),
         jitter=point.jitter_us / point.delay_us,
@@ -96,7 +99,7 @@ def measure(point: Point) -> Metrics:
         replicas=REPLICAS,
         clients=CLIENTS,
         network=where,
-        costs=COSTS,
+        costs=setting.COSTS,
         seed=SEED,
         check_every=0,
     ).run(puts, seconds=1.25 * seconds, warmup_s=0.25 * seconds)
@@ -113,16 +116,12 @@ def measure(point: Point) -> Metrics:
     )
 
 
-def draw(found: dict[Point, Metrics], figure: Path) -> None:
-    import matplotlib
-
-    matplotlib.use("svg")
-    from matplotlib import pyplot
-
-    pyplot.rcParams["svg.hashsalt"] = "concur"
-    fig, axes = pyplot.subplots(2, 2, figsize=(10, 7), layout="constrained", sharex="col")
+def draw(found: dict[Point, Metrics], fig: Any, axes: Any) -> None:
     names = list(dict.fromkeys(point.name for point in found))
-    titles = {DELAY_US: "skew varies, in a rack", LONG_DELAY_US: "jitter varies, on a way of 30 µs"}
+    titles = {
+        DELAY_US: "skew varies, in a rack",
+        LONG_DELAY_US: "jitter varies, with a delay of 30 µs",
+    }
     for (share, latency), (delay, title) in zip(axes.T, titles.items(), strict=True):
         for name, (rate, line) in product(names, zip(RATES, ("--", "-"), strict=True)):
             points = [p for p in found if (p.name, p.rate, p.delay_us) == (name, rate, delay)]
@@ -137,12 +136,8 @@ def draw(found: dict[Point, Metrics], figure: Path) -> None:
             latency.plot(x, [f.p50_us for f in figures], label=f"{name}, {rate:,}/s", **style)
         share.set(title=title, ylabel="committed in one round trip, %", ylim=(0, 102))
         latency.set(xscale="log", yscale="log", ylabel="median latency, µs")
-    fig.supxlabel(
-        "(skew + jitter) x rate: commands within the time by which clocks and ways differ"
-    )
+    fig.supxlabel("(skew + jitter) x rate: commands sent within the window of uncertainty")
     axes[0, 0].legend(*latency.get_legend_handles_labels(), frameon=False, fontsize="small")
-    fig.savefig(figure, metadata={"Date": None})
-    print(f"figure: {figure}")
 
 
 def _window(point: Point) -> float:
@@ -151,40 +146,37 @@ def _window(point: Point) -> float:
 
 def compare_with_paper() -> None:
     """Compare Nezha with unbatched Multi-Paxos, which is one of the paper's baselines."""
-    load = argparse.Namespace(clients=100, ms=20.0, seed=SEED)
+    loads = setting.Load(100, 20.0, SEED), setting.Load(1, 20.0, SEED)
     (busy, idle), (their_busy, their_idle) = (
-        [
-            nopaxos.measure(build_protocol(name), load, replicas=REPLICAS, clients=n).metrics_
-            for n in (100, 1)
-        ]
+        [setting.measure(build_protocol(name), load, replicas=REPLICAS).metrics_ for load in loads]
         for name in ("nezha", "multi-paxos:batch_max=1")
     )
     ours = {
         "throughput": busy["throughput"] / their_busy["throughput"],
         "latency": their_idle["latency_ms_p50"] / idle["latency_ms_p50"],
     }
-    print("\nNezha against Multi-Paxos without batches, in a closed loop of 100 clients and of one")
+    print("\nNezha versus unbatched Multi-Paxos: throughput with 100 clients, latency with one")
     for what, (median, least, most) in PAPER.items():
         print(
-            f"{what}: {ours[what]:.1f} times as good; paper, over all its baselines: {least} to "
+            f"{what}: {ours[what]:.1f} times better; paper, over all its baselines: {least} to "
             f"{most}, median {median} ({ours[what] / median - 1:+.0%})"
         )
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--protocols", nargs="+", default=NAMES, metavar="NAME")
-    parser.add_argument("--commands", type=int, default=2_500, help="of each run")
-    parser.add_argument("--jobs", type=int, default=2)
-    parser.add_argument("--figure", type=Path, default=None, metavar="FILE.svg")
+    parser = Parser(__doc__)
+    parser.add_argument("--protocols", nargs="+", default=NAMES, help=f"default: {' '.join(NAMES)}")
+    parser.number("--commands", 2_500, "puts per run", minimum=1)
+    parser.add_argument("--jobs", type=int, default=2, help="processes (default: 2)")
+    parser.add_argument("--figure", type=Path, metavar="FILE.svg", help="also draw the results")
     args = parser.parse_args()
-    show()
+    setting.show()
     names = []
     for name in args.protocols:
         try:
             build_protocol(name)
         except BadInput as missing:
-            print(f"without {name}: {str(missing).partition(', expected')[0]}")
+            print(f"skipping {name}: {str(missing).partition(', expected')[0]}")
         else:
             names.append(name)
     points = [
@@ -201,24 +193,20 @@ def main() -> None:
         for rate in RATES
         for jitter in JITTERS_US
     ]
-    print(f"{REPLICAS} replicas, {CLIENTS} clients, seed {SEED}, {args.commands} puts a run")
-    heads = "  rate/s  way µs  jitter     skew  within  fast %   p50 µs    p99 µs  msg/cmd  history"
-    print(f"{'protocol':20}{heads}")
+    print(f"{REPLICAS} replicas, {CLIENTS} clients, seed {SEED}, {args.commands} puts per run")
+    TABLE.heading()
     found = {}
     runs = in_processes(measure, points, args.jobs, ordered=True)
     for point, one in zip(points, runs, strict=True):
         found[point] = one
         fast = "" if one.fast is None else f"{100 * one.fast:.1f}"
-        print(
-            f"{point.name:20} {point.rate:7} {point.delay_us:7g} {point.jitter_us:7g} "
-            f"{point.skew_us:8g} {_window(point):7.3g} {fast:>7} "
-            f"{one.p50_us:8.1f} {one.p99_us:9.1f} {one.messages:8.2f}  "
-            f"{'linearizable' if one.valid is True else one.valid}",
-            flush=True,
-        )
+        case = point.name, point.rate, point.delay_us, point.jitter_us, point.skew_us
+        history = "linearizable" if one.valid is True else str(one.valid)
+        TABLE.row(*case, _window(point), fast, one.p50_us, one.p99_us, one.messages, history)
     compare_with_paper()
     if args.figure is not None:
-        draw(found, args.figure)
+        with svg_figure(args.figure, 2, 2, figsize=(10, 7), sharex="col") as (fig, axes):
+            draw(found, fig, axes)
 
 
 if __name__ == "__main__":

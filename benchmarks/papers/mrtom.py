@@ -6,13 +6,13 @@ comparison. The runs use few clients, so that queueing delays stay below the swi
 acknowledgement timeout.
 """
 
-import argparse
 from collections import Counter
 from statistics import mean
 from typing import Any
 
+from benchmarks.common import Parser, Table
 from benchmarks.papers import setting
-from benchmarks.papers.nopaxos import measure
+from benchmarks.papers.setting import Load, measure
 from concur.effects import Deliver
 from concur.protocols.mrtom import MRTOM
 from concur.protocols.nopaxos import NOPaxos
@@ -22,7 +22,11 @@ CASES = ((5, 0.0), (5, 1e-3), (5, 1e-2), (5, 3e-2), (3, 3e-2), (3, 1e-1))
 """Pairs of replica count and loss rate. A gap agreement is needed only if no other replica has the
 message, which is rare with five replicas.
 """
-FIGURES = ("throughput", "latency_ms_p50", "latency_ms_p99")
+METRICS = ("throughput", "latency_ms_p50", "latency_ms_p99")
+TABLE = Table(
+    "replicas:8 | loss:6g | protocol:<8 | commands/s:11,.0f | p50 µs:7.1f | p99 µs:8.1f"
+    " | drops:7.1f | gap agreements:15.2f | replies:8.2f"
+)
 
 
 class ReplyCounter:
@@ -41,17 +45,17 @@ class ReplyCounter:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--clients", type=int, default=4)
-    parser.add_argument("--ms", type=float, default=20.0, help="virtual time of each run")
-    parser.add_argument("--seeds", type=int, default=4)
+    parser = Parser(__doc__)
+    parser.number("--clients", 4, "closed-loop clients")
+    parser.number("--ms", 20.0, "virtual milliseconds per run")
+    parser.number("--seeds", 4, "seeds per row", minimum=1)
     args = parser.parse_args()
     setting.show()
-    print("\nNOPaxos counts a message as dropped after 20 µs, MRTOM after 60 µs,")
-    print("when its switch has sent it again, 20 to 40 µs after the first time")
-    print("a drop that replicas talk about takes several messages and stops its receiver")
-    print(f"means of {args.seeds} seeds; drops and gap agreements for 1,000 commands")
-    print("replicas   loss  protocol  commands/s  p50 µs   p99 µs   drops  gap agreements  replies")
+    print("\nNOPaxos treats a message as dropped after 20 µs. MRTOM waits 60 µs, because")
+    print("its switch retransmits after 20 to 40 µs. Each drop that the replicas must resolve")
+    print("costs several messages and blocks the receiver.")
+    print(f"means of {args.seeds} seeds; drops and gap agreements per 1,000 commands")
+    TABLE.heading()
     for replicas, loss in CASES:
         for protocol in (
             NOPaxos(drop_after_s=20e-6, **TIMEOUTS),
@@ -59,19 +63,17 @@ def main() -> None:
         ):
             replies, seen, found = ReplyCounter(), Counter[str](), []
             for seed in range(1, args.seeds + 1):
-                load = argparse.Namespace(**vars(args), seed=seed)
+                load = Load(args.clients, args.ms, seed)
                 run = measure(protocol, load, replicas=replicas, loss=loss, recorder=replies)
                 seen.update(run.coverage_)
-                found.append([run.metrics_[name] for name in FIGURES])
+                found.append([run.metrics_[name] for name in METRICS])
             rate, p50, p99 = map(mean, zip(*found, strict=True))
             done = seen["operations: ok"]
             drops, gaps = (
                 1e3 * seen[name] / done for name in ("drop_notification", "gap_agreement")
             )
-            print(
-                f"{replicas:8} {loss:6g}  {protocol.label:8} {rate:11,.0f} {p50 * 1e3:7.1f} "
-                f"{p99 * 1e3:8.1f} {drops:7.1f} {gaps:15.2f} {replies.count / done:8.2f}"
-            )
+            cells = rate, p50 * 1e3, p99 * 1e3, drops, gaps, replies.count / done
+            TABLE.row(replicas, loss, protocol.label, *cells)
 
 
 if __name__ == "__main__":

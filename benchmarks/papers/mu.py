@@ -16,10 +16,10 @@ are those of `setting.py`.
 * False alarms: all of the leader's messages are delayed by 1 ms, for 2 ms, with no other fault.
 """
 
-import argparse
 import statistics
 from typing import Any
 
+from benchmarks.common import Parser
 from benchmarks.papers import setting
 from concur import MultiPaxos
 from concur._internal.rng import Stream
@@ -125,11 +125,9 @@ def versus_paper(measured: float, paper: float) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--trials", type=int, default=300, help="leaders that fail, for each line")
+    parser = Parser(__doc__)
+    parser.number("--trials", 300, "commands or leader failures per row", minimum=1)
     trials = parser.parse_args().trials
-    if trials < 1:
-        parser.error(f"--trials {trials}: expected at least 1")
     setting.show()
 
     print(f"\nreplication, {trials} commands of {len(encode(VALUE))} bytes, median")
@@ -140,13 +138,13 @@ def main() -> None:
     work = (3 * cpu.send_ns + cpu.receive_ns) / 1000
     trip = (2 * 1_000 + card.receive_ns) / 1000
     print(f"  mu           {versus_paper(mu, PAPER_REPLICATION_US)}")
-    print(f"               {work:g} µs of CPU for three writes and an answer, behind which the")
-    print(f"               round trip of {trip:g} µs hides; the paper's CPU hands a write to its")
-    print("               card in a fraction of a microsecond")
+    print(f"               {work:g} µs of CPU for three writes and one response, which hides the")
+    print(f"               round trip of {trip:g} µs; in the paper, the CPU posts a write to its")
+    print("               network card in a fraction of a microsecond")
     print(f"  multi-paxos  {paxos:6.1f} µs")
     print(f"  Mu takes {1 - mu / paxos:.0%} less than that, paper {PAPER_LESS:.0%}")
 
-    print(f"\nfail-over, {trials} trials, medians: to notice + permission + prepare")
+    print(f"\nfailover, {trials} trials, medians: detection + permission + prepare")
     for heartbeats in ("pull", "push"):
         protocol = Mu(heartbeats=heartbeats, look_s=(POLL_S,) * 3)
         parts = [failover_us(protocol, seed) for seed in range(trials)]
@@ -154,10 +152,10 @@ def main() -> None:
         notice, permission, prepare = map(statistics.median, zip(*parts, strict=True))
         print(f"  {heartbeats}  {versus_paper(total, PAPER_FAILOVER_US)}, at most {worst:.0f} µs")
         share = notice / total
-        print(f"        {notice:.0f} + {permission:.0f} + {prepare:.0f} µs; {share:.0%} to notice")
+        print(f"        {notice:.0f} + {permission:.0f} + {prepare:.0f} µs; {share:.0%} detection")
         print(f"        permission: {versus_paper(permission, PAPER_PERMISSION_US)}")
 
-    print("\nthe leader's messages are 1 ms late for 2 ms: how often it is taken for dead")
+    print("\nthe leader's messages are 1 ms late for 2 ms: trials with a false suspicion")
     for heartbeats in ("pull", "push"):
         protocol = Mu(heartbeats=heartbeats, look_s=(POLL_S,) * 3)
         wrong = sum(false_alarms(protocol, seed) > 0 for seed in range(trials))

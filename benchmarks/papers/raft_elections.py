@@ -19,14 +19,14 @@ The last table is not from the paper. It shows fault-free clusters of several si
 near or below the broadcast time. They hold repeated elections, and pre-vote changes how often.
 """
 
-import argparse
 import statistics
+from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
-from benchmarks import calibration
+from benchmarks.common import Parser, Table, print_calibration, svg_figure
 from concur import Raft, Simulation
 from concur._internal.parallel import in_processes
 from concur._internal.rng import Stream
@@ -65,6 +65,11 @@ SIZES = (3, 5, 9, 15, 25)
 TIMEOUTS_MS = (15, 20, 25, 30, 40, 60, 100)
 """Minimum election timeouts for the fault-free runs. The maximum is twice the minimum."""
 FAULT_FREE_S = 20.0
+
+ElectionTimes = dict[tuple[int, int], list[float]]
+"""Sorted seconds without a leader, by timeout range."""
+ElectionRates = dict[tuple[int, bool], list[tuple[int, float]]]
+"""Pairs of minimum timeout and leaders per minute, by cluster size and pre-vote."""
 
 
 class Trial(NamedTuple):
@@ -145,9 +150,10 @@ def election_rate(fault_free: FaultFree) -> tuple[float, float]:
     return elected * 60 / FAULT_FREE_S, run.metrics_["throughput"]
 
 
-def elections(trials: int, jobs: int) -> dict[tuple[int, int], list[float]]:
-    found: dict[tuple[int, int], list[float]] = {}
-    print("timeouts, ms  trials  median ms    mean ms   worst ms  the paper")
+def elections(trials: int, jobs: int) -> ElectionTimes:
+    found: ElectionTimes = {}
+    table = Table("range, ms:9 | trials:7 | median:8.0f | mean:8.0f | worst:8.0f | paper, ms:<")
+    table.heading()
     for low, high in RANGES_MS:
         # With a fixed timeout every trial runs to the limit, so run a tenth as many, as the paper
         # does.
@@ -160,26 +166,19 @@ def elections(trials: int, jobs: int) -> dict[tuple[int, int], list[float]]:
             "worst": times[-1] * 1e3,
         }
         reported = PAPER.get((low, high), {})
-        off = ", ".join(
-            f"{what} {ms}: {ours[what] / ms:.2f} times" for what, ms in reported.items()
-        )
-        print(
-            f"{f'{low}-{high}':>12} {count:7} {ours['median']:10.0f} {ours['mean']:10.0f} "
-            f"{ours['worst']:10.0f}  {off or ('over 10 s' if low == high else '')}",
-            flush=True,
-        )
+        ratios = [f"{what} {ms}: {ours[what] / ms:.2f} times" for what, ms in reported.items()]
+        paper = "over 10 s" if low == high else ", ".join(ratios)
+        table.row(f"{low}-{high}", count, *ours.values(), paper)
     return found
 
 
 def sensitivity(trials: int, jobs: int) -> None:
     """Repeat the range 150-155 ms, which is the most sensitive to the delay, with other delays."""
-    print("\n150-155 ms with other delays each way; the paper's median is 287 ms")
+    print("\n150-155 ms with other one-way delays; the paper's median is 287 ms")
     for mean_ms, spread_ms in ((1.0, 0.3), (3.5, 1.0), (7.0, 0.5), (7.0, 2.0), (7.0, 4.0)):
         mean_ns = round(mean_ms * 1e6)
         network = msgspec.structs.replace(
-            NETWORK,
-            one_way_ns=((mean_ns, 10_000), (10_000, 10_000)),
-            jitter=spread_ms / mean_ms,
+            NETWORK, one_way_ns=((mean_ns, 10_000), (10_000, 10_000)), jitter=spread_ms / mean_ms
         )
         work = [Trial(150, 155, seed, network) for seed in range(trials)]
         times = sorted(in_processes(leaderless_s, work, jobs, ordered=True))
@@ -187,24 +186,17 @@ def sensitivity(trials: int, jobs: int) -> None:
         print(f"{mean_ms} ms, standard deviation {spread_ms}: median {median:.0f} ms", flush=True)
 
 
-def thrashing(seeds: int, jobs: int) -> dict[tuple[int, bool], list[tuple[int, float]]]:
-    found: dict[tuple[int, bool], list[tuple[int, float]]] = {}
-    print(f"\nnothing fails: leaders elected a minute (commands a second), mean of {seeds} runs")
+def thrashing(seeds: int, jobs: int) -> ElectionRates:
+    found: ElectionRates = {}
+    print(f"\nno faults: leaders elected per minute (commands per second), mean of {seeds} runs")
     print("servers  pre-vote " + "".join(f"{f'{t}-{2 * t} ms':>16}" for t in TIMEOUTS_MS))
     for servers in SIZES:
         for pre_vote in (False, True):
-            work = [
-                FaultFree(servers, low, pre_vote, seed)
-                for low in TIMEOUTS_MS
-                for seed in range(seeds)
-            ]
+            cases = product(TIMEOUTS_MS, range(seeds))
+            work = [FaultFree(servers, low, pre_vote, seed) for low, seed in cases]
             runs = list(in_processes(election_rate, work, jobs, ordered=True))
-            rates = [
-                tuple(
-                    statistics.mean(column) for column in zip(*runs[at : at + seeds], strict=True)
-                )
-                for at in range(0, len(runs), seeds)
-            ]
+            groups = [runs[at : at + seeds] for at in range(0, len(runs), seeds)]
+            rates = [tuple(map(statistics.mean, zip(*group, strict=True))) for group in groups]
             elected = [rate[0] for rate in rates]
             found[servers, pre_vote] = list(zip(TIMEOUTS_MS, elected, strict=True))
             cells = "".join(f"{f'{r[0]:.0f} ({r[1]:.0f}/s)':>16}" for r in rates)
@@ -212,18 +204,8 @@ def thrashing(seeds: int, jobs: int) -> dict[tuple[int, bool], list[tuple[int, f
     return found
 
 
-def draw(
-    times: dict[tuple[int, int], list[float]],
-    fault_free: dict[tuple[int, bool], list[tuple[int, float]]],
-    figure: Path,
-) -> None:
-    import matplotlib
-
-    matplotlib.use("svg")
-    from matplotlib import pyplot
-
-    pyplot.rcParams["svg.hashsalt"] = "concur"
-    fig, (above, below, thrash) = pyplot.subplots(3, 1, figsize=(7, 9), layout="constrained")
+def draw(times: ElectionTimes, fault_free: ElectionRates, plots: Any) -> None:
+    above, below, thrash = plots
     for axes, ranges in ((above, RANGES_MS[:6]), (below, (*RANGES_MS[6:], RANGES_MS[5]))):
         for low, high in ranges:
             took = [x * 1e3 for x in times[low, high]]
@@ -241,31 +223,27 @@ def draw(
             colour = f"C{(3, 9, 25).index(servers)}"
             thrash.plot(*zip(*points, strict=True), line, color=colour, label=label)
     thrash.set(
-        xlabel="least election timeout, ms", ylabel="leaders a minute", yscale="symlog",
-        title="nothing fails, and yet they elect",
+        xlabel="minimum election timeout, ms", ylabel="leaders per minute", yscale="symlog",
+        title="elections without faults",
     )  # fmt: skip
     thrash.legend(frameon=False)
-    fig.savefig(figure, metadata={"Date": None})
-    print(f"figure: {figure}")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument(
-        "--trials",
-        type=int,
-        default=1000,
-        help="of each line of the first table; of the others, a quarter and a 200th",
+    parser = Parser(__doc__)
+    parser.number(
+        "--trials", 1000, "per row of table 1; table 2 uses 1/4, table 3 1/200", minimum=1
     )
-    parser.add_argument("--jobs", type=int, default=2)
-    parser.add_argument("--figure", type=Path, default=None, metavar="FILE.svg")
+    parser.add_argument("--jobs", type=int, default=2, help="processes (default: 2)")
+    parser.add_argument("--figure", type=Path, metavar="FILE.svg", help="also draw the results")
     args = parser.parse_args()
-    calibration.show()
+    print_calibration()
     times = elections(args.trials, args.jobs)
     sensitivity(max(1, args.trials // 4), args.jobs)
     fault_free = thrashing(max(1, args.trials // 200), args.jobs)
     if args.figure is not None:
-        draw(times, fault_free, args.figure)
+        with svg_figure(args.figure, 3, 1, figsize=(7, 9)) as (_, plots):
+            draw(times, fault_free, plots)
 
 
 if __name__ == "__main__":

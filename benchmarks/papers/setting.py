@@ -12,7 +12,15 @@ measurement. Each benchmark prints them.
 * Disk writes are free, because all of these papers keep their logs in memory.
 """
 
-from benchmarks import calibration
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+import msgspec
+
+from benchmarks.common import Parser, print_calibration
+from concur import Simulation
+from concur.base import Protocol
+from concur.faults.schedule import Schedule
 from concur.simulate.costs import Costs, Cpu, Disk
 from concur.simulate.networks import network
 
@@ -25,20 +33,67 @@ COSTS = Costs(
 )
 
 RACK = network("rack")
+WRITES = "ycsb-a:reads=0,updates=1"
+
+
+class Load(NamedTuple):
+    """Closed-loop clients that write for `ms` milliseconds of virtual time."""
+
+    clients: int
+    ms: float
+    seed: int
+
+
+def parse_load(doc: str, ms: float) -> Load:
+    """Read the load from the command line, with `ms` as the default duration."""
+    parser = Parser(doc)
+    parser.number("--clients", 100, "closed-loop clients")
+    parser.number("--ms", ms, "virtual milliseconds per run")
+    parser.number("--seed", 1, "random seed")
+    return Load(**vars(parser.parse_args()))
+
+
+def measure(
+    protocol: Protocol,
+    load: Load,
+    *,
+    replicas: int = 5,
+    loss: float = 0.0,
+    costs: Costs = COSTS,
+    faults: Schedule | str = "none",
+    recorder: Any = None,
+) -> Simulation:
+    """Simulate a closed loop of writes in the common setting, and return the finished run."""
+    simulation = Simulation(
+        protocol,
+        replicas=replicas,
+        clients=load.clients,
+        network=msgspec.structs.replace(RACK, loss=loss),
+        costs=costs,
+        seed=load.seed,
+        check_every=0,
+        record=False,
+    )
+    seconds = load.ms / 1e3
+    return simulation.run(
+        WRITES, seconds=seconds, warmup_s=seconds / 4, faults=faults, recorder=recorder
+    )
+
+
+def longest_pause_ms(run: Simulation) -> tuple[float, float]:
+    """Return the length and the start of the longest interval in which no command completed."""
+    pause, start = max((b - a, a) for a, b in pairwise(sorted(run.samples_.ends)))
+    return pause / 1e6, start / 1e6
 
 
 def show() -> None:
     """Print the network, the cost model and the calibration."""
-    print("a message through a switch: 1 µs, normal, standard deviation 10 %; 40 Gbit/s a link")
+    print("a message through a switch: 1 µs, normal, standard deviation 10 %; 40 Gbit/s per link")
     for kind in ("server", "switch", "memory"):
         cpu = COSTS.of(kind)
         print(
-            f"{kind}: {cpu.receive_ns / 1e3:g} µs a message received, {cpu.send_ns / 1e3:g} µs "
-            f"sent, {cpu.byte_ps / 1e3:g} ns a byte"
+            f"{kind}: {cpu.receive_ns / 1e3:g} µs per message received, {cpu.send_ns / 1e3:g} µs "
+            f"sent, {cpu.byte_ps / 1e3:g} ns per byte"
         )
-    print("clients cost nothing; nothing is written to disks")
-    calibration.show()
-
-
-if __name__ == "__main__":
-    show()
+    print("clients cost nothing; disk writes are free")
+    print_calibration()

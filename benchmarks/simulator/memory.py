@@ -5,16 +5,8 @@ History recording is off, because a history grows with the run by design. The la
 grow: 16 bytes per command, and about 80 more while they are sorted at the end.
 """
 
-import argparse
-import resource
-import subprocess
-import sys
-
-from benchmarks import calibration
+from benchmarks.common import Parser, peak_bytes, print_calibration, rerun
 from concur import MultiPaxos, Simulation
-
-UNIT = 1 if sys.platform == "darwin" else 1024
-"""What `ru_maxrss` counts in, bytes."""
 
 RATE = 1_000
 """Commands per second of virtual time: 50 clients at 20 per second each."""
@@ -24,25 +16,22 @@ def run(commands: int) -> None:
     simulation = Simulation(
         MultiPaxos(), replicas=3, clients=50, network="lan", seed=1, check_every=0, record=False
     ).run(f"ycsb-a:rate={RATE // 50}", seconds=commands / RATE)
-    peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * UNIT / 1e6
+    peak_mb = peak_bytes() / 1e6
     done = int(simulation.metrics_["commands"])
     print(f"{done:>9,} commands: peak {peak_mb:,.0f} MB", flush=True)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--commands", type=int, default=1_000_000)
-    parser.add_argument("--one", action="store_true", help="only this many, in this process")
+    parser = Parser(__doc__)
+    parser.number("--commands", 1_000_000, "commands in the longest run")
+    parser.flag("--one", "do only the longest run, in this process")
     args = parser.parse_args()
     if args.one:
         run(args.commands)
         return
-    calibration.show()
+    print_calibration()
     for share in (100, 10, 1):
-        commands = str(args.commands // share)
-        subprocess.run(
-            [sys.executable, "-m", __spec__.name, "--one", "--commands", commands], check=True
-        )
+        rerun("--one", "--commands", args.commands // share)
 
 
 if __name__ == "__main__":

@@ -4,9 +4,7 @@ A fault-free run gives the throughput, latency and cost per command. A run with 
 gives the duration of the outage. Each value is the median over the seeds.
 """
 
-import argparse
-
-from benchmarks import calibration
+from benchmarks.common import Parser, Table, print_calibration
 from concur.score.compare import Comparison, compare
 
 PROTOCOLS = (
@@ -16,23 +14,23 @@ PROTOCOLS = (
 NETWORKS = {"lan": 2.0, "wan-5": 30.0, "aws-15": 30.0}
 """Virtual seconds per run, by network."""
 REPLICAS = 5
-COLUMNS = (
-    ("throughput", "commands/s", ",.0f"),
-    ("latency_ms_p50", "p50 ms", ".2f"),
-    ("latency_ms_p99", "p99 ms", ".2f"),
-    ("messages_per_command", "msgs/cmd", ".2f"),
-    ("bytes_per_command", "bytes/cmd", ",.0f"),
-    ("cpu_us_per_command", "CPU us/cmd", ".1f"),
+METRICS = (
+    "throughput", "latency_ms_p50", "latency_ms_p99", "messages_per_command", "bytes_per_command",
+    "cpu_us_per_command",
+)  # fmt: skip
+TABLE = Table(
+    "protocol:<32 | commands/s:11,.0f | p50 ms:11.2f | p99 ms:11.2f | msgs/cmd:11.2f"
+    " | bytes/cmd:11,.0f | CPU us/cmd:11.1f | outage s:11.2f | checked:<"
 )
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seeds", type=int, default=3)
-    parser.add_argument("--clients", type=int, default=50)
-    parser.add_argument("--jobs", type=int, default=2)
+    parser = Parser(__doc__)
+    parser.number("--seeds", 3, "seeds per protocol and network", minimum=1)
+    parser.number("--clients", 50, "closed-loop clients")
+    parser.add_argument("--jobs", type=int, default=2, help="processes (default: 2)")
     args = parser.parse_args()
-    calibration.show()
+    print_calibration()
     for network, seconds in NETWORKS.items():
         runs: list[Comparison] = [
             compare(
@@ -51,13 +49,11 @@ def main() -> None:
             f"\n{network}: ycsb-a, {REPLICAS} replicas, {args.clients} clients, {seconds:g} s,"
             f" seeds 0 to {args.seeds - 1}"
         )
-        heads = "".join(f"{title:>12}" for _, title, _ in COLUMNS)
-        print(f"{'':32}{heads}{'crash, s':>12}  checked")
+        TABLE.heading()
         for normal, crashed in zip(*(run.rows for run in runs), strict=True):
-            cells = "".join(f"{normal.figures[name]:>12{style}}" for name, _, style in COLUMNS)
+            cells = [normal.figures[name] for name in METRICS]
             assert (normal.valid, crashed.valid) == (True, True), (normal.reason, crashed.reason)
-            outage = crashed.figures["unavailable_s"]
-            print(f"{normal.protocol:32}{cells}{outage:>12.2f}  {normal.consistency}", flush=True)
+            TABLE.row(normal.protocol, *cells, crashed.figures["unavailable_s"], normal.consistency)
 
 
 if __name__ == "__main__":

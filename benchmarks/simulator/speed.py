@@ -8,7 +8,6 @@ alternate between the compiled core (`concur.compiled`) and pure Python.
 The last part times a campaign with one process and with two, in wall-clock time.
 """
 
-import argparse
 import os
 import platform
 import sys
@@ -17,7 +16,7 @@ from multiprocessing import get_context
 from statistics import median
 from unittest.mock import patch
 
-from benchmarks import calibration
+from benchmarks.common import Parser, calibration_s, print_calibration, timed
 from concur import MultiPaxos, Simulation
 from concur.compiled import IN_USE
 from concur.simulate.campaign import campaign
@@ -28,9 +27,7 @@ def deliveries_per_second(seconds: float) -> tuple[float, int, int]:
         MultiPaxos(batch_max=1), replicas=5, clients=50, network="lan", seed=1, check_every=0
     )
     simulation.run("ycsb-a", seconds=0.001, check=False)  # warm up imports and lookup tables
-    begin = time.process_time()
-    run = simulation.run("ycsb-a", seconds=seconds, check=False)
-    took = time.process_time() - begin
+    run, took = timed(lambda: simulation.run("ycsb-a", seconds=seconds, check=False))
     return run.world_.deliveries / took, run.world_.deliveries, len(run.history_)
 
 
@@ -42,10 +39,10 @@ def campaign_s(seeds: int, jobs: int) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=0.5, help="virtual seconds of the run")
-    parser.add_argument("--seeds", type=int, default=24, help="seeds of the campaigns; 0 for none")
-    parser.add_argument("--repeat", type=int, default=5)
+    parser = Parser(__doc__)
+    parser.number("--seconds", 0.5, "virtual seconds per run")
+    parser.number("--seeds", 24, "seeds per campaign; 0 skips the campaigns")
+    parser.number("--repeat", 5, "rounds", minimum=1)
     args = parser.parse_args()
     print(f"Python {platform.python_version()}, {sys.executable}")
     rates: dict[str, list[float]] = {"compiled": [], "pure": []} if IN_USE else {"pure": []}
@@ -55,18 +52,18 @@ def main() -> None:
                 patch.dict(os.environ, CONCUR_PURE=str(int(how == "pure"))),
                 get_context("spawn").Pool(1) as fresh,
             ):
-                loop_s = fresh.apply(calibration.loop_s, (time.process_time,))
+                loop_s = fresh.apply(calibration_s, (time.process_time,))
                 rate, deliveries, operations = fresh.apply(deliveries_per_second, (args.seconds,))
             found.append(rate)
             print(
                 f"{how:9}{rate:8,.0f} deliveries/s ({deliveries:,} deliveries, {operations:,} "
-                f"operations); canary: five million additions in {loop_s:.3f} s"
+                f"operations); calibration: five million additions in {loop_s:.3f} s"
             )
     for how, found in rates.items():
         print(f"{how}: median {median(found):,.0f}, from {min(found):,.0f} to {max(found):,.0f}")
     if not args.seeds:
         return
-    calibration.show()
+    print_calibration()
     campaign_s(2, 2)  # let the workers start
     one, two = campaign_s(args.seeds, 1), campaign_s(args.seeds, 2)
     print(f"campaign of {args.seeds} seeds: {one:.1f} s with --jobs 1, {two:.1f} s with 2")

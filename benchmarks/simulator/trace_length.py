@@ -4,13 +4,13 @@ The trace has 1,000 requests per second, and half of them write a new key, so th
 Each round times a short trace and one that is ten times as long. The result is the median ratio.
 """
 
-import argparse
 import random
 import statistics
 import tempfile
 import time
 from pathlib import Path
 
+from benchmarks.common import Parser
 from concur import compare
 
 
@@ -34,10 +34,10 @@ def cpu_s(protocol: str, path: Path, requests: int) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--requests", type=int, default=10_000)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--protocol", default="raft")
+    parser = Parser(__doc__)
+    parser.number("--requests", 10_000, "requests in the short trace", minimum=1)
+    parser.number("--rounds", 5, "rounds", minimum=1)
+    parser.add_argument("--protocol", default="raft", help="protocol name (default: raft)")
     args = parser.parse_args()
     ratios = []
     with tempfile.TemporaryDirectory() as folder:

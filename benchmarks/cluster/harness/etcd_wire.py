@@ -75,7 +75,7 @@ def fields(data: bytes) -> "list[tuple[int, int | bytes]]":
         elif tag & 7 == 0:
             found.append((tag >> 3, value))
         else:
-            raise Garbled(f"it sent a field of type {tag & 7}")
+            raise Garbled(f"etcd sent an unsupported protobuf wire type {tag & 7}")
     return found
 
 
@@ -158,7 +158,7 @@ class EtcdWire(Wire):
         elif kind == HEADERS and flags & END_STREAM:
             return self._result() if STATUS_OK in body else _error_reply(body)
         elif kind == RST_STREAM:
-            return ErrorReply("info", "it reset the stream")
+            return ErrorReply("info", "etcd reset the stream")
         return answer
 
     def _on_control_frame(self, kind: int, flags: int, body: bytes) -> None:
@@ -167,13 +167,13 @@ class EtcdWire(Wire):
         elif kind == PING and not flags & ACK:
             self.send(frame(PING, ACK, 0, body))
         elif kind == GOAWAY:
-            raise Garbled(f"it went away: {body[8:]!r}")
+            raise Garbled(f"etcd sent GOAWAY: {body[8:]!r}")
 
     def _result(self) -> Answer:
         message = self._body[5:]
         if not self._reading:
             if not message:
-                raise Garbled("it answered a put with nothing")
+                raise Garbled("etcd sent an empty reply to a put")
             return True
         for number, found in fields(message):
             if number == 2 and isinstance(found, bytes):  # RangeResponse.kvs

@@ -16,12 +16,12 @@ class Etcd(System):
     """Debian's etcd-server with its default timeouts. Every member syncs every put."""
 
     name = "etcd"
-    about = "etcd, default settings (but room for its database); a put is KV.Put, a read KV.Range"
+    about = "etcd, default settings (larger database quota); a put is KV.Put, a read KV.Range"
     wire = EtcdWire
 
     def require(self) -> None:
         if shutil.which("etcd") is None:
-            raise NotInstalled("no etcd, expected Debian's etcd-server")
+            raise NotInstalled("etcd not found; install Debian's etcd-server")
 
     def prepare(self) -> None:
         ports = free_ports(2 * self.replicas)
@@ -55,15 +55,15 @@ class ZooKeeper(System):
     """Debian's ZooKeeper with the timeouts of its sample configuration and forceSync (default)."""
 
     name = "zookeeper"
-    about = "ZooKeeper, -Xmx1000m as its script has it; a put is setData, a read sync and getData"
+    about = "ZooKeeper, -Xmx1000m as in its start script; a put is setData, a read sync and getData"
     wire = ZooKeeperWire
     jar = Path("/usr/share/java/zookeeper.jar")
 
     def require(self) -> None:
         if not self.jar.exists():
-            raise NotInstalled(f"no {self.jar}, expected Debian's zookeeper")
+            raise NotInstalled(f"{self.jar} not found; install Debian's zookeeper")
         if shutil.which("java") is None:
-            raise NotInstalled("no java")
+            raise NotInstalled("java not found; install a Java runtime")
 
     def prepare(self) -> None:
         ports = free_ports(3 * self.replicas)
@@ -113,7 +113,7 @@ class Redis(System):
 
     def require(self) -> None:
         if shutil.which("redis-server") is None:
-            raise NotInstalled("no redis-server, expected Debian's redis-server")
+            raise NotInstalled("redis-server not found; install Debian's redis-server")
 
     def prepare(self) -> None:
         self.endpoints = [(HOST, free_ports(1)[0])]

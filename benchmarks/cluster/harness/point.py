@@ -3,14 +3,15 @@
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
 from benchmarks.cluster.harness import placement
-from benchmarks.cluster.harness.calibration import look
 from benchmarks.cluster.harness.processes import cpu_s
 from benchmarks.cluster.harness.system import System
+from benchmarks.cluster.harness.workload import Run
+from benchmarks.common import calibrate_host
 
 T = TypeVar("T")
 
@@ -51,18 +52,12 @@ class Point(msgspec.Struct, frozen=True):
 
 
 async def measure(
-    system: System,
-    setting: Setting,
-    others: list[System],
-    cpus: list[int],
-    *,
-    warmup_s: float,
-    seconds: float,
-    spread: bool,
-    folder: Path,
+    system: System, run: Run, setting: Setting, others: list[System], cpus: list[int], folder: Path
 ) -> Point:
+    """Run the load on `system` with the placement of `setting`, while `others` are idle."""
     placement.place(setting.placement, system, cpus)
-    canary, first_leader = look(folder), system.wait_for_leader()
+    sync, loop = calibrate_host(folder)
+    first_leader = system.wait_for_leader()
     idle = [pid for other in others for pid in other.pids]
     marks: list[tuple[float, list[float], float, list[dict[str, float]]]] = []
 
@@ -70,14 +65,7 @@ async def measure(
         servers = [cpu_s(pid) for pid in system.pids]
         marks.append((time.perf_counter(), servers, sum(map(cpu_s, idle)), system.layers()))
 
-    metrics: dict[str, Any] = await system.load(
-        setting.workload,
-        setting.connections,
-        warmup_s=warmup_s,
-        seconds=seconds,
-        spread=spread,
-        mark=mark,
-    )
+    metrics = await system.load(run, mark)
     (begin, before, idle_before, layers_before), (end, after, idle_after, layers_after) = marks
     commands = max(metrics["commands"], 1)
     leader = system.wait_for_leader()
@@ -97,8 +85,8 @@ async def measure(
         server_us=_leader_first(used, leader),
         layers_us=_leader_first(layers, leader) if layers else (),
         others_cores=(idle_after - idle_before) / (end - begin),
-        sync_ms=canary.sync_ms,
-        loop_ms=canary.loop_ms,
+        sync_ms=sync,
+        loop_ms=loop,
         refusals=metrics["refusals"],
         deposed=leader != first_leader,
     )

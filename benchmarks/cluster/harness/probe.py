@@ -6,10 +6,10 @@ delay the next, so the result includes no client timeout or retry delay.
 
 import asyncio
 import time
+from collections.abc import Callable
 from itertools import count
 
 from benchmarks.cluster.harness.processes import ClusterError
-from benchmarks.cluster.harness.system import System
 from concur.errors import ConcurError
 from concur.serve.load.drive import Address, Load, RequestSource
 from concur.serve.load.wire import Answer, Wire
@@ -40,7 +40,7 @@ class _Probe(RequestSource):
         pass
 
 
-async def first_ack(system: System, endpoints: list[Address]) -> float:
+async def first_ack(name: str, wire: Callable[[], Wire], endpoints: list[Address]) -> float:
     """Send puts from now on, and return the monotonic time of the first acknowledgement.
 
     Raises `ClusterError` if no put is acknowledged within `GAP_S_MAX`.
@@ -49,7 +49,7 @@ async def first_ack(system: System, endpoints: list[Address]) -> float:
     probes: set[asyncio.Task[None]] = set()
 
     async def probe(endpoint: Address) -> None:
-        load = Load([endpoint], system.wire, [_Probe(found)], timeout_s=GAP_S_MAX)
+        load = Load([endpoint], wire, [_Probe(found)], timeout_s=GAP_S_MAX)
         try:
             await load.connect()
             load.begin()
@@ -63,7 +63,7 @@ async def first_ack(system: System, endpoints: list[Address]) -> float:
     try:
         while not found.done():
             if time.monotonic() > deadline:
-                raise ClusterError(f"{system.name}: nobody is served within {GAP_S_MAX:g} s")
+                raise ClusterError(f"{name}: no put was acknowledged within {GAP_S_MAX:g} s")
             for endpoint in endpoints:
                 task = asyncio.create_task(probe(endpoint))
                 probes.add(task)

@@ -3,7 +3,7 @@
 import os
 import subprocess
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -21,27 +21,17 @@ class ClusterError(Exception):
 class Process:
     """A server process whose output is appended to `log`."""
 
-    def __init__(
-        self,
-        name: str,
-        command: Sequence[str],
-        log: Path,
-        *,
-        environment: Mapping[str, str] | None = None,
-        interactive: bool = False,
-    ) -> None:
+    def __init__(self, name: str, command: list[str], log: Path, interactive: bool = False) -> None:
         """Start the process. If `interactive`, its standard input and output are pipes."""
         self.name = name
-        self.command = list(command)
         self.log = log
         pipe = subprocess.PIPE if interactive else subprocess.DEVNULL
         with log.open("ab") as output:
             self.popen = subprocess.Popen(
-                self.command,
+                command,
                 stdin=pipe,
                 stdout=subprocess.PIPE if interactive else output,
                 stderr=output,
-                env=None if environment is None else {**os.environ, **environment},
                 start_new_session=True,  # only the benchmark gets Ctrl-C, and stops the servers
             )
 
@@ -71,7 +61,7 @@ class Process:
 
     def last_log_line(self) -> str:
         lines = self.log.read_text("utf-8", "replace").splitlines()
-        return lines[-1] if lines else "nothing"
+        return lines[-1] if lines else "(the log is empty)"
 
 
 def cpu_s(pid: int) -> float:
@@ -117,7 +107,9 @@ def wait_for(
         for process in processes:
             if not process.running:
                 how = process.popen.returncode
-                raise ClusterError(f"{process.name} ended with {how}: {process.last_log_line()}")
+                raise ClusterError(
+                    f"{process.name} exited with status {how}: {process.last_log_line()}"
+                )
         if time.monotonic() > deadline:
-            raise ClusterError(f"{what}: not within {seconds:g} s")
+            raise ClusterError(f"timed out after {seconds:g} s waiting for {what}")
         time.sleep(0.05)

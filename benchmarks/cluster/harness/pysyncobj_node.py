@@ -15,19 +15,14 @@ import importlib
 import json
 import logging
 import queue
-import resource
 import sys
 import threading
 import time
 from typing import Any
 
-from benchmarks.cluster.harness.workload import (
-    WORKLOADS,
-    GetEachKey,
-    KeyTable,
-    PutEachKey,
-    Workload,
-)
+from benchmarks.cluster.harness import workload
+from benchmarks.cluster.harness.workload import SWEEP_CLIENTS, WORKLOADS, KeyTable, Run, Workload
+from benchmarks.common import used_cpu_s
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Answer, ErrorReply, More, Wire
 
@@ -38,7 +33,6 @@ PERIOD_S = 0.0003
 TICK_S = 0.0001
 IDLE_TICK_S = 0.02
 """A tick returns as soon as a message arrives, so this timeout does not delay a follower."""
-SWEEP_CLIENTS = 64
 
 
 class Store(pysyncobj.SyncObj):  # type: ignore[misc]
@@ -70,7 +64,7 @@ class Calls(Wire):
         return b"get"
 
     def receive(self, data: bytes) -> Answer | More:
-        raise NotImplementedError("there is no wire")
+        raise NotImplementedError("replies arrive as callbacks")
 
 
 class Loop:
@@ -133,26 +127,26 @@ class Node:
         sources = [kind(table, Latencies(), i, SWEEP_CLIENTS) for i in range(SWEEP_CLIENTS)]
         self.tick(None, Loop(self.store, sources))
 
-    def load(self, request: dict[str, Any]) -> None:
+    def load(self, run: Run) -> None:
         if self.table is None:
             table = KeyTable()
-            self.sweep(PutEachKey, table)
+            self.sweep(workload.PutEachKey, table)
             self.table = table
         table, latencies = self.table, Latencies()
-        count = request["connections"]
-        kind = WORKLOADS[request["workload"]]
+        count = run.connections
+        kind = WORKLOADS[run.workload]
         loop = Loop(self.store, [kind(table, latencies, i, count) for i in range(count)])
-        self.tick(time.perf_counter() + request["warmup_s"])
-        begin, used = time.perf_counter_ns(), cpu_s()
+        self.tick(time.perf_counter() + run.warmup_s)
+        begin, used = time.perf_counter_ns(), used_cpu_s()
         emit({"mark": "begin"})
-        self.tick(time.perf_counter() + request["seconds"])
-        end, used = time.perf_counter_ns(), cpu_s() - used
+        self.tick(time.perf_counter() + run.seconds)
+        end, used = time.perf_counter_ns(), used_cpu_s() - used
         emit({"mark": "end"})
         loop.stopping = True
         self.tick(None, loop)
         metrics = latencies.figures(begin, end) | {"generator_cpu_s": used}
-        if request["workload"] == "puts":
-            self.sweep(GetEachKey, table)
+        if run.workload == "puts":
+            self.sweep(workload.GetEachKey, table)
         emit(metrics | {"refusals": table.refusals, "span_s": (end - begin) / 1e9})
 
     def probe(self, request: dict[str, Any]) -> None:
@@ -175,11 +169,6 @@ class Node:
         emit({"served": found[0] if found else None})
 
 
-def cpu_s() -> float:
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    return used.ru_utime + used.ru_stime
-
-
 def emit(what: dict[str, Any]) -> None:
     print(json.dumps(what), flush=True)
 
@@ -187,18 +176,18 @@ def emit(what: dict[str, Any]) -> None:
 def main() -> None:
     logging.disable()
     node = Node(sys.argv[1], sys.argv[2], sys.argv[3:])
-    orders: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
+    requests: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
 
     def listen() -> None:
         for line in sys.stdin:
-            orders.put(json.loads(line))
-        orders.put(None)
+            requests.put(json.loads(line))
+        requests.put(None)
 
     threading.Thread(target=listen, daemon=True).start()
     while True:
         node.idle()
         try:
-            request = orders.get_nowait()
+            request = requests.get_nowait()
         except queue.Empty:
             continue
         if request is None:
@@ -206,7 +195,7 @@ def main() -> None:
         if request["do"] == "status":
             emit({"leads": node.store._isLeader()})
         elif request["do"] == "load":
-            node.load(request)
+            node.load(Run(*request["run"]))
         else:
             node.probe(request)
 

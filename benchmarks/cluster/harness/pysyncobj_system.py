@@ -11,6 +11,7 @@ from typing import Any
 from benchmarks.cluster.harness.probe import GAP_S_MAX, INTERVAL_S
 from benchmarks.cluster.harness.processes import ClusterError, NotInstalled, Process
 from benchmarks.cluster.harness.system import HOST, System
+from benchmarks.cluster.harness.workload import Run
 from concur.serve.local import free_ports
 
 
@@ -19,11 +20,11 @@ class PySyncObj(System):
 
     name = "pysyncobj"
     setting = "best"
-    about = "PySyncObj, load inside the leader's process, never synced, at its best setting"
+    about = "PySyncObj, load inside the leader's process, never synced, with its fastest settings"
 
     def require(self) -> None:
         if importlib.util.find_spec("pysyncobj") is None:
-            raise NotInstalled("no pysyncobj, expected: pip install pysyncobj")
+            raise NotInstalled("pysyncobj not found; run: pip install pysyncobj")
 
     def prepare(self) -> None:
         self.endpoints = [(HOST, port) for port in free_ports(self.replicas)]
@@ -43,14 +44,14 @@ class PySyncObj(System):
             node.popen.stdin.write(json.dumps(request).encode() + b"\n")
             node.popen.stdin.flush()
         except BrokenPipeError:
-            raise ClusterError(f"{node.name} ended: {node.last_log_line()}") from None
+            raise ClusterError(f"{node.name} exited: {node.last_log_line()}") from None
 
     def receive(self, index: int) -> dict[str, Any]:
         node = self.nodes[index]
         assert node.popen.stdout is not None
         line = node.popen.stdout.readline()
         if not line:
-            raise ClusterError(f"{node.name} ended: {node.last_log_line()}")
+            raise ClusterError(f"{node.name} exited: {node.last_log_line()}")
         return dict(json.loads(line))
 
     def leader(self) -> int | None:
@@ -73,23 +74,12 @@ class PySyncObj(System):
         reply = await asyncio.gather(*(asyncio.to_thread(self.receive, index) for index in left))
         moments = [found for one in reply if (found := one["served"]) is not None]
         if not moments:
-            raise ClusterError(f"{self.name}: nobody is served within {GAP_S_MAX:g} s")
+            raise ClusterError(f"{self.name}: no put was acknowledged within {GAP_S_MAX:g} s")
         return float(min(moments))
 
-    async def load(
-        self,
-        workload: str,
-        connections: int,
-        *,
-        warmup_s: float,
-        seconds: float,
-        spread: bool,
-        mark: Callable[[], None],
-    ) -> dict[str, Any]:
+    async def load(self, run: Run, mark: Callable[[], None] = lambda: None) -> dict[str, Any]:
         leader = self.wait_for_leader()
-        request = {"do": "load", "workload": workload, "connections": connections,
-                 "warmup_s": warmup_s, "seconds": seconds}  # fmt: skip
-        self.send(leader, request)
+        self.send(leader, {"do": "load", "run": run})
         while True:
             reply = await asyncio.to_thread(self.receive, leader)
             if "mark" not in reply:
@@ -103,4 +93,4 @@ class PySyncObjDefault(PySyncObj):
     name = "pysyncobj-default"
     setting = "default"
     settle_s = 8.0  # nodes try to reconnect every five seconds
-    about = "PySyncObj at its default settings, asked inside the processes that are left"
+    about = "PySyncObj at its default settings, puts issued inside the surviving nodes"

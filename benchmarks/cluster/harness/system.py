@@ -2,30 +2,24 @@
 
 import gc
 import http.client
-import resource
 import socket
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from benchmarks.cluster.harness import probe, workload
 from benchmarks.cluster.harness.processes import Process, wait_for
-from benchmarks.cluster.harness.workload import (
-    WORKLOADS,
-    GetEachKey,
-    KeyTable,
-    PutEachKey,
-    Workload,
-)
+from benchmarks.cluster.harness.workload import SWEEP_CLIENTS, WORKLOADS, KeyTable, Run, Workload
+from benchmarks.common import used_cpu_s
 from concur.serve.load.drive import Address, Load
 from concur.serve.load.measurements import Latencies
 from concur.serve.load.wire import Wire
 
 START_S_MAX = 60.0
 HOST = "127.0.0.1"
-SWEEP_CLIENTS = 64
-"""Connections used to write all keys initially and to read them back."""
 
 
 class System(ABC):
@@ -79,7 +73,9 @@ class System(ABC):
 
     def wait_for_leader(self) -> int:
         running = [node for node in self.nodes if node.running]
-        wait_for(f"{self.name}: a leader", lambda: self.leader() is not None, START_S_MAX, running)
+        wait_for(
+            f"a leader of {self.name}", lambda: self.leader() is not None, START_S_MAX, running
+        )
         leader = self.leader()
         return self.wait_for_leader() if leader is None else leader
 
@@ -91,72 +87,65 @@ class System(ABC):
         """Return the endpoints for a load: all nodes if `spread`, otherwise only the leader."""
         return self.endpoints if spread else [self.endpoints[self.wait_for_leader()]]
 
-    async def load(
-        self,
-        workload: str,
-        connections: int,
-        *,
-        warmup_s: float,
-        seconds: float,
-        spread: bool,
-        mark: Callable[[], None],
-    ) -> dict[str, Any]:
+    @asynccontextmanager
+    async def driving(
+        self, addresses: list[Address], sources: Sequence[Workload]
+    ) -> AsyncIterator[Load]:
+        """Connect and start a load. On a normal exit, wait for its outstanding requests."""
+        load = Load(addresses, self.wire, sources)
+        try:
+            await load.connect()
+            load.begin()
+            yield load
+            load.stop()
+            await load.drain()
+        finally:
+            await load.close()
+
+    async def load(self, run: Run, mark: Callable[[], None] = lambda: None) -> dict[str, Any]:
         """Run a workload and return its metrics, including the generator's own CPU time.
 
         Calls `mark` at the start and at the end of the measured interval. After a run of puts,
         reads all keys back. Raises `WrongReply` if a server returns an impossible result.
         """
-        addresses = self.addresses(spread)
+        addresses = self.addresses(run.spread)
         if self.table is None:
             table = KeyTable()
-            await self.sweep(PutEachKey, table, addresses)
+            await self.sweep(workload.PutEachKey, table, addresses)
             self.table = table
         table, latencies = self.table, Latencies()
-        kind = WORKLOADS[workload]
-        sources = [kind(table, latencies, i, connections) for i in range(connections)]
-        load = Load(addresses, self.wire, sources)
+        kind = WORKLOADS[run.workload]
+        sources = [kind(table, latencies, i, run.connections) for i in range(run.connections)]
         gc.collect()
         gc.disable()  # the load creates no cycles, and a collection would pause the generator
         refusals = table.refusals
         try:
-            await load.connect()
-            load.begin()
-            await load.run_for(warmup_s)
-            begin, used = time.perf_counter_ns(), _own_cpu_s()
-            mark()
-            await load.run_for(seconds)
-            end, used = time.perf_counter_ns(), _own_cpu_s() - used
-            mark()
-            load.stop()
-            await load.drain()
+            async with self.driving(addresses, sources) as load:
+                await load.run_for(run.warmup_s)
+                begin, used = time.perf_counter_ns(), used_cpu_s()
+                mark()
+                await load.run_for(run.seconds)
+                end, used = time.perf_counter_ns(), used_cpu_s() - used
+                mark()
         finally:
             gc.enable()
-            await load.close()
         metrics = latencies.figures(begin, end) | {"generator_cpu_s": used}
         metrics["refusals"] = table.refusals - refusals
         metrics["span_s"] = (end - begin) / 1e9
-        if workload == "puts":
-            await self.sweep(GetEachKey, table, addresses)
+        if run.workload == "puts":
+            await self.sweep(workload.GetEachKey, table, addresses)
         return metrics
 
     async def sweep(self, kind: type[Workload], table: KeyTable, addresses: list[Address]) -> None:
         """Send one request of the given kind for every key."""
         sources = [kind(table, Latencies(), i, SWEEP_CLIENTS) for i in range(SWEEP_CLIENTS)]
-        load = Load(addresses, self.wire, sources)
-        try:
-            await load.connect()
-            load.begin()
+        async with self.driving(addresses, sources) as load:
             await load.run_for(START_S_MAX)
-            load.stop()
-            await load.drain()
-        finally:
-            await load.close()
 
     async def first_ack(self, without: int) -> float:
         """Send puts to all nodes except `without`; return the monotonic time of the first ack."""
-        from benchmarks.cluster.harness.probe import first_ack
-
-        return await first_ack(self, [d for i, d in enumerate(self.endpoints) if i != without])
+        survivors = [address for i, address in enumerate(self.endpoints) if i != without]
+        return await probe.first_ack(self.name, self.wire, survivors)
 
     def stop(self) -> None:
         for node in self.nodes:
@@ -196,8 +185,3 @@ def send_raw(address: Address, word: bytes) -> bytes:
             return found
     except OSError:
         return b""
-
-
-def _own_cpu_s() -> float:
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    return used.ru_utime + used.ru_stime

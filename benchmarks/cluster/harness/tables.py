@@ -7,34 +7,29 @@ from itertools import product
 from statistics import fmean, median
 
 from benchmarks.cluster.harness.point import Point, Setting
+from benchmarks.common import Table
 
-HEAD = (
-    f"{'':32}{'placement':>10}{'conns':>6}{'per s':>9}{'least':>9}{'most':>9}{'p10 ms':>9}"
-    f"{'p50 ms':>9}{'p99 ms':>9}{'gen CPU':>9}{'idle CPU':>9}{'sync ms':>9}{'loop ms':>9}"
-    "  server CPU us/command"
+TABLE = Table(
+    "system:<32 | placement:9 | conns:5 | per s:8,.0f | min:8,.0f | max:8,.0f | p10 ms:8.2f"
+    " | p50 ms:8.2f | p99 ms:8.2f | gen CPU:8.2f | idle CPU:8.2f | sync ms:8.2f | loop ms:8.1f"
+    " | server CPU us/command:<"
 )
+MEDIANS = ("p10_ms", "p50_ms", "p99_ms", "generator_cores", "others_cores", "sync_ms", "loop_ms")
 
 
-def line(name: str, setting: Setting, points: Sequence[Point]) -> str:
-    """Format one row with the medians of `points`."""
+def show_row(name: str, setting: Setting, points: Sequence[Point]) -> None:
+    """Print one row with the medians of `points`."""
     rates = [point.throughput for point in points]
-
-    def middle(what: str) -> float:
-        return float(median(getattr(point, what) for point in points))
-
+    cells = [median(getattr(point, field) for point in points) for field in MEDIANS]
     nodes = zip(*(point.server_us for point in points), strict=True)
     used = [median(node) for node in nodes]
     each = f"{sum(used):6.1f} = " + " + ".join(f"{us:.1f}" for us in used)
-    if refused := sum(point.refusals for point in points):
-        each += f"  {refused} refused"
+    if failed := sum(point.refusals for point in points):
+        each += f"  {failed} rejected or lost"
     if deposed := sum(point.deposed for point in points):
         each += f"  {deposed} with a change of leader"
-    return (
-        f"{name:32}{setting.placement:>10}{setting.connections:>6}{median(rates):>9,.0f}"
-        f"{min(rates):>9,.0f}{max(rates):>9,.0f}{middle('p10_ms'):>9.2f}{middle('p50_ms'):>9.2f}{middle('p99_ms'):>9.2f}"
-        f"{middle('generator_cores'):>9.2f}{middle('others_cores'):>9.2f}{middle('sync_ms'):>9.2f}"
-        f"{middle('loop_ms'):>9.1f}  {each}"
-    )
+    throughput = median(rates), min(rates), max(rates)
+    TABLE.row(name, setting.placement, setting.connections, *throughput, *cells, each)
 
 
 def show(points: Sequence[Point]) -> None:
@@ -42,12 +37,13 @@ def show(points: Sequence[Point]) -> None:
     systems = list(dict.fromkeys(point.system for point in points))
     settings = list(dict.fromkeys(point.setting for point in points))
     for workload in dict.fromkeys(setting.workload for setting in settings):
-        print(f"\n{workload}\n{HEAD}")
+        print(f"\n{workload}")
+        TABLE.heading()
         for setting in settings:
             for system in systems if setting.workload == workload else ():
                 same = [p for p in points if (p.system, p.setting) == (system, setting)]
                 if same:
-                    print(line(system, setting, same))
+                    show_row(system, setting, same)
 
 
 def show_layers(points: Sequence[Point]) -> None:
@@ -90,7 +86,7 @@ def show_ratios(points: Sequence[Point], ours: Sequence[str]) -> None:
         others = [system for system in systems if system != mine]
         if mine not in systems or not others:
             continue
-        title = f"{mine}: {figure}, times that of"
+        title = f"{mine}: {figure}, relative to"
         heads = "".join(f"{f'{workload} {connections}':>12}" for workload, connections in loads)
         print(f"\n{title:50}{heads}")
         for other in others:

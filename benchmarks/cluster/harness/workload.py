@@ -7,6 +7,7 @@ that connection. Every put writes a different value.
 
 import random
 from itertools import cycle
+from typing import NamedTuple
 
 from concur.errors import ConcurError
 from concur.serve.load.drive import RequestSource
@@ -15,6 +16,18 @@ from concur.serve.load.wire import Answer, ErrorReply, Wire
 
 KEYS = 10_000
 VALUE_BYTES = 128
+SWEEP_CLIENTS = 64
+"""Connections used to write all keys initially and to read them back."""
+
+
+class Run(NamedTuple):
+    """One run of a closed-loop load. With `spread`, clients connect to all nodes in turn."""
+
+    workload: str
+    connections: int
+    warmup_s: float
+    seconds: float
+    spread: bool = False
 
 
 class WrongReply(ConcurError):
@@ -24,10 +37,9 @@ class WrongReply(ConcurError):
 class KeyTable:
     """The expected contents of the store: the values that a read of each key may return."""
 
-    def __init__(self, keys: int = KEYS, value_bytes: int = VALUE_BYTES) -> None:
-        self.keys = [b"k%06d" % i for i in range(keys)]
-        self.value_bytes = value_bytes
-        self.values: list[bytes] = [b""] * keys
+    def __init__(self) -> None:
+        self.keys = [b"k%06d" % i for i in range(KEYS)]
+        self.values: list[bytes] = [b""] * KEYS
         self.uncertain: dict[int, set[bytes]] = {}
         """The values of puts with an unknown outcome, by key index."""
         self.puts = 0
@@ -35,7 +47,7 @@ class KeyTable:
 
     def value(self) -> bytes:
         self.puts += 1
-        return (b"%d" % self.puts).ljust(self.value_bytes, b"v")
+        return (b"%d" % self.puts).ljust(VALUE_BYTES, b"v")
 
     def check(self, number: int, got: Answer) -> None:
         """Raise `WrongReply` unless `got` is a valid result for a read of key `number`."""
@@ -86,7 +98,7 @@ class Puts(Workload):
         elif isinstance(answer, ErrorReply):
             self.lost(answer.text, now_ns)
         else:
-            raise WrongReply(f"a put was answered {answer!r}")
+            raise WrongReply(f"unexpected reply to a put: {answer!r}")
 
     def lost(self, why: str, now_ns: int) -> None:
         super().lost(why, now_ns)

@@ -22,11 +22,8 @@ INT = struct.Struct(">i")
 
 
 def buffer(data: bytes) -> bytes:
+    """Prefix `data` with its length, which encodes both a jute buffer and a frame."""
     return INT.pack(len(data)) + data
-
-
-def framed(body: bytes) -> bytes:
-    return INT.pack(len(body)) + body
 
 
 OPEN_ACL = INT.pack(1) + INT.pack(ALL_PERMISSIONS) + buffer(b"world") + buffer(b"anyone")
@@ -44,11 +41,11 @@ class ZooKeeperWire(Wire):
         self._getting = False
 
     def greeting(self) -> bytes:
-        return framed(struct.pack(">iqiq", 0, 0, SESSION_MS, 0) + buffer(bytes(16)) + b"\0")
+        return buffer(struct.pack(">iqiq", 0, 0, SESSION_MS, 0) + buffer(bytes(16)) + b"\0")
 
     def farewell(self) -> bytes:
         self.xid += 1
-        return framed(HEADER.pack(self.xid, CLOSE)) if self.session else b""
+        return buffer(HEADER.pack(self.xid, CLOSE)) if self.session else b""
 
     def put(self, key: bytes, value: bytes) -> bytes:
         self.xid += 1
@@ -78,12 +75,12 @@ class ZooKeeperWire(Wire):
                 self._rest = data
                 return MORE
             if size < 16:
-                raise Garbled(f"it answered {data[:40]!r}, expected what ZooKeeper says")
+                raise Garbled(f"not a ZooKeeper reply: {data[:40]!r}")
             frame, data = data[: 4 + size], data[4 + size :]
             answer = self._parse_reply(frame)
             if answer is not MORE:
                 if data:
-                    raise Garbled(f"it answered {data[:40]!r}, unasked")
+                    raise Garbled(f"unexpected bytes after the reply: {data[:40]!r}")
                 return answer
             if not data:
                 return MORE
@@ -92,7 +89,7 @@ class ZooKeeperWire(Wire):
         if not self.session:
             self.session = True
             if not INT.unpack_from(frame, 8)[0]:
-                return ErrorReply("fail", "the session was refused")
+                return ErrorReply("fail", "ZooKeeper rejected the session")
             return True
         _, xid, _, error = REPLY.unpack_from(frame)
         if self._syncing and xid == self.xid - 1:
@@ -101,7 +98,7 @@ class ZooKeeperWire(Wire):
                 raise Garbled(f"sync failed: {error}")
             return MORE
         if xid != self.xid:
-            raise Garbled(f"it answered request {xid}, expected {self.xid}")
+            raise Garbled(f"got a reply to request {xid}, expected {self.xid}")
         if error == NO_NODE and not self._getting:
             self.send(self._create())
             return MORE
@@ -115,7 +112,7 @@ class ZooKeeperWire(Wire):
     def _create(self) -> bytes:
         self.xid += 1
         key, value = self._putting
-        return framed(
+        return buffer(
             HEADER.pack(self.xid, CREATE)
             + buffer(b"/" + key) + buffer(value) + OPEN_ACL + INT.pack(0)
         )  # fmt: skip
