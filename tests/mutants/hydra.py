@@ -7,7 +7,7 @@ from tests.mutants.base import SAFETY, Mutant
 
 class TakesTheFirst(HydraReplica):
     def next_buffered(self) -> Stamped | None:
-        return self.waits_for()[0]
+        return self.first_buffered()[0]
 
 
 class Impatient(Hydra):

@@ -7,7 +7,9 @@ from tests.mutants.nopaxos import staged
 
 
 class AnswersTooEarly(Switch):
-    def is_committed(self, replies: Map[str, RequestReply], m: RequestReply) -> RequestReply | None:
+    def reply_for_client(
+        self, replies: Map[str, RequestReply], m: RequestReply
+    ) -> RequestReply | None:
         return m if m.result is not None else None
 
 

@@ -46,7 +46,7 @@ class Unprepared(Mu):
 
 
 class TakesAnyEntry(Replica):
-    def binding(self, known: Entry, found: Entry) -> Entry:
+    def highest_entry(self, known: Entry, found: Entry) -> Entry:
         return known if known.slot else found
 
 

@@ -25,10 +25,10 @@ class TakesAnyStartView(Replica):
     def may_start(self, view: View) -> bool:
         return True
 
-    def begin_view(self) -> None:
+    def enter_view(self) -> None:
         if self.status == NORMAL:
             self.log = self.log.truncate(self.synced)
-        super().begin_view()
+        super().enter_view()
 
 
 class N1(NOPaxos):
@@ -43,12 +43,12 @@ class N1(NOPaxos):
 
 
 class ExpectsZero(Replica):
-    def begin_view(self) -> None:
-        m = self.arriving
+    def enter_view(self) -> None:
+        m = self.pending_view
         if m is not None and m.view.sessions != self.last_normal.sessions and not m.entries:
             fresh = tuple(number or -1 for number in m.delivered)
-            self.arriving = StartView(m.view, m.synced, m.entries, fresh)
-        super().begin_view()
+            self.pending_view = StartView(m.view, m.synced, m.entries, fresh)
+        super().enter_view()
 
 
 class N2(NOPaxos):
@@ -86,9 +86,9 @@ class N3Merge(NOPaxos):
 
 
 class ExecutesTheLeadersLog(Replica):
-    def answer_sync(self) -> None:
-        super().answer_sync()
-        self.commit(self.agreed)
+    def reply_to_sync(self) -> None:
+        super().reply_to_sync()
+        self.commit(self.matched)
 
 
 class N3Sync(NOPaxos):
@@ -99,7 +99,7 @@ class N3Sync(NOPaxos):
 
 
 class BelievesTheLeader(NOPaxosClient):
-    def count(self, source: str, m: RequestReply) -> None:
+    def handle_request_reply(self, source: str, m: RequestReply) -> None:
         if m.result is not None:
             self.handle_reply(source, Reply(m.session, m.seq, m.result))
 
@@ -127,8 +127,8 @@ class V2(NOPaxos):
 
 
 class CountsTheForgetful(NOPaxosClient):
-    def count(self, source: str, m: RequestReply) -> None:
-        super().count(source, msgspec.structs.replace(m, reborn=Map()))
+    def handle_request_reply(self, source: str, m: RequestReply) -> None:
+        super().handle_request_reply(source, msgspec.structs.replace(m, reborn=Map()))
 
 
 class V2Reply(NOPaxos):

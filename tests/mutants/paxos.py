@@ -55,10 +55,10 @@ class PaxosP2(Changed):
 
 class ReportsItsPromise(Replica):
     @on(Prepare, paper="2.2 1(b)")
-    def promise(self, source: str, m: Prepare) -> None:
+    def handle_prepare(self, source: str, m: Prepare) -> None:
         vote, promised = self.vote, self.promised
         if vote is None or m.ballot <= promised:
-            super().promise(source, m)
+            super().handle_prepare(source, m)
             return
         self.promised = m.ballot
         self.send(source, Promise(m.ballot, Vote(promised, vote.value)))
@@ -100,9 +100,9 @@ class PaxosP7(Changed):
 
 
 class SkipsBallots(Replica):
-    def prepare(self) -> None:
-        self.heard = max(self.tried, self.heard) + 1
-        super().prepare()
+    def start_ballot(self) -> None:
+        self.highest_seen = max(self.tried, self.highest_seen) + 1
+        super().start_ballot()
 
 
 class PaxosSkipsBallots(Changed):

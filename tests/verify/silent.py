@@ -38,11 +38,11 @@ class AnswersOnce(Server):
     answered: Set[tuple[str, int]] = Set()
 
     @on(Request)
-    def serve(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         if m.command.id in self.answered:
             return
         self.answered = self.answered.add(m.command.id)
-        super().serve(source, m)
+        super().handle_request(source, m)
 
 
 class ReplyIsNotRepeated(Unreplicated):

@@ -26,9 +26,9 @@ class NoTable(Server):
     """Hands commands to the machine past the session table."""
 
     @on(Request)
-    def serve(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         if not m.command.body:
-            super().serve(source, m)
+            super().handle_request(source, m)
             return
         self.log = self.log.append(m.command)
         self.machine_state, result = self.machine.run(self.machine_state, m.command.body)

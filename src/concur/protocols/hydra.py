@@ -53,14 +53,14 @@ from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.messages import RequestReply, ViewChange
 from concur.protocols.nopaxos.replica import Replica, place_of
 
-SESSIONS = 1 << 24
+SESSIONS_PER_INCARNATION = 1 << 24
 """Numbers for the sessions of one incarnation of a sequencer: none of them is used twice."""
 
 
-FLUSHES = 64
+IDLE_FLUSHES_MAX = 64
 """After so many an idle sequencer says no more until it is asked."""
 
-Covered = tuple[tuple[int, ...], tuple[tuple[int, int], ...]]
+MarkContents = tuple[tuple[int, ...], tuple[tuple[int, int], ...]]
 """A place, and a session and a number of each sequencer: `HydraReplica.mark`."""
 
 
@@ -85,7 +85,7 @@ class KeepUp(Message, frozen=True):
     clock: int
 
 
-class Quiet(msgspec.Struct, frozen=True, array_like=True):
+class Watermark(msgspec.Struct, frozen=True, array_like=True):
     """What is known of a sequencer: how far it counted, and that nothing follows up to `clock`."""
 
     number: int = 0
@@ -98,58 +98,58 @@ class Blocked(msgspec.Struct, frozen=True, array_like=True):
 
     place: tuple[int, ...]
     sequencer: int
-    known: Quiet
-    asked: int = 0
+    known: Watermark
+    requests: int = 0
 
 
 class ClockedSequencer(Sequencer["Hydra"]):
     """Stamps with a clock that never stands still, and tells the time while others may need it."""
 
     clock: int = 0
-    ahead: int = 0  # of its own clock, to keep up with others that are faster
+    offset_ns: int = 0  # of its own clock, to keep up with others that are faster
     busy: bool = False  # since the last flush
-    rounds: int = 0  # flushes to come, unless somebody asks for something
+    flushes_left: int = 0  # flushes to come, unless somebody asks for something
 
     @on(Start)
     def begin_session(self, event: Start) -> None:
         if event.kind != "new":
-            self.session = event.incarnation * SESSIONS
+            self.session = event.incarnation * SESSIONS_PER_INCARNATION
             self.flush()
 
     def next_place(self, at: int) -> tuple[int, ...]:
-        self.clock = max(self.clock + 1, self.now + self.ahead)
+        self.clock = max(self.clock + 1, self.now + self.offset_ns)
         self.busy = True
-        self.stay_awake()
+        self.keep_flushing()
         return self.clock, at, self.number
 
-    def stay_awake(self) -> None:
-        if not self.rounds:
+    def keep_flushing(self) -> None:
+        if not self.flushes_left:
             self.set_timer("flush", seconds(self.params.flush_s))
-        self.rounds = FLUSHES
+        self.flushes_left = IDLE_FLUSHES_MAX
 
     @on(Timer("flush"))
-    def flush_again(self) -> None:
+    def on_flush_timer(self) -> None:
         if not self.busy:
             self.flush()
         self.busy = False
-        self.rounds -= 1
-        if self.rounds:
+        self.flushes_left -= 1
+        if self.flushes_left:
             self.set_timer("flush", seconds(self.params.flush_s))
 
     def flush(self) -> None:
-        self.clock = max(self.clock, self.now + self.ahead)
+        self.clock = max(self.clock, self.now + self.offset_ns)
         at = self.config.role("sequencer").index(self.id)
         self.multicast("replica", Flush(at, self.session, self.number, self.clock))
 
     @on(KeepUp)
-    def keep_up(self, source: str, m: KeepUp) -> None:
+    def handle_keep_up(self, source: str, m: KeepUp) -> None:
         if source in self.config.universe:
-            self.ahead = max(self.ahead, m.clock - self.now)
+            self.offset_ns = max(self.offset_ns, m.clock - self.now)
             self.flush()
-            self.stay_awake()
+            self.keep_flushing()
 
     @on(EndSession)
-    def go_on_in_another(self, source: str, m: EndSession) -> None:
+    def handle_end_session(self, source: str, m: EndSession) -> None:
         if source in self.config.universe:
             if m.session > self.session:
                 self.session, self.number = m.session + 2 - m.session % 2, 0
@@ -159,65 +159,67 @@ class ClockedSequencer(Sequencer["Hydra"]):
 class HydraReplica(Replica):
     """A replica of NOPaxos that merges what several sequencers send."""
 
-    quiet: tuple[Quiet, ...] = (Quiet(),)
+    watermarks: tuple[Watermark, ...] = (Watermark(),)
     blocked: Blocked | None = None
 
     # --- what is known of the sequencers ---------------------------------------------------------
 
-    def start(self, event: Start) -> None:
-        self.quiet = (Quiet(),) * len(self.config.role("sequencer"))
-        super().start(event)
+    def on_start(self, event: Start) -> None:
+        self.watermarks = (Watermark(),) * len(self.config.role("sequencer"))
+        super().on_start(event)
 
     def note_sessions(self, sessions: tuple[int, ...]) -> None:
         before = self.heard
         super().note_sessions(sessions)
-        if len(before) == len(self.quiet):
-            self.quiet = tuple(
-                known if old == new else Quiet()
-                for known, old, new in zip(self.quiet, before, self.heard, strict=True)
+        if len(before) == len(self.watermarks):
+            self.watermarks = tuple(
+                known if old == new else Watermark()
+                for known, old, new in zip(self.watermarks, before, self.heard, strict=True)
             )
 
-    def note(self, at: int, number: int, clock: int) -> None:
-        known = self.quiet[at]
+    def update_watermark(self, at: int, number: int, clock: int) -> None:
+        known = self.watermarks[at]
         if clock > known.clock or number > known.number:
-            newest = Quiet(max(number, known.number), max(clock, known.clock))
-            self.quiet = (*self.quiet[:at], newest, *self.quiet[at + 1 :])
+            newest = Watermark(max(number, known.number), max(clock, known.clock))
+            self.watermarks = (*self.watermarks[:at], newest, *self.watermarks[at + 1 :])
 
     def process_stamped(self, m: Stamped) -> None:
         at, session = m.sequencer, m.session
         if session < self.heard[at]:
-            self.refuse_session(at)
+            self.send_end_session(at)
             return
         if session > self.heard[at]:
             self.note_sessions((*self.heard[:at], session, *self.heard[at + 1 :]))
-        if len(m.place) > 3:  # from a log of a view that put it off (`settled`); this one may not
+        if (
+            len(m.place) > 3
+        ):  # from a log of a view that put it off (`above_floor`); this one may not
             m = msgspec.structs.replace(m, place=(m.place[-1], *m.place[1:3]))
-        self.note(at, m.number, m.place[0])
+        self.update_watermark(at, m.number, m.place[0])
         super().process_stamped(m)
-        self.watch()
+        self.watch_for_stall()
 
     @on(Flush, paper="flush messages")
-    def hear_flush(self, source: str, m: Flush) -> None:
+    def handle_flush(self, source: str, m: Flush) -> None:
         sequencers, at = self.config.role("sequencer"), m.sequencer
         if not 0 <= at < len(sequencers) or source != sequencers[at]:
             return
         if m.session < self.heard[at]:
-            self.refuse_session(at)
+            self.send_end_session(at)
             return
         if m.session > self.heard[at]:
             self.note_sessions((*self.heard[:at], m.session, *self.heard[at + 1 :]))
-        self.note(at, m.number, m.clock)
+        self.update_watermark(at, m.number, m.clock)
         if self.heard != self.joined:
             self.session_terminated()
         elif self.may_take():
             self.drain()
             if self.has_gap():
                 self.is_dropped()
-            self.watch()
+            self.watch_for_stall()
 
     # --- the order -------------------------------------------------------------------------------
 
-    def settled(self, m: Stamped) -> Stamped:
+    def above_floor(self, m: Stamped) -> Stamped:
         """Clocks may have gone back where a session began; what comes in a view follows what the
         view began with. The clock that `m` was sent with stays with it: views need not begin with
         more and more, and the next one may put it off less."""
@@ -231,28 +233,28 @@ class HydraReplica(Replica):
     def next_of(self, at: int) -> Stamped | None:
         return self.early.get((at, self.delivered[at] + 1))
 
-    def waits_for(self) -> "tuple[Stamped | None, int]":
+    def first_buffered(self) -> "tuple[Stamped | None, int]":
         """The first of the messages that are here, and the sequencer that may yet send an earlier
         one; -1 if none can."""
         active = [at for at, session in enumerate(self.joined) if session % 2 == 0]
-        heads = {at: self.settled(m) for at in active if (m := self.next_of(at)) is not None}
+        heads = {at: self.above_floor(m) for at in active if (m := self.next_of(at)) is not None}
         first = min(heads.values(), key=place_of, default=None)
         if first is not None:
             for at in active:
-                known = self.quiet[at]
+                known = self.watermarks[at]
                 after = (max(known.clock, self.floor) + 1, at)
                 if at not in heads and (known.number > self.delivered[at] or after < first.place):
                     return first, at
         return first, -1
 
     def next_buffered(self) -> Stamped | None:
-        first, earlier = self.waits_for()
+        first, earlier = self.first_buffered()
         return first if earlier < 0 else None
 
     def has_gap(self) -> bool:
         return any(
             session % 2 == 0
-            and self.quiet[at].number > self.delivered[at]
+            and self.watermarks[at].number > self.delivered[at]
             and self.next_of(at) is None
             for at, session in enumerate(self.joined)
         )
@@ -262,13 +264,13 @@ class HydraReplica(Replica):
         if self.heard != self.joined:
             return ()
         for at, session in enumerate(self.joined):
-            done, last = self.delivered[at], self.quiet[at].number
+            done, last = self.delivered[at], self.watermarks[at].number
             if session % 2 == 0 and last > done and self.next_of(at) is None:
-                here = [number for sequencer, number in self.early.held if sequencer == at]
+                buffered = [number for sequencer, number in self.early.held if sequencer == at]
                 *behind, nth = (*self.tail, 0)[:4]
                 return tuple(
                     no_op(at, session, number, (*behind, nth + number - done))
-                    for number in range(done + 1, min([last + 1, done + 1 + EARLY_MAX, *here]))
+                    for number in range(done + 1, min([last + 1, done + 1 + EARLY_MAX, *buffered]))
                 )
         return ()
 
@@ -277,12 +279,12 @@ class HydraReplica(Replica):
     @property
     def tail(self) -> tuple[int, ...]:
         log = self.log
-        return log[log.last_index].place if len(log) else self.covered(log.base.mark)[0]
+        return log[log.last_index].place if len(log) else self.decode_mark(log.base.mark)[0]
 
-    def doubted(self) -> int:
-        return self.agreed
+    def lookup_after(self) -> int:
+        return self.matched
 
-    def spliced(
+    def splice(
         self, entries: tuple[Stamped, ...], rest: tuple[Stamped, ...]
     ) -> tuple[Stamped, ...]:
         known = {(m.sequencer, m.session, m.number) for m in entries}
@@ -316,29 +318,29 @@ class HydraReplica(Replica):
         known = self.log.base.mark
         if self.stable is not None and self.stable.index <= slot:
             known = self.stable.mark  # so that a leader need not go through its log again and again
-        place, numbers = self.covered(known)
+        place, numbers = self.decode_mark(known)
         last = list(numbers)
         for m in self.log.since(known[0], slot - known[0]):
             place, last[m.sequencer] = m.place, (m.session, m.number)
         return slot, msgspec.json.encode((place, last)).decode()
 
-    def covered(self, mark: Mark) -> Covered:
+    def decode_mark(self, mark: Mark) -> MarkContents:
         """What `mark` says; nothing is in front of the first slot."""
         if not mark[1]:
             return (0, 0, 0), ((0, 0),) * len(self.joined)
-        said: Covered = msgspec.json.decode(mark[1], type=Covered)
-        return said
+        decoded: MarkContents = msgspec.json.decode(mark[1], type=MarkContents)
+        return decoded
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        place, last = self.covered(snapshot.mark)
+        place, last = self.decode_mark(snapshot.mark)
         if len(place) < 3 or len(last) != len(self.joined):
             raise BadInput(f"snapshot at {snapshot.mark}, expected {len(self.joined)} sequencers")
         super().check_snapshot(msgspec.structs.replace(snapshot, mark=(snapshot.index, "")))
 
-    def uncovered(self, snapshot: Snapshot) -> tuple[Stamped, ...]:
+    def skip_to_snapshot(self, snapshot: Snapshot) -> tuple[Stamped, ...]:
         """Go by the numbers: a message of this log may be in another slot there, or a no-op. Who
         went by slots would lack a message or have one twice, and vote for that log."""
-        _, last = self.covered(snapshot.mark)
+        _, last = self.decode_mark(snapshot.mark)
         self.delivered = tuple(
             max(done, number) if session == joined else done
             for done, joined, (session, number) in zip(
@@ -350,14 +352,14 @@ class HydraReplica(Replica):
 
     # --- sequencers that fail --------------------------------------------------------------------
 
-    def watch(self) -> None:
+    def watch_for_stall(self) -> None:
         """Whose clock is it that messages wait for?"""
         if self.blocked is None and self.early.held and self.leads():
-            first, at = self.waits_for()
+            first, at = self.first_buffered()
             if first is not None and at >= 0:
-                self.wait(Blocked(first.place, at, self.quiet[at]))
+                self.wait_for_clock(Blocked(first.place, at, self.watermarks[at]))
 
-    def wait(self, blocked: Blocked) -> None:
+    def wait_for_clock(self, blocked: Blocked) -> None:
         self.blocked = blocked
         self.set_timer("silence", seconds(2 * self._hydra.flush_s))
 
@@ -366,33 +368,36 @@ class HydraReplica(Replica):
         return cast("Hydra", self.params)
 
     @on(Timer("silence"), paper="sequencer failures")
-    def ask_for_the_time(self) -> None:
+    def on_silence_timeout(self) -> None:
         """Perhaps that sequencer is idle, or its clock is behind; or it is gone."""
         blocked, self.blocked = self.blocked, None
-        first, at = self.waits_for()
+        first, at = self.first_buffered()
         if blocked is None or first is None or at < 0 or not self.leads():
             return
         if first.place != blocked.place:
-            self.watch()  # that one had to wait no longer than usual
+            self.watch_for_stall()  # that one had to wait no longer than usual
             return
-        same = (at, self.quiet[at]) == (blocked.sequencer, blocked.known)
-        asked = blocked.asked if same else 0
-        if 2 * asked * self._hydra.flush_s >= self._hydra.silence_s and self.joined == self.heard:
+        same = (at, self.watermarks[at]) == (blocked.sequencer, blocked.known)
+        requests = blocked.requests if same else 0
+        if (
+            2 * requests * self._hydra.flush_s >= self._hydra.silence_s
+            and self.joined == self.heard
+        ):
             self.observe("sequencer_left_out", at)
             self.note_sessions((*self.heard[:at], self.heard[at] + 1, *self.heard[at + 1 :]))
             self.session_terminated()
             return
         self.send(self.config.role("sequencer")[at], KeepUp(first.place[0]))
-        self.wait(Blocked(first.place, at, self.quiet[at], asked + 1))
+        self.wait_for_clock(Blocked(first.place, at, self.watermarks[at], requests + 1))
 
     def synchronize(self) -> None:
         """Clients avoid who was left out, so it is for the leader to see whether it is back."""
         for at, session in enumerate(self.heard):
             if session % 2:
-                self.refuse_session(at)
+                self.send_end_session(at)
         super().synchronize()
 
-    def refuse_session(self, at: int) -> None:
+    def send_end_session(self, at: int) -> None:
         if self.leads() and self.joined == self.heard:
             self.send(self.config.role("sequencer")[at], EndSession(self.heard[at]))
 
@@ -400,19 +405,19 @@ class HydraReplica(Replica):
 class HydraClient(NOPaxosClient):
     """Takes any sequencer that has not been left out, and the next one when it asks again."""
 
-    left_out: tuple[int, ...] = ()  # by the view of the last reply
+    excluded: tuple[int, ...] = ()  # by the view of the last reply
 
     @property
     def replicas(self) -> tuple[str, ...]:
         return self.config.role("sequencer")
 
     def address(self, to: str) -> str:
-        at_work = [s for at, s in enumerate(self.replicas) if at not in self.left_out]
-        return to or self.choose(tuple(at_work) or self.replicas)
+        active = [s for at, s in enumerate(self.replicas) if at not in self.excluded]
+        return to or self.choose(tuple(active) or self.replicas)
 
-    def count(self, source: str, m: RequestReply) -> None:
-        self.left_out = tuple([at for at, session in enumerate(m.view.sessions) if session % 2])
-        super().count(source, m)
+    def handle_request_reply(self, source: str, m: RequestReply) -> None:
+        self.excluded = tuple([at for at, session in enumerate(m.view.sessions) if session % 2])
+        super().handle_request_reply(source, m)
 
 
 class Hydra(NOPaxos):

@@ -34,7 +34,7 @@ from concur.node import Node, invariant, on, seconds
 from concur.parts.client import Overloaded, Reply, Request
 from concur.parts.ordered import Sequencer, Stamped
 from concur.protocols.nopaxos import NOPaxos
-from concur.protocols.nopaxos.client import committed, newest
+from concur.protocols.nopaxos.client import committed_reply, keep_newest
 from concur.protocols.nopaxos.messages import RequestReply
 from concur.protocols.nopaxos.replica import Replica
 from concur.values import Map
@@ -47,7 +47,7 @@ class Kept(msgspec.Struct, frozen=True, array_like=True):
     client: str
     replies: Map[str, RequestReply] = Map()
     answered: bool = False
-    rings: int = 0
+    ticks: int = 0
 
 
 class Switch(Sequencer["MRTOM"]):
@@ -70,45 +70,47 @@ class Switch(Sequencer["MRTOM"]):
         self.multicast("replica", message)
 
     @on(RequestReply, paper="aggregated acknowledgements")
-    def gather(self, source: str, m: RequestReply) -> None:
+    def handle_request_reply(self, source: str, m: RequestReply) -> None:
         key, members = (m.session, m.seq), self.config.members
         kept = self.kept.get(key)
         if kept is None or source not in members:
             return
-        replies, answered = newest(kept.replies, source, m), kept.answered
-        said = None if answered else self.is_committed(replies, m)
-        if said is not None:
+        replies, answered = keep_newest(kept.replies, source, m), kept.answered
+        leader_reply = None if answered else self.reply_for_client(replies, m)
+        if leader_reply is not None:
             answered = True
-            self.send(kept.client, Reply(*key, said.result))
+            self.send(kept.client, Reply(*key, leader_reply.result))
         if answered and len(replies) == len(members):
             self.kept = self.kept.remove(key)
         else:
-            now = Kept(kept.message, kept.client, replies, answered, kept.rings)
-            self.kept = self.kept.put(key, now)
+            updated = Kept(kept.message, kept.client, replies, answered, kept.ticks)
+            self.kept = self.kept.put(key, updated)
 
-    def is_committed(self, replies: Map[str, RequestReply], m: RequestReply) -> RequestReply | None:
+    def reply_for_client(
+        self, replies: Map[str, RequestReply], m: RequestReply
+    ) -> RequestReply | None:
         """The reply that the client gets, if it may."""
-        return committed(replies, m, self.config.members)
+        return committed_reply(replies, m, self.config.members)
 
     @on(Timer("again"), paper="retransmission")
-    def send_again(self) -> None:
+    def on_retransmit_timer(self) -> None:
         """To those that have not replied, unless it was sent only now."""
-        forgotten = []
+        expired = []
         for key, kept in self.kept.items():
-            if kept.rings > self.params.again_max:
-                forgotten.append(key)
+            if kept.ticks > self.params.again_max:
+                expired.append(key)
                 continue
-            self.kept = self.kept.put(key, msgspec.structs.replace(kept, rings=kept.rings + 1))
-            if kept.rings:
+            self.kept = self.kept.put(key, msgspec.structs.replace(kept, ticks=kept.ticks + 1))
+            if kept.ticks:
                 lacking = [m for m in self.config.members if m not in kept.replies]
                 self.observe("sent_again", len(lacking))
                 self.broadcast(tuple(lacking), kept.message)
-        self.kept = self.kept.without(forgotten)
+        self.kept = self.kept.without(expired)
         if self.kept:
             self.set_timer("again", seconds(self.params.again_s))
 
     @on(Overloaded)
-    def pass_on(self, source: str, m: Overloaded) -> None:
+    def handle_overloaded(self, source: str, m: Overloaded) -> None:
         kept = self.kept.get((m.session, m.seq))
         if kept is not None and source in self.config.members:
             self.send(kept.client, m)

@@ -130,7 +130,7 @@ class Answer(Message, frozen=True):
 
 class Waiting(msgspec.Struct, frozen=True, array_like=True):
     client: str
-    wish: Propose
+    request: Propose
 
 
 class Replica(Node["Paxos"]):
@@ -144,20 +144,20 @@ class Replica(Node["Paxos"]):
     # Proposer. "Each proposer remembers (in stable storage) the highest-numbered proposal it has
     # tried to issue" (2.5); everything else about a ballot may be lost: it tries a higher one.
     tried: int = durable(0)
-    heard: int = 0
+    highest_seen: int = 0
     ballot: Ballot | None = None
     promises: Map[str, Vote | None] = Map()
     proposal: Command | None = None
     votes: Set[str] = Set()
     attempts: int = 0
     waiting: tuple[Waiting, ...] = ()
-    covered: tuple[Waiting, ...] = ()
+    waiting_at_prepare: tuple[Waiting, ...] = ()
 
     # Learner.
     chosen: Command | None = durable(None)
 
     @on(Start)
-    def start(self, event: Start) -> None:
+    def on_start(self, event: Start) -> None:
         if event.kind == "new":
             self.standing = VOTER
         elif event.kind == "wiped" or self.standing == "":
@@ -171,38 +171,38 @@ class Replica(Node["Paxos"]):
     def is_voter(self) -> bool:
         return self.standing == VOTER
 
-    def to_all(self, message: Message) -> None:
+    def send_to_all(self, message: Message) -> None:
         self.broadcast(self.config.members, message)
 
     # --- a client's wish, and phase 1 -------------------------------------------------------------
 
     @on(Propose)
-    def take_wish(self, source: str, m: Propose) -> None:
-        wish = Waiting(source, m)
+    def handle_propose(self, source: str, m: Propose) -> None:
+        waiter = Waiting(source, m)
         if self.chosen is not None:
-            self.answer(wish)
+            self.answer(waiter)
         elif len(self.waiting) < self.params.waiting_max:  # else the client asks again, elsewhere
-            if wish not in self.waiting:
-                self.waiting = (*self.waiting, wish)
+            if waiter not in self.waiting:
+                self.waiting = (*self.waiting, waiter)
             if not self.is_voter():
                 self.broadcast(self.config.members, Ask())
             elif self.ballot is None and self.attempts == 0:
-                self.prepare()
+                self.start_ballot()
 
-    def prepare(self) -> None:
+    def start_ballot(self) -> None:
         """2.2 1(a). A ballot never used before: above all that it tried, or heard of in a Nack. It
         does not look at what it has promised as an acceptor: the roles may as well live apart."""
-        self.tried = max(self.tried, self.heard) + 1
+        self.tried = max(self.tried, self.highest_seen) + 1
         self.attempts += 1
         self.ballot = (self.tried, self.id)
         self.promises, self.proposal, self.votes = Map(), None, Set()
-        self.covered = self.waiting
+        self.waiting_at_prepare = self.waiting
         self.observe("ballot", self.ballot)
-        self.to_all(Prepare(self.ballot))
+        self.send_to_all(Prepare(self.ballot))
         self.set_timer("ballot", self.jitter(self.params.ballot_s, 2 * self.params.ballot_s))
 
     @on(Prepare, paper="2.2 1(b)")
-    def promise(self, source: str, m: Prepare) -> None:
+    def handle_prepare(self, source: str, m: Prepare) -> None:
         if not self.is_voter():
             return
         if m.ballot < self.promised:
@@ -213,7 +213,7 @@ class Replica(Node["Paxos"]):
         self.send(source, Promise(m.ballot, self.vote))
 
     @on(Promise, paper="2.2 2(a)")
-    def gather_promises(self, source: str, m: Promise) -> None:
+    def handle_promise(self, source: str, m: Promise) -> None:
         if m.ballot != self.ballot or self.proposal is not None:
             return  # of an earlier ballot, or phase 2 has begun
         self.promises = self.promises.put(source, m.vote)
@@ -221,18 +221,18 @@ class Replica(Node["Paxos"]):
             return
         self.proposal = self.safe_value()
         if self.proposal is not None:
-            self.to_all(Accept(self.ballot, self.proposal))
+            self.send_to_all(Accept(self.ballot, self.proposal))
             return
         # Nobody voted and nobody wants to propose, so readers hear that nothing was chosen. Had
         # something been chosen before they asked, one of this majority would have voted for it
         # before it promised, and said so. That holds only for readers who asked before this ballot
         # began: since a promise was given, another ballot may have come to its choice.
-        for wish in self.covered:
-            self.answer(wish)
-        self.waiting = self.waiting[len(self.covered) :]
-        self.rest()
+        for waiter in self.waiting_at_prepare:
+            self.answer(waiter)
+        self.waiting = self.waiting[len(self.waiting_at_prepare) :]
+        self.become_idle()
         if self.waiting:
-            self.prepare()
+            self.start_ballot()
 
     def safe_value(self) -> Command | None:
         """The value of the highest ballot that one of this majority has voted in: the only one that
@@ -240,12 +240,14 @@ class Replica(Node["Paxos"]):
         votes = [vote for vote in self.promises.values() if vote is not None]
         if votes:
             return max(votes, key=lambda vote: vote.ballot).value
-        return next((w.wish.command for w in self.waiting if w.wish.command is not None), None)
+        return next(
+            (w.request.command for w in self.waiting if w.request.command is not None), None
+        )
 
     # --- phase 2 ----------------------------------------------------------------------------------
 
     @on(Accept, paper="2.2 2(b)")
-    def accept(self, source: str, m: Accept) -> None:
+    def handle_accept(self, source: str, m: Accept) -> None:
         if not self.is_voter():
             return
         if m.ballot < self.promised:
@@ -261,12 +263,12 @@ class Replica(Node["Paxos"]):
         self.vote = Vote(ballot, value)
 
     @on(Accepted, paper="2.3")
-    def gather_votes(self, source: str, m: Accepted) -> None:
+    def handle_accepted(self, source: str, m: Accepted) -> None:
         if m.ballot != self.ballot or self.proposal is None:
             return
         self.votes = self.votes.add(source)
         if self.enough_votes():  # a majority voted in one ballot: this is what "chosen" means
-            self.to_all(Chosen(self.proposal))
+            self.send_to_all(Chosen(self.proposal))
 
     def enough_promises(self) -> bool:
         return majority(self.config.members).is_phase1(self.promises)
@@ -277,47 +279,47 @@ class Replica(Node["Paxos"]):
     # --- losing a ballot: a higher one is about, or messages were lost ----------------------------
 
     @on(Nack)
-    def give_way(self, source: str, m: Nack) -> None:
-        self.heard = max(self.heard, m.promised[0])
+    def handle_nack(self, source: str, m: Nack) -> None:
+        self.highest_seen = max(self.highest_seen, m.promised[0])
         if m.ballot == self.ballot:
             # Two proposers that come back at once would outbid each other for ever (2.4).
-            self.ballot, self.covered = None, ()
+            self.ballot, self.waiting_at_prepare = None, ()
             most_s = self.params.back_off_s * (1 << min(self.attempts, DOUBLINGS_MAX))
             self.set_timer("ballot", self.jitter(most_s / 2, most_s))
 
     @on(Timer("ballot"))
-    def try_again(self) -> None:
+    def on_ballot_timeout(self) -> None:
         if self.waiting:
-            self.prepare()
+            self.start_ballot()
         else:
-            self.rest()
+            self.become_idle()
 
-    def rest(self) -> None:
+    def become_idle(self) -> None:
         """No ballot under way, and none to come until somebody wants one."""
         if self.attempts:
             self.cancel_timer("ballot")
-        self.ballot, self.proposal, self.covered, self.attempts = None, None, (), 0
+        self.ballot, self.proposal, self.waiting_at_prepare, self.attempts = None, None, (), 0
 
     # --- learning ---------------------------------------------------------------------------------
 
     @on(Chosen, paper="2.3")
-    def learn(self, source: str, m: Chosen) -> None:
+    def handle_chosen(self, source: str, m: Chosen) -> None:
         if self.chosen != m.value:
             self.chosen = m.value
             self.decide(1, m.value)
-        for wish in self.waiting:
-            self.answer(wish)
+        for waiter in self.waiting:
+            self.answer(waiter)
         self.waiting = ()
-        self.rest()
+        self.become_idle()
 
     @on(Ask)
-    def tell(self, source: str, m: Ask) -> None:
+    def handle_ask(self, source: str, m: Ask) -> None:
         if self.chosen is not None:
             self.send(source, Chosen(self.chosen))
 
     def answer(self, waiting: Waiting) -> None:
-        wish = waiting.wish
-        self.send(waiting.client, Answer(wish.session, wish.seq, self.chosen))
+        request = waiting.request
+        self.send(waiting.client, Answer(request.session, request.seq, self.chosen))
 
     # --- what holds in every state ----------------------------------------------------------------
 
@@ -345,7 +347,7 @@ class Operation(msgspec.Struct, frozen=True, array_like=True):
     body: bytes
     command: Command | None
     until_ns: int
-    asked: int
+    target: int
 
 
 class PaxosClient(Node["Paxos"]):
@@ -363,7 +365,7 @@ class PaxosClient(Node["Paxos"]):
         return len(self.operations) >= self.params.in_flight_max
 
     @on(Invoke)
-    def invoke(self, op: int, body: bytes) -> None:
+    def on_invoke(self, op: int, body: bytes) -> None:
         if self.is_full():
             self.complete(op, Definite(f"{len(self.operations)} commands outstanding, not sent"))
             return
@@ -371,7 +373,7 @@ class PaxosClient(Node["Paxos"]):
         until = self.uptime + seconds(self.params.deadline_s)
         # Clients begin with different replicas, so that several propose at once.
         first = self.config.role("client").index(self.id) + op
-        self.ask(op, Operation(body, command, until, first))
+        self.send_request(op, Operation(body, command, until, first))
 
     def is_read(self, body: bytes) -> bool:
         try:
@@ -379,24 +381,24 @@ class PaxosClient(Node["Paxos"]):
         except BadInput:
             return False  # if it is chosen, the machine's answer will be an error
 
-    def ask(self, op: int, operation: Operation) -> None:
+    def send_request(self, op: int, operation: Operation) -> None:
         self.operations = self.operations.put(op, operation)
         members = self.config.members
-        to = members[operation.asked % len(members)]
+        to = members[operation.target % len(members)]
         self.send(to, Propose(self.session, op, operation.command))
         left = max(operation.until_ns - self.uptime, 0)
         self.set_timer(("retry", op), min(seconds(self.params.retry_s), left))
 
     @on(Timer("retry"))
-    def retry(self, op: int) -> None:
+    def on_retry_timeout(self, op: int) -> None:
         operation = self.operations[op]
         if self.uptime >= operation.until_ns:
             self.finish(op, Indefinite("deadline passed without an answer"))
         else:
-            self.ask(op, msgspec.structs.replace(operation, asked=operation.asked + 1))
+            self.send_request(op, msgspec.structs.replace(operation, target=operation.target + 1))
 
     @on(Answer)
-    def take_answer(self, source: str, m: Answer) -> None:
+    def handle_answer(self, source: str, m: Answer) -> None:
         operation = self.operations.get(m.seq)
         if operation is None or m.session != self.session:
             return
@@ -450,12 +452,12 @@ class Paxos(Protocol):
         clients, members = world.config.role("client"), world.config.members
         if any(world.rings("retry", client) for client, _ in world.asking):
             return ()
-        asked = {
+        contacted = {
             members[(clients.index(client) + op) % len(members)]
             for client, commands in world.asking
             for op in range(1, commands + 1)
         }
-        return (tuple(member for member in members if member not in asked),)
+        return (tuple(member for member in members if member not in contacted),)
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -35,7 +35,7 @@ class Server(Snapshots["Unreplicated"]):
     log: Log[Command] = durable(Log())
 
     @on(Start)
-    def start(self, event: Start) -> None:
+    def on_start(self, event: Start) -> None:
         if event.kind == "new":
             self.disk = READY
         elif event.kind == "wiped" or self.disk == EMPTY:
@@ -46,19 +46,19 @@ class Server(Snapshots["Unreplicated"]):
             return
         self.load_saved(event.snapshot)
         for index in range(self.executed + 1, self.log.last_index + 1):
-            self.learn(self.log[index])
+            self.apply(self.log[index])
         if event.kind == "new":
             self.observe("leader", (1, self.id))
 
     @on(Request)
-    def serve(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         if self.disk == LOST:
             return
         command = m.command
         self.log = self.log.append(command)
-        self.send(source, Reply(command.session, command.seq, self.learn(command)))
+        self.send(source, Reply(command.session, command.seq, self.apply(command)))
 
-    def learn(self, command: Command) -> bytes | None:
+    def apply(self, command: Command) -> bytes | None:
         result = self.execute(command)
         self.decide(self.executed, command)
         if self.snapshot_due(self.executed, self.executed - 1, command.weight):
@@ -66,7 +66,7 @@ class Server(Snapshots["Unreplicated"]):
         return result
 
     @on(Read)
-    def read(self, source: str, m: Read) -> None:
+    def handle_read(self, source: str, m: Read) -> None:
         """What is executed may not be synced yet; the reply waits until it is."""
         if self.disk != LOST:
             self.send(source, Reply(m.session, m.seq, self.query(m.body)))

@@ -150,7 +150,7 @@ def test_a_connection_that_only_one_end_has_tried_comes_back_with_the_other_way(
     world.block([("r3", "r2")])
     world.link("r2", "r3", stream=True)
     world.run(world.now + 100_000)
-    assert "r3" in replica(made, "r2").cut_off
+    assert "r3" in replica(made, "r2").disconnected
     world.unblock([("r3", "r2")])
     world.run(world.now + 100_000)
-    assert not replica(made, "r2").cut_off
+    assert not replica(made, "r2").disconnected

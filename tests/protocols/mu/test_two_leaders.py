@@ -102,7 +102,7 @@ def test_a_candidate_that_loses_a_confirmed_follower_has_read_no_majority() -> N
         story.write("c1", op, "r3", "r4")
     story.campaign("r2")
     story.talk("r2", "r3", "r5", until=lambda: story.phase("r2") == "adopting")
-    story.talk("r2", "r3", until=lambda: "r3" not in story.node("r2").waiting)
+    story.talk("r2", "r3", until=lambda: "r3" not in story.node("r2").pending)
     # r3 has answered for the first two slots, and holds more. Of r2, r4 and r5 none does.
     story.break_stream("r2", "r3", up=False)
     story.talk("r2", "r4", "r5")
@@ -116,7 +116,7 @@ def test_a_memory_that_was_lost_after_it_was_claimed_is_not_read_as_if_it_were_t
     story.write("c1", 1, "r3", "r4")
     story.campaign("r2")
     story.talk("r2", "r3", "r5", until=lambda: story.phase("r2") == "claiming")
-    story.talk("r2", "r3", until=lambda: "r3" not in story.node("r2").waiting)
+    story.talk("r2", "r3", until=lambda: "r3" not in story.node("r2").pending)
     story.crash("r3")
     story.restart("r3")
     story.talk("r2", "r3", "r4", "r5")

@@ -376,5 +376,5 @@ def test_a_message_that_waited_behind_one_no_op_does_not_take_the_place_of_anoth
         table.hand(wire)
     no_ops = no_op(0, 0, number + 1), no_op(0, 0, number + 3)
     table.hand(("r1", "r3", SyncPrepare(node.view, synced, synced + 3, no_ops)))
-    assert node.agreed == synced + 3
+    assert node.matched == synced + 3
     assert node.log.since(synced)[::2] == no_ops

@@ -43,13 +43,13 @@ class AnyVotes(Replica):
 
 class OwnValue(Replica):
     def safe_value(self) -> Command | None:
-        own = next((w.wish.command for w in self.waiting if w.wish.command is not None), None)
+        own = next((w.request.command for w in self.waiting if w.request.command is not None), None)
         return own or super().safe_value()
 
 
 class VotesAfterLosingItsDisk(Replica):
-    def start(self, event: Start) -> None:
-        super().start(event)
+    def on_start(self, event: Start) -> None:
+        super().on_start(event)
         self.standing = VOTER
 
 
@@ -75,18 +75,18 @@ class VoteIsNoPromise(Replica):
 def value_proposed_after_a_choice_and_a_late_accept(kind: type[Replica]) -> Command | None:
     """r2 and r3 choose W in ballot 2; an Accept of ballot 1 comes late; then r1 proposes again."""
     r1, r2, r3 = (Driver(name, kind) for name in ("r1", "r2", "r3"))
-    r1.hear("c1", WANT_V)
-    r2.hear("r1", Prepare((1, "r1")))  # its promise is what r1 begins phase 2 with
-    r1.hear("r3", Prepare((2, "r3")))  # so that r1 itself votes for nothing below
-    late = [m for m in r1.hear("r2", Promise((1, "r1"), None)) if isinstance(m, Accept)]
+    r1.receive("c1", WANT_V)
+    r2.receive("r1", Prepare((1, "r1")))  # its promise is what r1 begins phase 2 with
+    r1.receive("r3", Prepare((2, "r3")))  # so that r1 itself votes for nothing below
+    late = [m for m in r1.receive("r2", Promise((1, "r1"), None)) if isinstance(m, Accept)]
     assert late == [Accept((1, "r1"), V)]
     for driver in (r3, r2):
-        driver.hear("r3", Accept((2, "r3"), W))  # a majority: W is chosen
-    r2.hear("r1", late[0])
-    r1.node.heard = 2
+        driver.receive("r3", Accept((2, "r3"), W))  # a majority: W is chosen
+    r2.receive("r1", late[0])
+    r1.node.highest_seen = 2
     r1.step(Timer("ballot"))
-    for promise in r2.hear("r1", Prepare((3, "r1"))):
-        r1.hear("r2", promise)
+    for promise in r2.receive("r1", Prepare((3, "r1"))):
+        r1.receive("r2", promise)
     return r1.node.proposal
 
 
@@ -109,17 +109,17 @@ def values_proposed_in_one_ballot(kind: type[Replica]) -> set[Command]:
     r1 = Driver("r1", kind)
     proposed: set[Command] = set()
     ballots = set()
-    for wish, lost_vote in ((WANT_V, True), (WANT_W, False)):
-        r1.hear(wish.session, wish)
+    for request, lost_vote in ((WANT_V, True), (WANT_W, False)):
+        r1.receive(request.session, request)
         ballot = r1.node.ballot
         if ballot is None:
             return set()  # its own acceptor has refused
         ballots.add(ballot)
         if lost_vote:  # r3's higher ballot keeps r1 from voting for its own proposal
-            r1.hear("r3", Prepare((ballot[0], "r3")))
+            r1.receive("r3", Prepare((ballot[0], "r3")))
         for source in ("r2", "r3"):
-            said = r1.hear(source, Promise(ballot, None))
-            proposed |= {m.value for m in said if isinstance(m, Accept)}
+            messages = r1.receive(source, Promise(ballot, None))
+            proposed |= {m.value for m in messages if isinstance(m, Accept)}
         r1.begin("restart")
     return proposed if len(ballots) == 1 else set()
 

@@ -102,15 +102,15 @@ class Driver:
         assert not self.node.broken_invariants()
         return cast(list[Any], effects)
 
-    def hear(self, source: str, message: Message) -> list[Message]:
+    def receive(self, source: str, message: Message) -> list[Message]:
         """What the replica sends when it gets this message, to anybody."""
         return sent(self.step(Deliver(source, message)))
 
 
 def sent(effects: list[Any]) -> list[Message]:
     """What was said; a message that went to several addresses once."""
-    said = {id(e.message): e.message for e in effects if isinstance(e, Send)}
-    return list(said.values())
+    messages = {id(e.message): e.message for e in effects if isinstance(e, Send)}
+    return list(messages.values())
 
 
 def of(kind: type, effects: list[Any]) -> list[Any]:
@@ -120,9 +120,9 @@ def of(kind: type, effects: list[Any]) -> list[Any]:
 def proposer(*promises: tuple[str, Vote | None], want: Propose = WANT_V) -> Driver:
     """r1 in ballot (1, "r1"), with its own promise and these."""
     driver = Driver()
-    driver.hear("c1", want)
+    driver.receive("c1", want)
     for source, vote in promises:
-        driver.hear(source, Promise((1, "r1"), vote))
+        driver.receive(source, Promise((1, "r1"), vote))
     return driver
 
 
@@ -132,14 +132,14 @@ def proposer(*promises: tuple[str, Vote | None], want: Propose = WANT_V) -> Driv
 def test_an_acceptor_accepts_the_first_proposal_that_it_receives() -> None:
     """P1."""
     acceptor = Driver("r3")
-    assert acceptor.hear("r1", Accept((1, "r1"), V)) == [Accepted((1, "r1"))]
+    assert acceptor.receive("r1", Accept((1, "r1"), V)) == [Accepted((1, "r1"))]
     assert acceptor.node.vote == Vote((1, "r1"), V)
 
 
 def test_an_acceptor_may_accept_more_than_one_proposal() -> None:
     acceptor = Driver("r3")
-    acceptor.hear("r1", Accept((1, "r1"), V))
-    assert acceptor.hear("r2", Accept((2, "r2"), W)) == [Accepted((2, "r2"))]
+    acceptor.receive("r1", Accept((1, "r1"), V))
+    assert acceptor.receive("r2", Accept((2, "r2"), W)) == [Accepted((2, "r2"))]
     assert acceptor.node.vote == Vote((2, "r2"), W)
 
 
@@ -147,7 +147,7 @@ def test_different_proposals_have_different_numbers() -> None:
     used = set()
     for name in MEMBERS:
         driver = Driver(name)
-        driver.hear("c1", WANT_V)
+        driver.receive("c1", WANT_V)
         for _ in range(5):
             assert driver.node.ballot is not None
             used.add(driver.node.ballot)
@@ -166,16 +166,16 @@ def test_nothing_is_chosen_before_a_majority_has_voted() -> None:
 def test_votes_of_different_ballots_do_not_add_up() -> None:
     driver = proposer(("r2", None))
     driver.step(Timer("ballot"))
-    driver.hear("r3", Promise((2, "r1"), None))
-    driver.hear("r2", Accepted((1, "r1")))
+    driver.receive("r3", Promise((2, "r1"), None))
+    driver.receive("r2", Accepted((1, "r1")))
     assert driver.node.chosen is None
 
 
 def test_votes_and_promises_of_strangers_do_not_count() -> None:
     driver = proposer(("r9", None), ("c1", None))
     assert driver.node.proposal is None
-    driver.hear("r2", Promise((1, "r1"), None))
-    driver.hear("r9", Accepted((1, "r1")))
+    driver.receive("r2", Promise((1, "r1"), None))
+    driver.receive("r9", Accepted((1, "r1")))
     assert driver.node.chosen is None
 
 
@@ -184,47 +184,47 @@ def test_votes_and_promises_of_strangers_do_not_count() -> None:
 
 def test_a_proposer_asks_everybody_for_a_promise_before_it_proposes() -> None:
     driver = Driver()
-    assert driver.hear("c1", WANT_V) == [Prepare((1, "r1"))]
-    assert not [m for m in driver.hear("r1", Promise((1, "r1"), None)) if isinstance(m, Accept)]
-    assert driver.hear("r2", Promise((1, "r1"), None)) == [Accept((1, "r1"), V)]
+    assert driver.receive("c1", WANT_V) == [Prepare((1, "r1"))]
+    assert not [m for m in driver.receive("r1", Promise((1, "r1"), None)) if isinstance(m, Accept)]
+    assert driver.receive("r2", Promise((1, "r1"), None)) == [Accept((1, "r1"), V)]
 
 
 def test_an_acceptor_promises_and_reports_its_last_vote() -> None:
     acceptor = Driver("r3")
-    assert acceptor.hear("r1", Prepare((1, "r1"))) == [Promise((1, "r1"), None)]
-    acceptor.hear("r1", Accept((1, "r1"), V))
-    assert acceptor.hear("r2", Prepare((2, "r2"))) == [Promise((2, "r2"), Vote((1, "r1"), V))]
+    assert acceptor.receive("r1", Prepare((1, "r1"))) == [Promise((1, "r1"), None)]
+    acceptor.receive("r1", Accept((1, "r1"), V))
+    assert acceptor.receive("r2", Prepare((2, "r2"))) == [Promise((2, "r2"), Vote((1, "r1"), V))]
 
 
 def test_a_promise_rules_out_lower_ballots_in_both_phases() -> None:
     """P1a."""
     acceptor = Driver("r3")
-    acceptor.hear("r2", Prepare((2, "r2")))
+    acceptor.receive("r2", Prepare((2, "r2")))
     nack = Nack((1, "r1"), (2, "r2"))
-    assert acceptor.hear("r1", Prepare((1, "r1"))) == [nack]
-    assert acceptor.hear("r1", Accept((1, "r1"), V)) == [nack]
+    assert acceptor.receive("r1", Prepare((1, "r1"))) == [nack]
+    assert acceptor.receive("r1", Accept((1, "r1"), V)) == [nack]
     assert acceptor.node.vote is None
 
 
 def test_a_promise_does_not_rule_out_its_own_ballot() -> None:
     acceptor = Driver("r3")
-    acceptor.hear("r2", Prepare((2, "r2")))
-    assert acceptor.hear("r2", Accept((2, "r2"), W)) == [Accepted((2, "r2"))]
+    acceptor.receive("r2", Prepare((2, "r2")))
+    assert acceptor.receive("r2", Accept((2, "r2"), W)) == [Accepted((2, "r2"))]
 
 
 def test_a_repeated_request_gets_the_same_answer() -> None:
     acceptor = Driver("r3")
     for _ in range(2):
-        assert acceptor.hear("r1", Prepare((1, "r1"))) == [Promise((1, "r1"), None)]
+        assert acceptor.receive("r1", Prepare((1, "r1"))) == [Promise((1, "r1"), None)]
     for _ in range(2):
-        assert acceptor.hear("r1", Accept((1, "r1"), V)) == [Accepted((1, "r1"))]
+        assert acceptor.receive("r1", Accept((1, "r1"), V)) == [Accepted((1, "r1"))]
 
 
 def test_a_vote_is_a_promise_too() -> None:
     """Read literally, 2.2 leaves the promise where it was; see the mutant below."""
     acceptor = Driver("r3")
-    acceptor.hear("r2", Accept((2, "r2"), W))
-    assert acceptor.hear("r1", Accept((1, "r1"), V)) == [Nack((1, "r1"), (2, "r2"))]
+    acceptor.receive("r2", Accept((2, "r2"), W))
+    assert acceptor.receive("r1", Accept((1, "r1"), V)) == [Nack((1, "r1"), (2, "r2"))]
     assert acceptor.node.vote == Vote((2, "r2"), W)
 
 
@@ -240,10 +240,10 @@ def test_a_proposer_is_free_only_if_nobody_in_its_majority_has_voted() -> None:
 def test_a_proposer_takes_over_the_value_of_the_highest_vote(first: Any) -> None:
     """P2c, second case: the highest ballot, not the latest answer, nor the commonest."""
     driver = Driver()
-    driver.node.heard = 8
-    driver.hear("c1", WANT_V)
+    driver.node.highest_seen = 8
+    driver.receive("c1", WANT_V)
     assert driver.node.ballot == (9, "r1")
-    driver.hear("r3", Promise((9, "r1"), Vote((3, "r3"), W)))
+    driver.receive("r3", Promise((9, "r1"), Vote((3, "r3"), W)))
     assert driver.node.proposal == W
 
 
@@ -251,16 +251,16 @@ def test_the_highest_vote_counts_and_not_the_commonest_value() -> None:
     driver = Driver()
     driver.node.vote = Vote((1, "r1"), V)
     driver.node.promised = (1, "r1")
-    driver.node.heard = 8
-    driver.hear("c1", WANT_V)
+    driver.node.highest_seen = 8
+    driver.receive("c1", WANT_V)
     driver.node.promises = driver.node.promises.put("r2", Vote((1, "r1"), V))
-    driver.hear("r3", Promise((9, "r1"), Vote((2, "r3"), W)))
+    driver.receive("r3", Promise((9, "r1"), Vote((2, "r3"), W)))
     assert driver.node.proposal == W
 
 
 def test_promises_that_come_after_the_proposal_do_not_change_it() -> None:
     driver = proposer(("r2", None))
-    assert driver.hear("r3", Promise((1, "r1"), Vote((0, "x"), W))) == []
+    assert driver.receive("r3", Promise((1, "r1"), Vote((0, "x"), W))) == []
     assert driver.node.proposal == V
 
 
@@ -268,7 +268,7 @@ def test_promises_for_an_abandoned_ballot_do_not_count() -> None:
     driver = proposer()
     driver.step(Timer("ballot"))
     assert driver.node.ballot == (2, "r1")
-    assert driver.hear("r2", Promise((1, "r1"), None)) == []
+    assert driver.receive("r2", Promise((1, "r1"), None)) == []
     assert driver.node.proposal is None
 
 
@@ -283,21 +283,21 @@ def test_a_proposer_that_is_told_of_a_higher_ballot_abandons_its_own() -> None:
 def test_a_later_choice_is_the_earlier_one() -> None:
     """P2: r1's ballot chose V, known to nobody else; r3, which wants W, finds it and proposes V."""
     r1, r2, r3 = (Driver(name) for name in MEMBERS)
-    r1.hear("c1", WANT_V)
-    (promise,) = r2.hear("r1", Prepare((1, "r1")))
-    (accept,) = r1.hear("r2", promise)
-    (accepted,) = r2.hear("r1", accept)
-    assert Chosen(V) in r1.hear("r2", accepted)
-    r3.hear("c2", WANT_W)
-    (nack,) = [m for m in r2.hear("r3", Prepare((0, "r3"))) if isinstance(m, Nack)]
-    r3.hear("r2", Nack((1, "r3"), nack.promised))
+    r1.receive("c1", WANT_V)
+    (promise,) = r2.receive("r1", Prepare((1, "r1")))
+    (accept,) = r1.receive("r2", promise)
+    (accepted,) = r2.receive("r1", accept)
+    assert Chosen(V) in r1.receive("r2", accepted)
+    r3.receive("c2", WANT_W)
+    (nack,) = [m for m in r2.receive("r3", Prepare((0, "r3"))) if isinstance(m, Nack)]
+    r3.receive("r2", Nack((1, "r3"), nack.promised))
     (prepare,) = sent(r3.step(Timer("ballot")))
-    (promise,) = r2.hear("r3", prepare)
-    (accept,) = r3.hear("r2", promise)
+    (promise,) = r2.receive("r3", prepare)
+    (accept,) = r3.receive("r2", promise)
     assert accept == Accept((2, "r3"), V)
-    (accepted,) = r2.hear("r3", accept)
-    said = r3.hear("r2", accepted)
-    assert said == [Chosen(V), Answer("c2-1", 1, V)]
+    (accepted,) = r2.receive("r3", accept)
+    messages = r3.receive("r2", accepted)
+    assert messages == [Chosen(V), Answer("c2-1", 1, V)]
 
 
 # --- 2.3: learning --------------------------------------------------------------------------------
@@ -305,7 +305,7 @@ def test_a_later_choice_is_the_earlier_one() -> None:
 
 def test_the_distinguished_learner_tells_the_others_and_the_client() -> None:
     driver = proposer(("r2", None))
-    assert driver.hear("r2", Accepted((1, "r1"))) == [Chosen(V), Answer("c1-1", 1, V)]
+    assert driver.receive("r2", Accepted((1, "r1"))) == [Chosen(V), Answer("c1-1", 1, V)]
     other = Driver("r2")
     assert of(Decide, other.step(Deliver("r1", Chosen(V)))) == [Decide(1, V)]
     assert other.step(Deliver("r1", Chosen(V))) == []
@@ -314,14 +314,14 @@ def test_the_distinguished_learner_tells_the_others_and_the_client() -> None:
 def test_a_learner_that_missed_the_choice_learns_it_by_a_proposal() -> None:
     driver = proposer(("r3", Vote((0, "r2"), W)), want=WANT_READ)
     assert driver.node.proposal == W
-    assert driver.hear("r3", Accepted((1, "r1")))[-1] == Answer("c2-1", 2, W)
+    assert driver.receive("r3", Accepted((1, "r1")))[-1] == Answer("c2-1", 2, W)
 
 
 def test_who_knows_the_choice_answers_alone() -> None:
     driver = Driver()
-    driver.hear("r2", Chosen(V))
-    assert driver.hear("c2", WANT_W) == [Answer("c2-1", 1, V)]
-    assert driver.hear("c2", WANT_READ) == [Answer("c2-1", 2, V)]
+    driver.receive("r2", Chosen(V))
+    assert driver.receive("c2", WANT_W) == [Answer("c2-1", 1, V)]
+    assert driver.receive("c2", WANT_READ) == [Answer("c2-1", 2, V)]
 
 
 # --- 2.4: progress --------------------------------------------------------------------------------
@@ -349,7 +349,7 @@ def test_a_proposer_whose_messages_were_lost_tries_a_higher_ballot() -> None:
 
 def test_a_replica_with_nobody_waiting_is_quiet() -> None:
     driver = proposer(("r2", None))
-    driver.hear("r2", Chosen(W))
+    driver.receive("r2", Chosen(W))
     assert sent(driver.step(Timer("ballot"))) == []
     assert driver.node.ballot is None
 
@@ -359,11 +359,11 @@ def test_a_replica_with_nobody_waiting_is_quiet() -> None:
 
 def test_promise_and_vote_survive_a_crash() -> None:
     acceptor = Driver("r3")
-    acceptor.hear("r1", Accept((1, "r1"), V))
-    acceptor.hear("r2", Prepare((2, "r2")))
+    acceptor.receive("r1", Accept((1, "r1"), V))
+    acceptor.receive("r2", Prepare((2, "r2")))
     acceptor.begin("restart")
-    assert acceptor.hear("r1", Accept((1, "r1"), V)) == [Nack((1, "r1"), (2, "r2"))]
-    assert acceptor.hear("r1", Prepare((3, "r1"))) == [Promise((3, "r1"), Vote((1, "r1"), V))]
+    assert acceptor.receive("r1", Accept((1, "r1"), V)) == [Nack((1, "r1"), (2, "r2"))]
+    assert acceptor.receive("r1", Prepare((3, "r1"))) == [Promise((3, "r1"), Vote((1, "r1"), V))]
 
 
 def test_a_restarted_proposer_uses_a_higher_ballot_than_ever_before() -> None:
@@ -371,7 +371,7 @@ def test_a_restarted_proposer_uses_a_higher_ballot_than_ever_before() -> None:
     driver.step(Timer("ballot"))
     driver.begin("restart")
     assert driver.node.ballot is None
-    assert driver.hear("c1", WANT_V) == [Prepare((3, "r1"))]
+    assert driver.receive("c1", WANT_V) == [Prepare((3, "r1"))]
 
 
 def test_answers_are_in_the_step_that_persists_what_they_promise() -> None:
@@ -383,29 +383,29 @@ def test_answers_are_in_the_step_that_persists_what_they_promise() -> None:
 
 def test_a_choice_survives_a_crash_and_is_announced_again() -> None:
     driver = Driver()
-    driver.hear("r2", Chosen(V))
+    driver.receive("r2", Chosen(V))
     assert of(Decide, driver.begin("restart")) == [Decide(1, V)]
-    assert driver.hear("c2", WANT_READ) == [Answer("c2-1", 2, V)]
+    assert driver.receive("c2", WANT_READ) == [Answer("c2-1", 2, V)]
 
 
 @pytest.mark.parametrize("loss", ["wiped", "wiped, then a crash before the first sync"])
 def test_a_wiped_replica_never_votes_or_proposes_but_learns(loss: str) -> None:
     driver = Driver("r2")
-    driver.hear("r1", Accept((1, "r1"), V))
+    driver.receive("r1", Accept((1, "r1"), V))
     assert sent(driver.wipe()) == [Ask()]
     if "crash" in loss:
         driver.image = {}
         assert sent(driver.begin("restart")) == [Ask()]
     driver.begin("restart")  # still, after another restart
     assert driver.node.standing == FORGOTTEN
-    assert driver.hear("r3", Prepare((9, "r3"))) == []
-    assert driver.hear("r3", Accept((9, "r3"), W)) == []
-    assert driver.hear("c1", WANT_V) == [Ask()]
+    assert driver.receive("r3", Prepare((9, "r3"))) == []
+    assert driver.receive("r3", Accept((9, "r3"), W)) == []
+    assert driver.receive("c1", WANT_V) == [Ask()]
     knows = Driver("r1")
-    assert knows.hear("r2", Ask()) == []
-    knows.hear("r3", Chosen(W))
-    assert knows.hear("r2", Ask()) == [Chosen(W)]
-    assert driver.hear("r1", Chosen(W)) == [Answer("c1-1", 1, W)]
+    assert knows.receive("r2", Ask()) == []
+    knows.receive("r3", Chosen(W))
+    assert knows.receive("r2", Ask()) == [Chosen(W)]
+    assert driver.receive("r1", Chosen(W)) == [Answer("c1-1", 1, W)]
 
 
 # --- reads ----------------------------------------------------------------------------------------
@@ -413,7 +413,7 @@ def test_a_wiped_replica_never_votes_or_proposes_but_learns(loss: str) -> None:
 
 def test_a_majority_without_votes_tells_readers_that_nothing_is_chosen() -> None:
     driver = proposer(want=WANT_READ)
-    assert driver.hear("r2", Promise((1, "r1"), None)) == [Answer("c2-1", 2, None)]
+    assert driver.receive("r2", Promise((1, "r1"), None)) == [Answer("c2-1", 2, None)]
     assert driver.node.ballot is None
     assert driver.node.waiting == ()
 
@@ -422,20 +422,20 @@ def test_a_reader_that_came_during_a_ballot_waits_for_the_next() -> None:
     """r3 may have made a choice, with r2, since r2 promised."""
     driver = proposer(want=WANT_READ)
     late = Propose("c1-1", 7, None)
-    assert driver.hear("c1", late) == []
-    assert driver.hear("r2", Promise((1, "r1"), None)) == [
+    assert driver.receive("c1", late) == []
+    assert driver.receive("r2", Promise((1, "r1"), None)) == [
         Answer("c2-1", 2, None),
         Prepare((2, "r1")),
     ]
-    assert driver.hear("r2", Promise((2, "r1"), Vote((1, "r3"), W))) == [Accept((2, "r1"), W)]
-    assert driver.hear("r2", Accepted((2, "r1")))[-1] == Answer("c1-1", 7, W)
+    assert driver.receive("r2", Promise((2, "r1"), Vote((1, "r3"), W))) == [Accept((2, "r1"), W)]
+    assert driver.receive("r2", Accepted((2, "r1")))[-1] == Answer("c1-1", 7, W)
 
 
 def test_a_full_replica_takes_no_more_wishes() -> None:
     driver = Driver()
     driver.node.params = Paxos(waiting_max=2)
     for seq in range(5):
-        driver.hear("c1", Propose("c1-1", seq, None))
+        driver.receive("c1", Propose("c1-1", seq, None))
     assert len(driver.node.waiting) == 2
 
 

@@ -73,12 +73,12 @@ class Head(msgspec.Struct, frozen=True, array_like=True, gc=False):
     floor: int = 0
 
 
-def read(value: bytes | None, kind: Any, nothing: Any) -> Any:
-    """What a cell holds; `nothing` if it is empty, or holds what nobody here can have written."""
+def decode_cell(value: bytes | None, kind: Any, default: Any) -> Any:
+    """What a cell holds; `default` if it is empty, or holds what nobody here can have written."""
     try:
-        return nothing if value is None else decode(value, kind)
+        return default if value is None else decode(value, kind)
     except BadInput:
-        return nothing
+        return default
 
 
 # --- messages between replicas, and from a memory to its own --------------------------------------
@@ -123,8 +123,8 @@ class LogMemory(Memory):
     was read since it last moved, and the CPU has run since.
     """
 
-    told: bool = False
-    again: bool = False
+    notified: bool = False
+    notify_again: bool = False
     prepared_by: str = ""  # who wrote a proposal number last
     written_by: str = ""  # who wrote what only the permitted writer may write
 
@@ -147,18 +147,18 @@ class LogMemory(Memory):
     def read(self, source: str, m: ReadCell) -> None:
         super().read(source, m)
         if m.address == HEART:
-            self.stir()
+            self.notify_owner()
 
     @on(WriteCell)
     def write(self, source: str, m: WriteCell) -> None:
         super().write(source, m)
         if m.address == ask_cell(source):
-            self.stir()
+            self.notify_owner()
         elif m.address == HEART and source == self.owner:
-            self.told = False
-            if self.again:
-                self.again = False
-                self.stir()
+            self.notified = False
+            if self.notify_again:
+                self.notify_again = False
+                self.notify_owner()
         elif source in self.writers and m.address not in (HEAD, HEART, beat_cell(source)):
             self.written_by = source
             if m.address == PROPOSAL:
@@ -170,9 +170,9 @@ class LogMemory(Memory):
         it, so a leader that counts on one which it has lost is seen here, by its first write."""
         return self.written_by == self.prepared_by
 
-    def stir(self) -> None:
-        if self.told:
-            self.again = True
+    def notify_owner(self) -> None:
+        if self.notified:
+            self.notify_again = True
         else:
-            self.told = True
+            self.notified = True
             self.send(self.owner, Stirred())

@@ -57,7 +57,7 @@ attempt has arrived and was judged by the permission of its time.
 
 **Why a permission that was lost does not come back unnoticed.** A request is granted once, and only
 the answer to the last one counts. Whoever asks again (a connection broke, an answer is missing)
-writes nothing there until that very request is answered (`ask` in prepare.py). If two answers
+writes nothing there until that very request is answered (`request_permission` in prepare.py). If two answers
 counted, somebody else could have had the permission between the two grants, and the second one
 would let the first asker go on as if nothing had happened. So:
 
@@ -166,7 +166,7 @@ from concur.protocols.mu.cells import (
     Welcome,
     ask_cell,
     beat_cell,
-    read,
+    decode_cell,
 )
 from concur.values import Map, Set
 
@@ -180,10 +180,10 @@ ASKING, READING, CLAIMING, ADOPTING = "asking", "reading", "claiming", "adopting
 CLAIM = -1
 """The number of the write of a proposal number; slots have their own, rounds are below."""
 
-NEWS = 0
+PROGRESS = 0
 """The number of a look at what a follower has executed."""
 
-NOBODY = ("", 0)
+NO_REQUEST = ("", 0)
 
 SCORE_MAX = 15
 SCORE_FAILED = 2
@@ -215,44 +215,44 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     proposal: Proposal = NO_PROPOSAL
     next_slot: int = 1
     proposals: Map[int, Proposed] = Map()
-    top: int = 0  # the last slot that was adopted
-    room_to: int = 0  # up to here cells are free
+    last_adopted: int = 0  # the last slot that was adopted
+    free_to: int = 0  # up to here cells are free
     announced: int = 0
 
     # Leader: its followers.
     followers: Set[str] = Set()  # confirmed, and up to date: they are written to
     confirming: Set[str] = Set()  # late followers that are to take the proposal number
     heads: Map[str, Head] = Map()
-    heard: Set[str] = Set()  # who has answered since the last look
+    responsive: Set[str] = Set()  # who has answered since the last look
     offered: Set[str] = Set()  # who has been offered a snapshot since
-    alone: bool = False
+    lacked_majority: bool = False
 
     # Candidate and leader: permissions and the prepare phase.
     number: int = 0  # of the last request for a permission
-    asked: Map[str, int] = Map()  # who has not answered yet, and which request
+    requested: Map[str, int] = Map()  # who has not answered yet, and which request
     granted: Map[str, int] = Map()  # who gives the permission, and to which request
     claimed: Set[str] = Set()  # the confirmed followers
-    waiting: Set[str] = Set()  # whose answer this step lacks
+    pending: Set[str] = Set()  # whose answer this step lacks
     highest: int = 0  # round found by this attempt
     next_read: Map[str, int] = Map()
     adopted: Map[int, Entry] = Map()
 
     # Granting permissions.
     writer: str = ""  # who may write here, as far as this replica has had its say
-    switching: tuple[str, int] = NOBODY
-    answered: Map[str, int] = Map()
+    switching: tuple[str, int] = NO_REQUEST
+    served: Map[str, int] = Map()
 
     # Failure detection.
-    beats: int = 0
+    heartbeat: int = 0
     scores: Map[str, int] = Map()
-    hearts: Map[str, int] = Map()  # the counters, as seen last
+    counters: Map[str, int] = Map()  # the counters, as seen last
     dead: Set[str] = Set()
-    awaited: Set[str] = Set()  # whose counter has been asked for
-    cut_off: Set[str] = Set()  # to whose memory there is no connection
-    looked: int = 0  # what was executed at the last look
+    polling: Set[str] = Set()  # whose counter has been asked for
+    disconnected: Set[str] = Set()  # to whose memory there is no connection
+    last_poll_commit: int = 0  # what was executed at the last look
     is_busy: bool = False
     failures: int = 0
-    resting: bool = False
+    backing_off: bool = False
 
     # Recovery.
     born: int = 0
@@ -285,14 +285,14 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     def slot_cell(self, slot: int) -> str:
         return f"slot/{slot % self.params.log_slots}"
 
-    def write_here(self, address: str, value: bytes) -> None:
+    def write_local(self, address: str, value: bytes) -> None:
         """Into the memory next door: first in, first out, and certain, so nothing is to answer."""
         self.send(self.memory, WriteCell(UNANSWERED, address, value))
 
     @on(Start)
-    def start(self, event: Start) -> None:
+    def on_start(self, event: Start) -> None:
         # Numbers of an earlier life are not used again.
-        self.number = self.round = self.confirmed = self.beats = event.incarnation << 32
+        self.number = self.round = self.confirmed = self.heartbeat = event.incarnation << 32
         self.born = event.incarnation
         first = event.kind == "new" and self.id == self.config.members[0]
         self.set_timer("look", 0 if first else seconds(self.params.look_s[-1]))
@@ -305,13 +305,13 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         return self.phase == LEADING
 
     def has_room(self) -> bool:
-        return self.next_slot > self.top and self.may_propose()
+        return self.next_slot > self.last_adopted and self.may_propose()
 
     def may_propose(self) -> bool:
         return (
             self.phase == LEADING
             and self.next_slot <= self.committed + self.params.pipeline_max
-            and self.next_slot <= self.room_to
+            and self.next_slot <= self.free_to
         )
 
     def is_under_way(self, command: Command) -> bool:
@@ -327,32 +327,32 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             tuple([self.memories[r] for r in self.followers]), WriteCell(slot, cell, entry)
         )
         # Next door last: nobody waits for it, and whoever takes the permission there finds it.
-        self.write_here(cell, entry)
+        self.write_local(cell, entry)
         chosen = self.majority == 1
         self.proposals = self.proposals.put(slot, Proposed(batch, clients, (self.id,), chosen))
         if chosen:
-            self.advance()
+            self.execute_chosen()
 
     @on(CellWritten, paper="section 4.1, listing 2")
-    def note_write(self, source: str, m: CellWritten) -> None:
+    def handle_cell_written(self, source: str, m: CellWritten) -> None:
         replica = self.owners.get(source, "")
-        if self.phase == CLAIMING and m.op == CLAIM and replica in self.waiting:
-            self.note_claim(replica, m.done)
+        if self.phase == CLAIMING and m.op == CLAIM and replica in self.pending:
+            self.handle_claim_result(replica, m.done)
         elif self.phase == LEADING and (replica in self.followers or replica in self.confirming):
             if not m.done:
-                self.give_up("refused")
+                self.step_down("refused")
             elif m.op == CLAIM:
                 self.confirming = self.confirming.discard(replica)
                 self.claimed = self.claimed.add(replica)
                 self.update_follower(replica)
             else:
-                self.heard = self.heard.add(replica)
+                self.responsive = self.responsive.add(replica)
                 if m.op < CLAIM:
                     self.record_round_ack(replica, CLAIM - m.op)
                 else:
-                    self.count_holder(replica, m.op)
+                    self.record_write_ack(replica, m.op)
 
-    def count_holder(self, replica: str, slot: int) -> None:
+    def record_write_ack(self, replica: str, slot: int) -> None:
         proposed = self.proposals.get(slot)
         if proposed is None or proposed.chosen or replica in proposed.holders:
             return
@@ -362,14 +362,14 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             slot, Proposed(proposed.value, proposed.clients, holders, chosen)
         )
         if chosen and slot == self.committed + 1:
-            self.advance()
+            self.execute_chosen()
 
-    def advance(self) -> None:
+    def execute_chosen(self) -> None:
         """Execute what is chosen, up to the first slot that is not."""
         while (proposed := self.proposals.get(self.committed + 1)) and proposed.chosen:
             self.proposals = self.proposals.remove(self.committed + 1)
             self.execute_slot(proposed.value, proposed.clients)
-        if self.next_slot <= self.top:
+        if self.next_slot <= self.last_adopted:
             self.propose_adopted()
         if self.reads:
             self.serve_reads()
@@ -379,27 +379,27 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.log = self.log.append(value)
         self.in_flight_bytes -= self.execute_batch(value, clients)
         self.end_batch(value)
-        self.have_a_say()
+        self.try_finish_recovery()
 
     # --- leader: reads (concur.parts.reads) -------------------------------------------------------
 
     def send_round(self) -> None:
         """A write shows that this replica still has the permission."""
         self.announced = self.committed
-        said = encode(Commit(self.proposal, self.committed))
-        message = WriteCell(CLAIM - self.round, COMMITTED, said)
+        commit = encode(Commit(self.proposal, self.committed))
+        message = WriteCell(CLAIM - self.round, COMMITTED, commit)
         self.broadcast(tuple([self.memories[r] for r in self.followers]), message)
 
     def read_index(self) -> int:
         """What must be executed for a read that comes at time t.
 
         Let w be a command that completed before t, chosen by the leader of q; this replica leads p.
-        If q < p, w is in a slot up to `top`, where the prepare phase found it. If q = p, it was
+        If q < p, w is in a slot up to `last_adopted`, where the prepare phase found it. If q = p, it was
         counted and executed here. If q > p, a majority had been claimed for q before t. But a
         majority takes a write after t, so somebody who was claimed gave the permission back to this
         attempt, which then read the number q there, and gave up.
         """
-        return max(self.top, self.committed)
+        return max(self.last_adopted, self.committed)
 
     def executed_index(self) -> int:
         return self.committed
@@ -418,12 +418,12 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         """
         if self.phase == LEADING:
             return
-        said: Commit = read(self.peek(self.memory, COMMITTED), Commit, Commit())
-        best = said.proposal, said.committed
+        commit: Commit = decode_cell(self.peek(self.memory, COMMITTED), Commit, Commit())
+        best = commit.proposal, commit.committed
         found: list[Entry] = []
         slot = self.committed + 1
         while True:
-            entry = read(self.peek(self.memory, self.slot_cell(slot)), Entry, NO_ENTRY)
+            entry = decode_cell(self.peek(self.memory, self.slot_cell(slot)), Entry, NO_ENTRY)
             if entry.slot != slot:
                 break
             found.append(entry)
@@ -440,66 +440,66 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         head = Head(self.committed, self.floor)
         if head != self.published:
             self.published = head
-            self.write_here(HEAD, encode(head))
+            self.write_local(HEAD, encode(head))
 
     # --- leader: late followers and log recycling (sections 4.2 and 5.3) --------------------------
 
-    def tend_followers(self) -> None:
+    def poll_followers(self) -> None:
         """In passing: say what is chosen, if nothing else does, and see who has executed what."""
         if self.phase != LEADING:
             return
         if self.announced < self.committed:
             self.announced = self.committed
-            said = WriteCell(UNANSWERED, COMMITTED, encode(Commit(self.proposal, self.committed)))
-            self.broadcast(tuple([self.memories[r] for r in self.followers]), said)
+            write = WriteCell(UNANSWERED, COMMITTED, encode(Commit(self.proposal, self.committed)))
+            self.broadcast(tuple([self.memories[r] for r in self.followers]), write)
         lagging = self.claimed - self.followers
-        if self.next_slot > self.room_to - self.params.log_slots // 2:
+        if self.next_slot > self.free_to - self.params.log_slots // 2:
             lagging = self.claimed
         self.broadcast(
-            tuple([self.memories[r] for r in lagging]), ReadCells(NEWS, (PROPOSAL, HEAD))
+            tuple([self.memories[r] for r in lagging]), ReadCells(PROGRESS, (PROPOSAL, HEAD))
         )
 
     @on(Timer("tend"))
-    def check_followers(self) -> None:
+    def on_tend_timer(self) -> None:
         """Who has not answered is no follower any more; who is none is asked to be one."""
-        full = self.next_slot > self.room_to
+        full = self.next_slot > self.free_to
         for replica in self.followers:
             late = full and self.heads[replica].executed + self.params.log_slots < self.next_slot
-            if replica not in self.heard or late:
-                self.lose_follower(replica)
+            if replica not in self.responsive or late:
+                self.drop_follower(replica)
         if self.phase != LEADING:
             return
         few = len(self.followers) + 1 < self.majority
-        if few and self.alone:
-            self.give_up("alone")
+        if few and self.lacked_majority:
+            self.step_down("alone")
             return
         self.failures = 0
-        self.alone, self.heard, self.offered = few, Set(), Set()
-        self.make_room()
+        self.lacked_majority, self.responsive, self.offered = few, Set(), Set()
+        self.recycle_cells()
         others = [r for r in self.config.members if r != self.id and r not in self.claimed]
         if others:
-            self.ask(tuple(others))
+            self.request_permission(tuple(others))
         self.begin_round()
         self.set_timer("tend", seconds(self.params.silence_s))
 
-    def take_news(self, replica: str, m: CellValues) -> None:
+    def handle_follower_progress(self, replica: str, m: CellValues) -> None:
         """A follower's number and head: of one that is to be confirmed, or to be caught up."""
         if len(m.values) != 2 or replica not in self.granted:
             return
         proposal, head = m.values
-        self.heads = self.heads.put(replica, read(head, Head, Head()))
-        if m.op == NEWS:
+        self.heads = self.heads.put(replica, decode_cell(head, Head, Head()))
+        if m.op == PROGRESS:
             if replica in self.claimed and replica not in self.followers:
                 self.update_follower(replica)
-            self.make_room()
+            self.recycle_cells()
         elif m.op == self.granted[replica]:
-            self.confirm(replica, read(proposal, Proposal, NO_PROPOSAL))
+            self.confirm(replica, decode_cell(proposal, Proposal, NO_PROPOSAL))
 
     def confirm(self, replica: str, proposal: Proposal) -> None:
         """The prepare phase with one more follower. A higher number there means that somebody has
         read its slots since this attempt began, and may have found less than there will be."""
         if proposal > self.proposal:
-            self.give_up("outnumbered")
+            self.step_down("outnumbered")
         else:
             self.confirming = self.confirming.add(replica)
             self.claim(replica)
@@ -521,24 +521,24 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.send(memory, WriteCell(slot, self.slot_cell(slot), encode(entry)))
         self.followers = self.followers.add(replica)
 
-    def make_room(self) -> None:
+    def recycle_cells(self) -> None:
         """Cells are used again when all followers have executed what they held."""
         executed = [self.heads[replica].executed for replica in self.followers]
-        self.room_to = min([self.committed, *executed]) + self.params.log_slots
+        self.free_to = min([self.committed, *executed]) + self.params.log_slots
         if self.phase == LEADING:
             self.propose_adopted()
             self.flush()
 
-    def lose_follower(self, replica: str) -> None:
+    def drop_follower(self, replica: str) -> None:
         """Who leads can do without it, while there is a majority. The prepare phase cannot, though
         this one may have answered all that it was asked (prepare.py)."""
         preparing = self.phase != LEADING and replica in self.claimed
-        self.forget(replica)
-        if preparing or self.stands_back():
-            self.give_up("connection lost")
+        self.forget_permission(replica)
+        if preparing or self.is_ineligible():
+            self.step_down("connection lost")
 
-    def forget(self, replica: str) -> None:
-        self.asked = self.asked.discard(replica)
+    def forget_permission(self, replica: str) -> None:
+        self.requested = self.requested.discard(replica)
         self.granted = self.granted.discard(replica)
         self.claimed = self.claimed.discard(replica)
         self.confirming = self.confirming.discard(replica)
@@ -546,29 +546,34 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
 
     def regain_follower(self, replica: str) -> None:
         if self.phase != FOLLOWING:
-            self.ask((replica,))
+            self.request_permission((replica,))
 
     # --- failure detection (section 5.1) ----------------------------------------------------------
 
     @on(Timer("look"))
-    def look_around(self) -> None:
+    def on_poll_timer(self) -> None:
         self.replay()
-        self.is_busy, self.looked = self.committed != self.looked, self.committed
+        self.is_busy, self.last_poll_commit = (
+            self.committed != self.last_poll_commit,
+            self.committed,
+        )
         watched = self.watched()
         if self.pushes:
-            self.beat()
+            self.push_heartbeat()
             for replica in watched:
-                self.judge(replica, read(self.peek(self.memory, beat_cell(replica)), int, 0))
+                self.update_score(
+                    replica, decode_cell(self.peek(self.memory, beat_cell(replica)), int, 0)
+                )
         else:
             for replica in watched:
-                if replica in self.awaited or replica in self.cut_off:
-                    self.judge(replica, self.hearts.get(replica, 0))
+                if replica in self.polling or replica in self.disconnected:
+                    self.update_score(replica, self.counters.get(replica, 0))
                 else:
-                    self.awaited = self.awaited.add(replica)
+                    self.polling = self.polling.add(replica)
                     self.send(self.memories[replica], ReadCell(0, HEART))
-        self.wait_to_look()
-        self.run_for_office()
-        self.tend_followers()
+        self.schedule_poll()
+        self.campaign_if_first()
+        self.poll_followers()
 
     def watched(self) -> tuple[str, ...]:
         """Those who would lead before this replica, up to the first that is alive."""
@@ -582,18 +587,18 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         return tuple(found)
 
     @on(CellValue)
-    def see_heart(self, source: str, m: CellValue) -> None:
+    def handle_cell_value(self, source: str, m: CellValue) -> None:
         replica = self.owners.get(source, "")
-        if replica in self.awaited:
-            self.awaited = self.awaited.discard(replica)
-            self.judge(replica, read(m.value, int, 0))
-            self.wait_to_look()
-            self.run_for_office()
+        if replica in self.polling:
+            self.polling = self.polling.discard(replica)
+            self.update_score(replica, decode_cell(m.value, int, 0))
+            self.schedule_poll()
+            self.campaign_if_first()
 
-    def judge(self, replica: str, heart: int) -> None:
+    def update_score(self, replica: str, counter: int) -> None:
         """A look at a counter is over."""
-        moved = heart != self.hearts.get(replica, 0)
-        self.hearts = self.hearts.put(replica, heart)
+        moved = counter != self.counters.get(replica, 0)
+        self.counters = self.counters.put(replica, counter)
         score = self.scores.get(replica, SCORE_MAX) + (1 if moved else -1)
         score = min(max(score, 0), SCORE_MAX)
         self.scores = self.scores.put(replica, score)
@@ -604,115 +609,115 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.dead = self.dead.add(replica)
             self.observe("dead", replica)
 
-    def wait_to_look(self) -> None:
+    def schedule_poll(self) -> None:
         """The next look: soon if somebody's fate is open; late while an answer is on its way, for
         on a connection that works it will come."""
-        hasty, busy, calm = self.params.look_s
-        if self.awaited:
-            pace = self.params.silence_s
-        elif any(self.is_in_doubt(replica) for replica in self.watched()):
-            pace = hasty
+        suspect_s, busy_s, idle_s = self.params.look_s
+        if self.polling:
+            interval_s = self.params.silence_s
+        elif any(self.is_suspect(replica) for replica in self.watched()):
+            interval_s = suspect_s
         else:
-            pace = busy if self.is_busy else calm
-        self.set_timer("look", seconds(pace))
+            interval_s = busy_s if self.is_busy else idle_s
+        self.set_timer("look", seconds(interval_s))
 
-    def is_in_doubt(self, replica: str) -> bool:
-        if replica in self.cut_off:
+    def is_suspect(self, replica: str) -> bool:
+        if replica in self.disconnected:
             return replica not in self.dead
         return not self.pushes and 0 < self.scores.get(replica, SCORE_MAX) < SCORE_MAX
 
-    def beat(self) -> None:
+    def push_heartbeat(self) -> None:
         """Where leaders write their counters: so does whoever leads, or is about to."""
-        if not self.stands_back() and all(replica in self.dead for replica in self.watched()):
-            self.beats += 1
-            message = WriteCell(UNANSWERED, beat_cell(self.id), encode(self.beats))
+        if not self.is_ineligible() and all(replica in self.dead for replica in self.watched()):
+            self.heartbeat += 1
+            message = WriteCell(UNANSWERED, beat_cell(self.id), encode(self.heartbeat))
             others = (m for r, m in self.memories.items() if r != self.id)
             self.broadcast(tuple(others), message)
 
-    def stands_back(self) -> bool:
-        reached = len(self.config.members) - len(self.cut_off)
-        return self.recovering or self.resting or reached < self.majority
+    def is_ineligible(self) -> bool:
+        reached = len(self.config.members) - len(self.disconnected)
+        return self.recovering or self.backing_off or reached < self.majority
 
     @on(LinkDown)
-    def lose_connection(self, peer: str) -> None:
+    def on_link_down(self, peer: str) -> None:
         replica = self.owners.get(peer, "")
         if replica:
-            self.cut_off = self.cut_off.add(replica)
-            self.awaited = self.awaited.discard(replica)
+            self.disconnected = self.disconnected.add(replica)
+            self.polling = self.polling.discard(replica)
             if replica in self.watched():
-                self.wait_to_look()
-            self.lose_follower(replica)
+                self.schedule_poll()
+            self.drop_follower(replica)
 
     @on(LinkUp)
-    def regain_connection(self, peer: str) -> None:
+    def on_link_up(self, peer: str) -> None:
         replica = self.owners.get(peer, "")
-        if replica in self.cut_off:
-            self.cut_off = self.cut_off.discard(replica)
+        if replica in self.disconnected:
+            self.disconnected = self.disconnected.discard(replica)
             self.regain_follower(replica)
 
     # --- candidate: acquiring permissions (section 4.1) -------------------------------------------
 
-    def run_for_office(self) -> None:
+    def campaign_if_first(self) -> None:
         """Whoever finds nobody alive before it begins to lead."""
         first = all(replica in self.dead for replica in self.watched())
-        if first and self.phase == FOLLOWING and not self.stands_back():
+        if first and self.phase == FOLLOWING and not self.is_ineligible():
             self.campaign()
 
     def campaign(self) -> None:
         self.phase, self.leader = ASKING, ""
-        self.asked, self.granted, self.claimed = Map(), Map(), Set()
+        self.requested, self.granted, self.claimed = Map(), Map(), Set()
         self.observe("campaign", self.number + 1)
-        self.ask(self.config.members)
+        self.request_permission(self.config.members)
         self.set_timer("attempt", seconds(self.params.silence_s))
 
-    def ask(self, replicas: tuple[str, ...]) -> None:
+    def request_permission(self, replicas: tuple[str, ...]) -> None:
         """Who is asked counts for nothing until it has answered this request (permissions.py)."""
         self.number += 1
         for replica in replicas:
-            self.forget(replica)
-            self.asked = self.asked.put(replica, self.number)
+            self.forget_permission(replica)
+            self.requested = self.requested.put(replica, self.number)
         request = WriteCell(UNANSWERED, ask_cell(self.id), encode(self.number))
         self.broadcast(tuple([self.memories[r] for r in replicas]), request)
 
     @on(Granted, paper="section 4.1, listing 2")
-    def be_granted(self, source: str, m: Granted) -> None:
-        if self.phase == FOLLOWING or self.asked.get(source) != m.number:
+    def handle_granted(self, source: str, m: Granted) -> None:
+        if self.phase == FOLLOWING or self.requested.get(source) != m.number:
             return
-        self.asked = self.asked.discard(source)
+        self.requested = self.requested.discard(source)
         self.granted = self.granted.put(source, m.number)
         if self.phase == ASKING:
             if self.id in self.granted and len(self.granted) >= self.majority:
                 self.read_proposals()
         elif self.phase == LEADING:
-            self.look_at(source)
+            self.read_header(source)
 
     # --- granting permissions (section 5.2) -------------------------------------------------------
 
     @on(Stirred)
-    def look_at_requests(self, source: str, m: Stirred) -> None:
+    def handle_stirred(self, source: str, m: Stirred) -> None:
         if source != self.memory:
             return
-        if not self.stands_back():
-            self.beats += 1
-        self.write_here(HEART, encode(self.beats))
+        if not self.is_ineligible():
+            self.heartbeat += 1
+        self.write_local(HEART, encode(self.heartbeat))
         self.grant_next()
 
     def grant_next(self) -> None:
         """The request of the lowest id first (section 5.2)."""
-        if self.switching != NOBODY:
+        if self.switching != NO_REQUEST:
             return
         for replica in self.config.members:
-            number = read(self.peek(self.memory, ask_cell(replica)), int, 0)
-            if number > self.answered.get(replica, 0) and self.may_grant(replica, number):
+            number = decode_cell(self.peek(self.memory, ask_cell(replica)), int, 0)
+            if number > self.served.get(replica, 0) and self.may_grant(replica, number):
                 self.begin_switch(replica, number)
                 return
 
     def begin_switch(self, replica: str, number: int) -> None:
         """One change revokes a permission and one grants it; each takes `permission_s`."""
         self.switching = replica, number
-        self.answered = self.answered.put(replica, number)
+        self.served = self.served.put(replica, number)
         if replica != self.id and self.phase != FOLLOWING:
-            self.give_up("replaced")
+            self.step_down("replaced")
         changes = 0 if replica == self.writer else 2
         if changes and self.params.permission_s:
             self.set_timer("permission", changes * seconds(self.params.permission_s))
@@ -732,11 +737,11 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.send(self.memory, Permit(number, (replica,)))
 
     @on(Permitted)
-    def tell_writer(self, source: str, m: Permitted) -> None:
+    def handle_permitted(self, source: str, m: Permitted) -> None:
         """Only now: before, the one who had the permission could still write."""
         replica, number = self.switching
         if source == self.memory and m.op == number:
-            self.switching = NOBODY
+            self.switching = NO_REQUEST
             self.send(replica, Granted(number))
             self.grant_next()
 
@@ -746,74 +751,74 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         """Not before all of them have given their permission: recovery.py relies on it."""
         self.phase = READING
         self.highest, self.heads = 0, Map()
-        self.waiting = self.claimed = Set(self.granted.keys())
-        self.observe("permitted by", *self.waiting)
-        for replica in self.waiting:
-            self.look_at(replica)
+        self.pending = self.claimed = Set(self.granted.keys())
+        self.observe("permitted by", *self.pending)
+        for replica in self.pending:
+            self.read_header(replica)
 
-    def look_at(self, replica: str) -> None:
+    def read_header(self, replica: str) -> None:
         addresses = PROPOSAL, HEAD
         self.send(self.memories[replica], ReadCells(self.granted[replica], addresses))
 
     @on(CellValues)
-    def take_values(self, source: str, m: CellValues) -> None:
+    def handle_cell_values(self, source: str, m: CellValues) -> None:
         replica = self.owners.get(source, "")
         if self.phase == LEADING:
-            self.take_news(replica, m)
-        elif self.phase == ADOPTING and replica in self.waiting:
+            self.handle_follower_progress(replica, m)
+        elif self.phase == ADOPTING and replica in self.pending:
             self.adopt(replica, m)
         elif (
             self.phase == READING
-            and replica in self.waiting
+            and replica in self.pending
             and m.op == self.granted.get(replica)
             and len(m.values) == 2
         ):
-            self.take_proposal(replica, m)
+            self.handle_header(replica, m)
 
-    def take_proposal(self, replica: str, m: CellValues) -> None:
+    def handle_header(self, replica: str, m: CellValues) -> None:
         proposal, head = m.values
-        self.highest = max(self.highest, read(proposal, Proposal, NO_PROPOSAL)[0])
-        self.heads = self.heads.put(replica, read(head, Head, Head()))
-        self.waiting = self.waiting.discard(replica)
-        if self.waiting:
+        self.highest = max(self.highest, decode_cell(proposal, Proposal, NO_PROPOSAL)[0])
+        self.heads = self.heads.put(replica, decode_cell(head, Head, Head()))
+        self.pending = self.pending.discard(replica)
+        if self.pending:
             return
         for other, known in self.heads.items():
             if known.floor > self.committed:
                 self.catch_up_with(other)
                 return
         self.phase, self.proposal = CLAIMING, (self.highest + 1, self.id)
-        self.waiting = self.claimed
-        for other in self.waiting:
+        self.pending = self.claimed
+        for other in self.pending:
             self.claim(other)
 
     def catch_up_with(self, replica: str) -> None:
         """It has executed slots that nobody's memory may still hold."""
-        self.give_up("behind")
+        self.step_down("behind")
         self.fetch_snapshot(replica)
 
     def claim(self, replica: str) -> None:
         message = WriteCell(CLAIM, PROPOSAL, encode(self.proposal))
         self.send(self.memories[replica], message)
 
-    def note_claim(self, replica: str, done: bool) -> None:
+    def handle_claim_result(self, replica: str, done: bool) -> None:
         if not done:
-            self.give_up("refused")
+            self.step_down("refused")
             return
-        self.waiting = self.waiting.discard(replica)
-        if not self.waiting:
-            self.begin_to_read()
+        self.pending = self.pending.discard(replica)
+        if not self.pending:
+            self.start_adopting()
 
-    def begin_to_read(self) -> None:
+    def start_adopting(self) -> None:
         self.phase, self.adopted = ADOPTING, Map()
-        self.top = self.committed
+        self.last_adopted = self.committed
         self.read_slots(self.committed + 1)
 
     def read_slots(self, first: int) -> None:
         """The next `pipeline_max` slots of all confirmed followers."""
         self.next_slot = first + self.params.pipeline_max
-        self.waiting = self.claimed
-        self.next_read = Map([(replica, first) for replica in self.waiting])
-        for replica in self.waiting:
+        self.pending = self.claimed
+        self.next_read = Map([(replica, first) for replica in self.pending])
+        for replica in self.pending:
             self.read_slots_of(replica)
 
     def read_slots_of(self, replica: str) -> None:
@@ -827,68 +832,68 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         if m.op != first or not 0 < len(m.values) <= self.next_slot - first:
             return
         for slot, value in enumerate(m.values, first):
-            entry: Entry = read(value, Entry, NO_ENTRY)
+            entry: Entry = decode_cell(value, Entry, NO_ENTRY)
             if entry.slot > slot:  # the cell has been used again
                 self.catch_up_with(replica)
                 return
             if entry.slot == slot:
                 known = self.adopted.get(slot, NO_ENTRY)
-                self.adopted = self.adopted.put(slot, self.binding(known, entry))
-                self.top = max(self.top, slot)
+                self.adopted = self.adopted.put(slot, self.highest_entry(known, entry))
+                self.last_adopted = max(self.last_adopted, slot)
         first += len(m.values)
         self.next_read = self.next_read.put(replica, first)
         if first < self.next_slot:
             self.read_slots_of(replica)
             return
-        self.waiting = self.waiting.discard(replica)
-        if not self.waiting:
-            if self.top >= self.next_slot - self.params.pipeline_max:
+        self.pending = self.pending.discard(replica)
+        if not self.pending:
+            if self.last_adopted >= self.next_slot - self.params.pipeline_max:
                 self.read_slots(self.next_slot)
             else:
-                self.lead()
+                self.become_leader()
 
-    def binding(self, known: Entry, found: Entry) -> Entry:
+    def highest_entry(self, known: Entry, found: Entry) -> Entry:
         """The entry of the highest proposal binds a leader, and nothing else does."""
         return found if found.proposal > known.proposal else known
 
-    def lead(self) -> None:
+    def become_leader(self) -> None:
         self.phase, self.leader = LEADING, self.id
-        self.alone = False
+        self.lacked_majority = False
         self.cancel_timer("attempt")
         self.observe("leader", self.proposal)
         self.next_slot, self.proposals = self.committed + 1, Map()
         self.announced = 0
         confirmed = self.claimed.discard(self.id)
-        self.followers = self.heard = self.offered = self.confirming = Set()
+        self.followers = self.responsive = self.offered = self.confirming = Set()
         for replica in confirmed:
             self.update_follower(replica)
         for replica in self.granted:
             if replica not in self.claimed:  # it came late
-                self.look_at(replica)
-        self.claimed = self.heard = confirmed
+                self.read_header(replica)
+        self.claimed = self.responsive = confirmed
         self.renew_reads()
         self.set_timer("tend", seconds(self.params.silence_s))
-        self.make_room()
+        self.recycle_cells()
 
     def propose_adopted(self) -> None:
         """Finish what earlier leaders may have chosen; fill the gaps with no-ops."""
-        while self.next_slot <= self.top and self.may_propose():
+        while self.next_slot <= self.last_adopted and self.may_propose():
             self.propose((), self.adopted.get(self.next_slot, NO_ENTRY).value)
-        if self.next_slot > self.top:
+        if self.next_slot > self.last_adopted:
             self.adopted = Map()
 
     # --- stepping down ----------------------------------------------------------------------------
 
     @on(Timer("attempt"))
-    def attempt_took_too_long(self) -> None:
-        self.give_up("no majority")
+    def on_attempt_timeout(self) -> None:
+        self.step_down("no majority")
 
-    def give_up(self, why: str) -> None:
+    def step_down(self, reason: str) -> None:
         """What was under way may or may not be chosen: clients ask again."""
         self.returning = Map()
         if self.phase == FOLLOWING:
             return
-        self.observe("gave_up", why)
+        self.observe("gave_up", reason)
         self.phase = FOLLOWING
         if self.leader == self.id:
             self.leader = ""
@@ -897,25 +902,25 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         for proposed in self.proposals.values():
             for client, command in zip(proposed.clients, proposed.value, strict=False):
                 self.send(client, NotLeader(command.session, command.seq, self.leader))
-        self.proposals, self.waiting = Map(), Set()
+        self.proposals, self.pending = Map(), Set()
         # Who has not given its permission yet need not take it from others any more.
         silent = tuple([m for r, m in self.memories.items() if r not in self.granted])
         self.broadcast(silent, WriteCell(UNANSWERED, ask_cell(self.id), encode(0)))
         self.redirect_queued()
         self.reject_reads()
-        self.rest()
+        self.back_off()
 
-    def rest(self) -> None:
+    def back_off(self) -> None:
         """After a failed attempt, longer each time: somebody else may be better placed."""
         self.failures = min(self.failures + 1, FAILURES_MAX)
-        self.resting = True
+        self.backing_off = True
         least = self.params.look_s[1] * 2 ** (self.failures - 1)
         self.set_timer("rest", self.jitter(least, 2 * least))
 
     @on(Timer("rest"))
-    def stop_resting(self) -> None:
-        self.resting = False
-        self.run_for_office()
+    def on_back_off_timeout(self) -> None:
+        self.backing_off = False
+        self.campaign_if_first()
 
     # --- recovery ---------------------------------------------------------------------------------
 
@@ -929,45 +934,45 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         return self.params.retry_s
 
     @on(Rejoin)
-    def readmit(self, source: str, m: Rejoin) -> None:
+    def handle_rejoin(self, source: str, m: Rejoin) -> None:
         if self.phase != LEADING or source not in self.memories:
             return
         born, round = self.returning.get(source, (0, 0))
         if born != m.born:
-            self.lose_follower(source)
+            self.drop_follower(source)
             if self.phase == LEADING:
                 self.returning = self.returning.put(source, (m.born, self.round + 1))
                 self.begin_round()
         elif round <= self.confirmed and source not in self.granted:
-            self.welcome_back(source, born)  # it was busy, or has been lost since
+            self.send_welcome(source, born)  # it was busy, or has been lost since
 
     def serve_reads(self) -> None:
         super().serve_reads()
         for replica, (born, round) in self.returning.items():
-            known = replica in self.asked or replica in self.granted
+            known = replica in self.requested or replica in self.granted
             if round <= self.confirmed and not known:
-                self.welcome_back(replica, born)
+                self.send_welcome(replica, born)
 
-    def welcome_back(self, replica: str, born: int) -> None:
-        if self.committed >= self.top:
-            self.ask((replica,))
+    def send_welcome(self, replica: str, born: int) -> None:
+        if self.committed >= self.last_adopted:
+            self.request_permission((replica,))
             last = self.next_slot - 1
             self.send(replica, Welcome(born, self.proposal, last, self.number))
 
     @on(Welcome)
-    def be_welcomed(self, source: str, m: Welcome) -> None:
+    def handle_welcome(self, source: str, m: Welcome) -> None:
         if source not in self.memories or not self.recovering or m.born != self.born:
             return
         if m.proposal >= self.welcome.proposal:
             self.welcome = m
             self.grant_next()
-            self.have_a_say()
+            self.try_finish_recovery()
 
     def may_grant(self, replica: str, number: int) -> bool:
         welcomed = self.welcome.proposal[1], self.welcome.number
         return not self.recovering or (replica, number) == welcomed
 
-    def have_a_say(self) -> None:
+    def try_finish_recovery(self) -> None:
         proposal, slot = self.welcome.proposal, self.welcome.slot
         if self.recovering and proposal > NO_PROPOSAL and self.committed >= slot:
             self.recovering = False  # as in `finish_rejoin`, but publishing before the report
@@ -992,7 +997,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.committed = self.floor = snapshot.mark[0]
         self.log = Log((), Base(self.committed, snapshot.mark))
         self.replay()
-        self.have_a_say()
+        self.try_finish_recovery()
 
     def cut_log(self, snapshot: Snapshot) -> None:
         """Keep some of what the snapshot covers, for those that lag a little."""

@@ -24,15 +24,15 @@ class NOPaxosClient(Client["NOPaxos"]):
         return self.config.role("sequencer")[0]
 
     @on(RequestReply, paper="normal operation")
-    def count(self, source: str, m: RequestReply) -> None:
+    def handle_request_reply(self, source: str, m: RequestReply) -> None:
         members, key = self.config.members, (m.session, m.seq)
         if source not in members or self._find(*key) is None:
             return
-        replies = newest(self.replies.get(key, Map()), source, m)
+        replies = keep_newest(self.replies.get(key, Map()), source, m)
         self.replies = self.replies.put(key, replies)
-        said = committed(replies, m, members)
-        if said is not None:
-            self.handle_reply(source, Reply(*key, said.result))
+        leader_reply = committed_reply(replies, m, members)
+        if leader_reply is not None:
+            self.handle_reply(source, Reply(*key, leader_reply.result))
 
     def handle_overloaded(self, source: str, m: Overloaded) -> None:
         """The leader says so, who was not asked directly."""
@@ -45,7 +45,9 @@ class NOPaxosClient(Client["NOPaxos"]):
         super()._remove(operation)
 
 
-def newest(replies: Map[str, RequestReply], source: str, m: RequestReply) -> Map[str, RequestReply]:
+def keep_newest(
+    replies: Map[str, RequestReply], source: str, m: RequestReply
+) -> Map[str, RequestReply]:
     """The newest reply of each replica, now that `m` has come from `source`."""
     known = replies.get(source)
     return (
@@ -53,20 +55,20 @@ def newest(replies: Map[str, RequestReply], source: str, m: RequestReply) -> Map
     )
 
 
-def committed(
+def committed_reply(
     replies: Map[str, RequestReply], m: RequestReply, members: tuple[str, ...]
 ) -> RequestReply | None:
     """The leader's reply, if a quorum, the leader among it, has the command where `m` has it.
 
     concur.parts.incarnations says why not every reply is worth something.
     """
-    said = replies.get(members[m.view.leader % len(members)])
-    if said is None or (said.view, said.slot) != (m.view, m.slot):
+    leader_reply = replies.get(members[m.view.leader % len(members)])
+    if leader_reply is None or (leader_reply.view, leader_reply.slot) != (m.view, m.slot):
         return None
     same = tuple(
         replica
         for replica, reply in replies.items()
-        if (reply.view, reply.slot) == (said.view, said.slot)
-        and reply.born >= said.reborn.get(replica, 0)
+        if (reply.view, reply.slot) == (leader_reply.view, leader_reply.slot)
+        and reply.born >= leader_reply.reborn.get(replica, 0)
     )
-    return said if majority(members).is_phase2(same) else None
+    return leader_reply if majority(members).is_phase2(same) else None

@@ -108,10 +108,10 @@ ENTRIES_MAX = 1024
 MESSAGE_BYTES_MAX = 1 << 20
 """Bytes of their commands, if it is more than one."""
 
-WAITS_MAX = 10
+DOUBLINGS_MAX = 10
 """How often the time between two repetitions doubles, at the most."""
 
-PATIENCE_MAX = 4
+TIMEOUT_FACTOR_MAX = 4
 """How many times longer than usual a replica waits after view changes that came to nothing."""
 
 place_of = attrgetter("place")
@@ -129,8 +129,8 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     unsynced_bytes: int = 0
 
     # Follower.
-    agreed: int = 0  # up to here its log is the leader's
-    sync: SyncPrepare | None = None  # what it cannot answer yet
+    matched: int = 0  # up to here its log is the leader's
+    pending_sync: SyncPrepare | None = None  # what it cannot answer yet
 
     # Leader.
     stable: Snapshot | None = None  # at a leader: the state at `synced`
@@ -140,15 +140,17 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     sync_replies: Set[str] = Set()
 
     # Detecting dropped messages.
-    wanted: int = 0  # somebody's log reaches up to here
-    waiting: bool = False
-    stuck: int = 0  # nothing has come since the log ended here,
-    asked: int = 0  # for so many rings of the timer
+    known_last: int = 0  # somebody's log reaches up to here
+    drop_timer_set: bool = False
+    stalled_at: int = 0  # nothing has come since the log ended here,
+    lookups: int = 0  # for so many rings of the timer
 
     # View change.
-    candidates: Map[str, ViewChange] = Map()
-    arriving: StartView | None = None  # the view that has begun: what is synced there is missing
-    teacher: str = ""  # who has it
+    view_changes: Map[str, ViewChange] = Map()
+    pending_view: StartView | None = (
+        None  # the view that has begun: what is synced there is missing
+    )
+    fetch_source: str = ""  # who has it
     failures: int = 0  # view changes since a leader was last heard
 
     # Recovery.
@@ -176,7 +178,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         return majority(self.config.members).is_phase1(replicas)
 
     @on(Start)
-    def start(self, event: Start) -> None:
+    def on_start(self, event: Start) -> None:
         zeros = (0,) * len(self.config.role("sequencer"))
         self.view, self.heard = View(0, zeros), zeros
         self.last_normal = self.view
@@ -184,13 +186,13 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         if event.kind != "new":
             self.born, self.status = event.incarnation, RECOVERING
             self.observe("recovering", self.born)
-            self.ask_to_recover()
+            self.request_recovery()
         elif self.leads():
-            self.stable = self.state_now()
+            self.stable = self.capture_state()
             self.observe("leader", self.view)
             self.synchronize()
         else:
-            self.wait_for_leader()
+            self.reset_leader_timer()
 
     # --- normal operation -------------------------------------------------------------------------
 
@@ -242,56 +244,56 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     def is_dropped(self) -> None:
         """Perhaps it is only late, on a network that reorders: wait a bit."""
-        if not self.waiting:
-            self.waiting, self.stuck, self.asked = True, self.log.last_index, 0
+        if not self.drop_timer_set:
+            self.drop_timer_set, self.stalled_at, self.lookups = True, self.log.last_index, 0
             self.set_timer("drop", seconds(self.params.drop_after_s))
 
-    def want(self, upto: int) -> None:
+    def expect_slots_to(self, upto: int) -> None:
         """Somebody has the log up to there."""
-        self.wanted = max(self.wanted, upto)
-        if self.log.last_index < self.wanted:
+        self.known_last = max(self.known_last, upto)
+        if self.log.last_index < self.known_last:
             self.is_dropped()
 
-    def is_missing(self) -> bool:
+    def is_missing_slots(self) -> bool:
         return self.status == NORMAL and bool(
-            self.has_gap() or self.gap or self.sync or self.log.last_index < self.wanted
+            self.has_gap() or self.gap or self.pending_sync or self.log.last_index < self.known_last
         )
 
     @on(Timer("drop"), paper="DROP-NOTIFICATION")
-    def notify_drop(self) -> None:
-        self.waiting = False
-        if not self.is_missing():
+    def on_drop_timeout(self) -> None:
+        self.drop_timer_set = False
+        if not self.is_missing_slots():
             return
-        if self.stuck == self.log.last_index:
-            self.asked += 1
+        if self.stalled_at == self.log.last_index:
+            self.lookups += 1
             self.observe("drop_notification")
-            self.ask()
+            self.request_missing()
         else:  # that one has come meanwhile; what is missing now has a wait of its own
-            self.stuck, self.asked = self.log.last_index, 0
-        self.waiting = True
-        wait_s = self.params.drop_after_s * (1 << min(self.asked, WAITS_MAX))
+            self.stalled_at, self.lookups = self.log.last_index, 0
+        self.drop_timer_set = True
+        wait_s = self.params.drop_after_s * (1 << min(self.lookups, DOUBLINGS_MAX))
         self.set_timer("drop", seconds(min(wait_s, self.params.resend_s)))
 
-    def ask(self) -> None:
+    def request_missing(self) -> None:
         last = self.log.last_index
         if not self.leads():
-            self.send(self.leader_of(self.view), SlotLookup(self.view, self.doubted()))
+            self.send(self.leader_of(self.view), SlotLookup(self.view, self.lookup_after()))
         elif self.gap is not None:
             self.broadcast(self.others, self.gap)
         elif self.has_room():
             no_ops = self.no_ops_for_gap()
-            if self.asked > 1 and no_ops:
-                self.agree_on_gap(no_ops)
+            if self.lookups > 1 and no_ops:
+                self.start_gap_agreement(no_ops)
             else:
                 self.broadcast(self.others, SlotLookup(self.view, last))
 
-    def doubted(self) -> int:
+    def lookup_after(self) -> int:
         """The slot behind which a follower asks for its leader's log."""
-        behind = self.sync is not None and self.agreed < self.sync.synced
-        return self.agreed if behind else self.log.last_index
+        behind = self.pending_sync is not None and self.matched < self.pending_sync.synced
+        return self.matched if behind else self.log.last_index
 
     @on(SlotLookup, paper="gap agreement")
-    def look_up(self, source: str, m: SlotLookup) -> None:
+    def handle_slot_lookup(self, source: str, m: SlotLookup) -> None:
         """Of this log if it is of the same view; else what is synced, which is in every log. The
         leader gets what waits here too: it looks for messages, and not for slots."""
         if source not in self.config.members or m.after < 0:
@@ -315,11 +317,11 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.send(source, SlotLookupReply(self.view, m.after, found, self.synced))
 
     @on(SlotLookupReply, paper="gap agreement")
-    def fill(self, source: str, m: SlotLookupReply) -> None:
+    def handle_slot_lookup_reply(self, source: str, m: SlotLookupReply) -> None:
         if source not in self.config.members:
             return
         if self.status != NORMAL:
-            self.learn(m.after, m.entries[: max(m.synced - m.after, 0)])
+            self.install_synced(m.after, m.entries[: max(m.synced - m.after, 0)])
         elif m.view != self.view or m.after > self.log.last_index:
             return
         elif self.leads():
@@ -327,20 +329,20 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
                 if entry.client:
                     self.process_stamped(entry)
         elif source == self.leader_of(self.view) and m.after >= self.log.base.index:
-            self.adopt(m.after, m.entries)
+            self.adopt_leader_entries(m.after, m.entries)
 
-    def adopt(self, after: int, entries: tuple[Stamped, ...]) -> None:
+    def adopt_leader_entries(self, after: int, entries: tuple[Stamped, ...]) -> None:
         """The leader has these entries behind slot `after`."""
         done = max(self.synced - after, 0)
         after, entries = after + done, entries[done:]
         if not self.has_room():  # only a synchronization makes some, and that waits for these
             entries = entries[: self.log.last_index - after]
         if entries:
-            self.rewrite(after, self.spliced(entries, self.log.since(after)))
-            if after <= self.agreed:
-                self.agreed = max(self.agreed, after + len(entries))
+            self.rewrite(after, self.splice(entries, self.log.since(after)))
+            if after <= self.matched:
+                self.matched = max(self.matched, after + len(entries))
             self.drain()
-        self.answer_sync()
+        self.reply_to_sync()
 
     def rewrite(self, after: int, entries: tuple[Stamped, ...]) -> None:
         """Have these entries behind slot `after`, instead of as many or fewer that are there.
@@ -349,25 +351,25 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         if here == entries or not entries:
             return
         self.log = self.log.truncate(after).append(*entries)
-        self.weigh()
+        self.recount_unsynced_bytes()
         for slot, m in enumerate(entries, after + 1):
             if slot > after + len(here) or m != here[slot - after - 1]:
                 self.mark_delivered(m)
                 if self.status == NORMAL:
                     self.reply(slot, m)
 
-    def spliced(
+    def splice(
         self, entries: tuple[Stamped, ...], rest: tuple[Stamped, ...]
     ) -> tuple[Stamped, ...]:
         """These entries, and of the `rest`, which are here now, those that follow them."""
         return entries + rest[len(entries) :]
 
-    def weigh(self) -> None:
+    def recount_unsynced_bytes(self) -> None:
         self.unsynced_bytes = sum([m.command.weight for m in self.log.since(self.synced)])
 
     # --- gap agreement ----------------------------------------------------------------------------
 
-    def agree_on_gap(self, no_ops: tuple[Stamped, ...]) -> None:
+    def start_gap_agreement(self, no_ops: tuple[Stamped, ...]) -> None:
         """The no-ops are in the leader's log first: whoever gets that log has them."""
         self.observe("gap_agreement", len(no_ops))
         self.gap = GapCommit(self.view, self.log.last_index + 1, no_ops)
@@ -375,18 +377,20 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         for no_op in no_ops:
             self.append(no_op)
         self.broadcast(self.others, self.gap)
-        self.count_gap_reply(self.id, GapCommitReply(self.view, self.gap.slot))
+        self.handle_gap_commit_reply(self.id, GapCommitReply(self.view, self.gap.slot))
 
     @on(GapCommit, paper="gap agreement")
-    def commit_gap(self, source: str, m: GapCommit) -> None:
-        if self.follows(source, m.view):
+    def handle_gap_commit(self, source: str, m: GapCommit) -> None:
+        if self.check_leader(source, m.view):
             self.put_no_ops(m.no_ops)
             before = max(m.slot - 1, self.synced)  # a snapshot may end between them
             rest = m.no_ops[before + 1 - m.slot :]
             if self.log.since(before, len(rest)) == rest:
                 self.send(source, GapCommitReply(m.view, m.slot))
             else:
-                self.want(before + len(rest))  # first what precedes; the leader will ask again
+                self.expect_slots_to(
+                    before + len(rest)
+                )  # first what precedes; the leader will ask again
 
     def put_no_ops(self, no_ops: tuple[Stamped, ...]) -> None:
         """Have these, whatever there is with their numbers. Those of earlier sessions are in the
@@ -410,7 +414,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.drain()
 
     @on(GapCommitReply, paper="gap agreement")
-    def count_gap_reply(self, source: str, m: GapCommitReply) -> None:
+    def handle_gap_commit_reply(self, source: str, m: GapCommitReply) -> None:
         gap = self.gap
         if gap is None or (m.view, m.slot) != (gap.view, gap.slot):
             return
@@ -429,7 +433,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     def synchronize(self) -> None:
         """Also tells the followers that their leader lives."""
         if self.tentative is None and self.executed > self.synced:
-            self.tentative, self.sync_replies = self.state_now(), Set((self.id,))
+            self.tentative, self.sync_replies = self.capture_state(), Set((self.id,))
         last = self.synced if self.tentative is None else self.tentative.index
         entries = self.log.since(self.synced, last - self.synced)
         no_ops = tuple([entry for entry in entries if not entry.client])
@@ -438,18 +442,18 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.finish_sync()
 
     @on(SyncPrepare, paper="synchronization")
-    def prepare_sync(self, source: str, m: SyncPrepare) -> None:
-        if self.follows(source, m.view):
-            self.wait_for_leader()
-            self.sync = m
-            self.answer_sync()
+    def handle_sync_prepare(self, source: str, m: SyncPrepare) -> None:
+        if self.check_leader(source, m.view):
+            self.reset_leader_timer()
+            self.pending_sync = m
+            self.reply_to_sync()
 
-    def answer_sync(self) -> None:
+    def reply_to_sync(self) -> None:
         """Once this log is the leader's up to there."""
-        m = self.sync
+        m = self.pending_sync
         if m is None:
             return
-        if self.agreed >= m.synced:
+        if self.matched >= m.synced:
             before = self.log
             self.put_no_ops(m.no_ops)
             while self.log is not before and self.log.last_index >= m.last:
@@ -457,22 +461,22 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
                 before = self.log
                 self.put_no_ops(m.no_ops)
             if self.log.last_index >= m.last:
-                self.agreed = max(self.agreed, m.last)
-                self.sync = None
+                self.matched = max(self.matched, m.last)
+                self.pending_sync = None
                 self.send(self.leader_of(self.view), SyncReply(m.view, m.last, self.log.last_index))
-        self.commit(min(m.synced, self.agreed))
-        if self.sync is not None:
-            self.want(m.last)
+        self.commit(min(m.synced, self.matched))
+        if self.pending_sync is not None:
+            self.expect_slots_to(m.last)
             self.is_dropped()
 
     @on(SyncReply, paper="synchronization")
-    def count_sync_reply(self, source: str, m: SyncReply) -> None:
+    def handle_sync_reply(self, source: str, m: SyncReply) -> None:
         if not self.leads() or m.view != self.view or source not in self.config.members:
             return
         if self.tentative is not None and m.last >= self.tentative.index:
             self.sync_replies = self.sync_replies.add(source)
             self.finish_sync()
-        self.want(m.have)
+        self.expect_slots_to(m.have)
 
     def finish_sync(self) -> None:
         done = self.tentative
@@ -492,7 +496,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.decide(self.synced, command)
             if self.snapshot_due(self.synced, before, command.weight):
                 self.take_snapshot(self.mark(self.synced))
-        self.weigh()
+        self.recount_unsynced_bytes()
 
     def commit_stable(self, stable: Snapshot) -> None:
         """The same for a leader, which has executed them already: `stable` was the state then."""
@@ -505,62 +509,62 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         if before // every != self.synced // every or self.unsaved_bytes >= bytes_max:
             self.unsaved_bytes = 0
             self.keep_snapshot(stable)
-        self.weigh()
+        self.recount_unsynced_bytes()
 
-    def state_now(self) -> Snapshot:
+    def capture_state(self) -> Snapshot:
         return self.capture(self.mark(self.executed), self.membership())
 
     # --- view change: leaving a view --------------------------------------------------------------
 
-    def wait_for_leader(self) -> None:
+    def reset_leader_timer(self) -> None:
         low_s, high_s = self.params.election_timeout_s
-        patience = min(1 + self.failures, PATIENCE_MAX)
-        self.set_timer("leader", self.jitter(low_s * patience, high_s * patience))
+        factor = min(1 + self.failures, TIMEOUT_FACTOR_MAX)
+        self.set_timer("leader", self.jitter(low_s * factor, high_s * factor))
 
     @on(Timer("leader"), paper="view changes")
-    def suspect(self) -> None:
+    def on_leader_timeout(self) -> None:
         if self.status != RECOVERING and not self.leads():
-            self.change_to(View(self.view.leader + 1, self.heard))
+            self.start_view_change(View(self.view.leader + 1, self.heard))
 
     def session_terminated(self) -> None:
         if self.status != RECOVERING:
-            self.change_to(View(self.view.leader, self.heard))
+            self.start_view_change(View(self.view.leader, self.heard))
 
-    def follows(self, source: str, view: View) -> bool:
+    def check_leader(self, source: str, view: View) -> bool:
         """Whether the leader of this follower's view is speaking."""
         if self.status == NORMAL and view == self.view:
             return source == self.leader_of(view) and source != self.id
-        self.meet(source, view)
+        self.note_view(source, view)
         return False
 
     @on(ViewChangeRequest, paper="view changes")
-    def leave_too(self, source: str, m: ViewChangeRequest) -> None:
-        self.meet(source, m.view)
+    def handle_view_change_request(self, source: str, m: ViewChangeRequest) -> None:
+        self.note_view(source, m.view)
 
-    def meet(self, source: str, view: View) -> None:
+    def note_view(self, source: str, view: View) -> None:
         """Somebody is, or was, in another view."""
         if source in self.config.members and self.status != RECOVERING:
-            self.change_to(view)
+            self.start_view_change(view)
             if self.view != view:
                 self.send(source, ViewChangeRequest(self.view))
 
-    def change_to(self, view: View) -> None:
+    def start_view_change(self, view: View) -> None:
         """Leave for that view, or for one that follows it and this replica's too; say so."""
         view = self.view.join(view)
         if view != self.view:
-            self.leave_for(view)
-            self.repeat()
+            self.leave_view(view)
+            self.send_view_change()
 
-    def leave_for(self, view: View) -> None:
+    def leave_view(self, view: View) -> None:
         """From here on this replica says nothing more in views that do not follow."""
         self.roll_back()
-        self.forget_view()
+        self.reset_view_state()
         self.status, self.view = VIEW_CHANGE, view
         self.note_sessions(view.sessions)
-        self.candidates, self.arriving = Map(), None
+        self.view_changes, self.pending_view = Map(), None
         self.failures += 1
         self.observe("campaign", view)
-        self.wait_for_leader()
+        self.reset_leader_timer()
 
     def roll_back(self) -> None:
         """A leader leaves its view: what it executed behind `synced` may turn out otherwise."""
@@ -568,22 +572,22 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.install(self.stable)
             self.stable = None
 
-    def forget_view(self) -> None:
+    def reset_view_state(self) -> None:
         """Nothing that was under way goes on."""
-        self.gap = self.tentative = self.sync = None
-        self.wanted, self.waiting = 0, False
+        self.gap = self.tentative = self.pending_sync = None
+        self.known_last, self.drop_timer_set = 0, False
         self.cancel_timer("sync")
         self.cancel_timer("drop")
 
     @on(Timer("repeat"))
-    def repeat(self) -> None:
+    def send_view_change(self) -> None:
         """Messages get lost: say it again until the view begins."""
-        if self.arriving is not None:
-            self.fetch()
-        if self.arriving is not None or self.status != VIEW_CHANGE:
+        if self.pending_view is not None:
+            self.fetch_synced()
+        if self.pending_view is not None or self.status != VIEW_CHANGE:
             return
         self.set_timer("repeat", seconds(self.params.resend_s))
-        log = self.log_of()
+        log = self.start_view_message()
         self.broadcast(self.others, ViewChangeRequest(self.view))
         self.send(
             self.leader_of(self.view),
@@ -602,27 +606,27 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     # --- view change: the new leader merges the logs ----------------------------------------------
 
     @on(ViewChange, paper="view changes")
-    def count_vote(self, source: str, m: ViewChange) -> None:
+    def handle_view_change(self, source: str, m: ViewChange) -> None:
         if source not in self.config.members or self.status == RECOVERING:
             return
         self.note_incarnation(source, m.born, m.reborn)
-        self.meet(source, m.view)
+        self.note_view(source, m.view)
         if self.view != m.view or self.leader_of(m.view) != self.id:
             return
         if self.status == NORMAL:
-            self.send(source, self.log_of())  # it has begun
-        elif self.arriving is None:
-            self.candidates = self.candidates.put(source, m)
+            self.send(source, self.start_view_message())  # it has begun
+        elif self.pending_view is None:
+            self.view_changes = self.view_changes.put(source, m)
             self.choose_log()
 
     def choose_log(self) -> None:
-        counted = self.without_lost(self.candidates)
+        counted = self.without_lost(self.view_changes)
         if self.id not in counted or not self.is_quorum(tuple(counted)):
             return
         newest = max(c.last_normal for c in counted.values())
         logs = {r: c for r, c in counted.items() if c.last_normal == newest}
-        self.teacher = max(logs, key=lambda r: logs[r].synced)
-        synced = logs[self.teacher].synced
+        self.fetch_source = max(logs, key=lambda r: logs[r].synced)
+        synced = logs[self.fetch_source].synced
         entries = self.merge(synced, tuple(logs.values()))
         delivered = tuple(
             max(numbers) if session == before else 0
@@ -634,9 +638,9 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             )
         )
         tail = max(c.tail for c in logs.values())
-        self.candidates = Map()
-        self.arriving = StartView(self.view, synced, entries, delivered, tail[0] if tail else 0)
-        self.begin_view()
+        self.view_changes = Map()
+        self.pending_view = StartView(self.view, synced, entries, delivered, tail[0] if tail else 0)
+        self.enter_view()
 
     def merge(self, synced: int, logs: tuple[ViewChange, ...]) -> tuple[Stamped, ...]:
         """One log out of several of the same view, behind `synced`."""
@@ -649,7 +653,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     def merge_slot(self, found: list[Stamped]) -> Stamped:
         return next((m for m in found if not m.client), found[0])
 
-    def log_of(self) -> StartView:
+    def start_view_message(self) -> StartView:
         """The log of a replica behind what is synced, as its view begins with it for others."""
         entries = self.log.since(self.synced)
         return StartView(self.view, self.synced, entries, self.delivered, self.floor)
@@ -657,30 +661,34 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     # --- view change: entering the new view -------------------------------------------------------
 
     @on(StartView, paper="view changes")
-    def start_view(self, source: str, m: StartView) -> None:
+    def handle_start_view(self, source: str, m: StartView) -> None:
         if source not in self.config.members or source != self.leader_of(m.view):
             return
-        follows = self.view.join(m.view) == m.view and self.may_start(m.view)
-        if follows and self.status != RECOVERING and (self.arriving is None or m.view != self.view):
+        is_later = self.view.join(m.view) == m.view and self.may_start(m.view)
+        if (
+            is_later
+            and self.status != RECOVERING
+            and (self.pending_view is None or m.view != self.view)
+        ):
             if m.view != self.view:
-                self.leave_for(m.view)
-            self.arriving, self.teacher = m, source
-            self.begin_view()
+                self.leave_view(m.view)
+            self.pending_view, self.fetch_source = m, source
+            self.enter_view()
 
     def may_start(self, view: View) -> bool:
         return self.view != view or self.status == VIEW_CHANGE
 
-    def begin_view(self) -> None:
+    def enter_view(self) -> None:
         """Once this replica has what is synced there. Its own log stays until then."""
-        m = self.arriving
+        m = self.pending_view
         if m is None:
             return
         if self.synced < m.synced:
-            self.fetch()
+            self.fetch_synced()
             return
-        self.arriving = None
+        self.pending_view = None
         if self.synced > m.last:
-            self.repeat()  # an old message: the leader has said more since
+            self.send_view_change()  # an old message: the leader has said more since
             return
         recovering = self.status == RECOVERING
         own = self.log.since(self.synced)
@@ -692,14 +700,14 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.failures = 0
         self.cancel_timer("repeat")
         if self.leads():
-            self.stable = self.state_now()
+            self.stable = self.capture_state()
             self.cancel_timer("leader")
             self.observe("leader", m.view)
         else:
-            self.wait_for_leader()
+            self.reset_leader_timer()
         for entry in m.entries[self.synced - m.synced :]:
             self.append(entry)
-        self.agreed = self.log.last_index
+        self.matched = self.log.last_index
         for entry in own:  # what else this replica has got, it need not get again
             if entry.client:
                 self.process_stamped(entry)
@@ -712,47 +720,47 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.cancel_timer("recovery")
             self.observe("recovered", self.born)
 
-    def fetch(self) -> None:
-        self.send(self.teacher, SlotLookup(self.view, self.synced))
+    def fetch_synced(self) -> None:
+        self.send(self.fetch_source, SlotLookup(self.view, self.synced))
         self.set_timer("repeat", seconds(self.params.resend_s))
 
-    def learn(self, after: int, entries: tuple[Stamped, ...]) -> None:
+    def install_synced(self, after: int, entries: tuple[Stamped, ...]) -> None:
         """These are synced: no log has anything else there. What follows them here stays, for it
         was acknowledged."""
-        wanted = self.arriving.synced if self.arriving is not None else 0
-        new = entries[max(self.synced - after, 0) : max(wanted - after, 0)]
+        target = self.pending_view.synced if self.pending_view is not None else 0
+        new = entries[max(self.synced - after, 0) : max(target - after, 0)]
         if after <= self.synced and new:
-            self.rewrite(self.synced, self.spliced(new, self.log.since(self.synced)))
+            self.rewrite(self.synced, self.splice(new, self.log.since(self.synced)))
             self.commit(self.synced + len(new))
-            self.progress()
+            self.resume_after_catch_up()
 
-    def progress(self) -> None:
+    def resume_after_catch_up(self) -> None:
         if self.status == NORMAL:
-            self.agreed = max(self.agreed, self.synced)
+            self.matched = max(self.matched, self.synced)
             self.drain()
-            self.answer_sync()
+            self.reply_to_sync()
         else:
-            self.begin_view()
+            self.enter_view()
 
     # --- recovery ---------------------------------------------------------------------------------
 
     @on(Timer("recovery"), paper="recovery")
-    def ask_to_recover(self) -> None:
+    def request_recovery(self) -> None:
         if self.status == RECOVERING:
             self.broadcast(self.others, Recovery(self.born))
             self.set_timer("recovery", seconds(self.params.resend_s))
 
     @on(Recovery, paper="recovery")
-    def help_to_recover(self, source: str, m: Recovery) -> None:
+    def handle_recovery(self, source: str, m: Recovery) -> None:
         """Only in a normal status: in a view change nobody knows yet what will be."""
         if source in self.config.members:
             self.note_incarnation(source, m.born)
             if self.status == NORMAL:
-                log = self.log_of() if self.leads() else None
+                log = self.start_view_message() if self.leads() else None
                 self.send(source, RecoveryResponse(m.born, self.view, self.born, self.reborn, log))
 
     @on(RecoveryResponse, paper="recovery")
-    def count_response(self, source: str, m: RecoveryResponse) -> None:
+    def handle_recovery_response(self, source: str, m: RecoveryResponse) -> None:
         if self.status != RECOVERING or m.nonce != self.born or source not in self.config.members:
             return
         self.note_incarnation(source, m.born, m.reborn)
@@ -765,9 +773,9 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         answer = counted.get(leader)
         if answer is None or answer.view != view or answer.start is None:
             return
-        if self.arriving is None or self.arriving.view != view:
-            self.arriving, self.teacher = answer.start, leader
-            self.begin_view()
+        if self.pending_view is None or self.pending_view.view != view:
+            self.pending_view, self.fetch_source = answer.start, leader
+            self.enter_view()
 
     # --- snapshots (concur.parts.transfer) --------------------------------------------------------
 
@@ -798,13 +806,13 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     def take_over(self, snapshot: Snapshot) -> None:
         """What this replica acknowledged behind it stays."""
-        rest = self.uncovered(snapshot)
+        rest = self.skip_to_snapshot(snapshot)
         self.log, self.synced = Log((), Base(snapshot.index, snapshot.mark)), snapshot.index
         self.rewrite(self.synced, rest)
-        self.weigh()
-        self.progress()
+        self.recount_unsynced_bytes()
+        self.resume_after_catch_up()
 
-    def uncovered(self, snapshot: Snapshot) -> tuple[Stamped, ...]:
+    def skip_to_snapshot(self, snapshot: Snapshot) -> tuple[Stamped, ...]:
         """The log behind a snapshot; count what that covers. Within a session, each slot has the
         next number."""
         missed = max(snapshot.index - self.log.last_index, 0)
@@ -819,7 +827,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     @invariant
     def a_follower_executes_only_what_its_leader_has(self) -> bool:
-        return self.status != NORMAL or self.leads() or self.synced <= self.agreed
+        return self.status != NORMAL or self.leads() or self.synced <= self.matched
 
     @invariant
     def a_normal_replica_has_the_log_of_its_view(self) -> bool:
