@@ -1,9 +1,10 @@
-"""The protocols, one file each (a small package where the paper has parts).
+"""The built-in protocols, one module or package each, and functions that find a protocol by name.
 
-`all_protocols()` gives the classes, Concur's own and those that other packages bring under the
-entry-point group `concur.protocols`; `protocol(name)` gives one, by name, `package.module:Class`
-or `file.py:Class`, and `as_protocol` also reads parameters, as in `raft:reads=lease`.
-Exhibits, known to be wrong (`Tags.exhibit`), are found by name too, and `exhibits()` has them.
+`all_protocols` lists Concur's own protocol classes and those that other packages register in the
+entry-point group `concur.protocols`. `protocol` returns one class, given its name,
+`package.module:Class` or `file.py:Class`. `as_protocol` also parses parameters, as in
+`raft:reads=lease`. Protocols that are known to be incorrect (`Tags.exhibit`) can be found by name
+too, but only `exhibits` lists them.
 """
 
 import importlib
@@ -20,15 +21,29 @@ GROUP = "concur.protocols"
 
 
 def all_protocols() -> tuple[type[Protocol], ...]:
-    """Every protocol class that is installed, in order of name, without the exhibits.
+    """Return every installed protocol class, sorted by name, except those known to be incorrect.
 
-    Raises BadInput if another package's entry point cannot be loaded, or takes a name that is used.
+    Raises
+    ------
+    BadInput
+        If another package's entry point cannot be loaded, or uses a name that is taken.
+
+    Examples
+    --------
+    >>> "raft" in [kind.name for kind in all_protocols()]
+    True
     """
     return tuple(kind for kind in _installed() if not kind.tags.exhibit)
 
 
 def exhibits() -> tuple[type[Protocol], ...]:
-    """Those that are known to be wrong, and kept to show how, in order of name. Raises BadInput."""
+    """Return the known-incorrect protocol classes, which are kept as examples, sorted by name.
+
+    Raises
+    ------
+    BadInput
+        If another package's entry point cannot be loaded, or uses a name that is taken.
+    """
     return tuple(kind for kind in _installed() if kind.tags.exhibit)
 
 
@@ -52,9 +67,23 @@ def _installed() -> tuple[type[Protocol], ...]:
 
 
 def protocol(name: str) -> type[Protocol]:
-    """Return the protocol class of that name, or at `package.module:Class` or `file.py:Class`.
+    """Return the protocol class with the given name or import path.
 
-    Raises BadInput, listing the names, if there is none.
+    Parameters
+    ----------
+    name : str
+        A name such as "raft", or `package.module:Class`, or `file.py:Class`.
+
+    Raises
+    ------
+    BadInput
+        If the name is unknown (the message lists the known ones), the module cannot be imported,
+        or it has no such subclass of `Protocol`.
+
+    Examples
+    --------
+    >>> protocol("multi-paxos").__name__
+    'MultiPaxos'
     """
     if name.endswith(".py"):
         raise BadInput(f"protocol {name!r}: no class is named, expected {name}:ClassName")
@@ -71,12 +100,23 @@ def protocol(name: str) -> type[Protocol]:
 
 
 def as_protocol(given: "Protocol | type[Protocol] | str") -> Protocol:
-    """Return a protocol for an instance, a class, or a name with optional parameters.
+    """Return a protocol instance for an instance, a class, or a name with optional parameters.
 
+    Parameters
+    ----------
+    given : Protocol, type or str
+        An instance, which is returned as is; a class, which is instantiated with its defaults; or
+        anything that `protocol` accepts, optionally followed by `:key=value,...`.
+
+    Raises
+    ------
+    BadInput
+        If the protocol or a parameter is unknown, or a parameter is malformed or given twice.
+
+    Examples
+    --------
     >>> as_protocol("raft:reads=lease,batch_max=16")
     Raft(batch_max=16, reads='lease')
-
-    Raises BadInput for an unknown protocol or parameter.
     """
     if isinstance(given, Protocol):
         return given
@@ -91,7 +131,10 @@ def as_protocol(given: "Protocol | type[Protocol] | str") -> Protocol:
 
 
 def split_settings(text: str) -> tuple[str, dict[str, str]]:
-    """Split `name:key=value,...` into the name and the unparsed values. Raises BadInput."""
+    """Split `name:key=value,...` into the name and the unparsed values.
+
+    Raise BadInput if a key is repeated.
+    """
     match = re.fullmatch(r"(.*?):(\w+=.*)", text, re.DOTALL)
     if match is None:
         return text, {}

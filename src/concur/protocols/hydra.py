@@ -1,40 +1,43 @@
-"""Hydra: several sequencers order for one group, so that none of them is a bottleneck.
+"""Hydra: NOPaxos with several sequencers, so that none is a bottleneck or single point of failure.
 
-**Problem.** With one sequencer every message to the group takes the same way, and when it fails
-nothing is ordered until the network has another one.
+**Problem.** With one sequencer, every message to the group takes the same path. When that sequencer
+fails, nothing is ordered until the network has replaced it.
 
-**Idea.** Any of several sequencers may stamp a message: with its own counter, and with the time of
-its clock. The order is that of the clocks, then of the sequencers' numbers. A replica takes a
-message when nothing that precedes it can still come: every other sequencer has shown a later clock.
-So that an idle one does not hold the others up, it says now and then what time it is, and up to
-which number it has counted: a flush. Clocks are loosely synchronized; how well they are decides how
-long messages wait, and nothing else; one that is far behind is told to keep up.
+**Idea.** Any of several sequencers may stamp a message, with its own counter and its clock.
+Messages are ordered by clock, then by sequencer number. A replica delivers a message once no
+earlier one can still arrive, that is, once every other sequencer has shown a later clock. An idle
+sequencer periodically sends a *flush* with its clock and counter, so that it does not block the
+others. Clocks are loosely synchronized, and skew affects only how long messages wait. The leader
+tells a sequencer whose clock is far behind to advance it.
 
-On top runs NOPaxos as it is (concur.protocols.nopaxos): this file has the sequencer, the receiver,
-and what changes when a slot does not tell which messages precede it.
+NOPaxos (`concur.protocols.nopaxos`) runs unchanged on top. This file has the sequencer, the
+receiver, and the log operations that differ because a slot number no longer determines which
+messages precede it.
 
-**When to use it.** Where NOPaxos fits, and one switch is not enough, or its failure lasts too long.
+**When to use it.** Where NOPaxos fits, but one switch is too slow or takes too long to replace.
 
-**What it costs.** What NOPaxos does, and a message waits for the clocks of the others: about
-`flush_s` and their skew. Each replica receives a flush from each idle sequencer every `flush_s`.
+**What it costs.** The same as NOPaxos, except that each message waits for the other sequencers'
+clocks, for about `flush_s` plus their skew. Each replica receives one flush per idle sequencer
+every `flush_s`.
 
-**Drops.** A gap in a sequencer's counter is seen as in NOPaxos. But the missing message has a clock
-that nobody here knows, so its slot is open. If the leader has to give it up, the no-op stands right
-behind what the leader has logged, with the `place` of that; others, who may have the message later
-in their log, take it out and put the no-op there. All logs of a view are sorted by `place`, so they
-have the same in the same slots again, and clients are told of the new ones.
+**Drops.** A gap in a sequencer's counter is detected as in NOPaxos. However, the clock of the
+missing message is unknown, and so is its slot. If the leader has to replace it with a no-op, the
+no-op goes directly after the leader's last entry, with a `place` derived from that entry's.
+Followers that have the message later in their logs remove it and insert the no-op. All logs of a
+view are sorted by `place`, so their slots match again, and clients get new replies for the commands
+that moved.
 
-**A sequencer that fails.** If a leader waits for the clock of one for longer than `silence_s`, it
-ends its session: a view change goes on without it. Sessions are even; the odd number that follows
-says that one has ended. Whoever comes back, or was only slow, is told by the leader and begins
-another one.
+**Sequencer failure.** If the leader waits longer than `silence_s` for a sequencer's clock, it ends
+that sequencer's session, and a view change continues without it. Live sessions are even, and the
+following odd number marks a session as ended. When the sequencer restarts, or turns out to be
+merely slow, the leader tells it to start a new session.
 
 **Paper.** I. Choi, E. Michael, Y. Li, D. Ports, J. Li, "Hydra: Serialization-Free Network Ordering
 for Strongly Consistent Distributed Applications" (NSDI 2023).
 
-**Divergences.** There, a configuration service removes sequencers that failed; here, the leader
-does, by a view change. A sequencer that was busy since the last flush does not send one, and one
-that nobody has asked for anything for long sends none until the leader asks.
+**Divergences.** In the paper a configuration service removes failed sequencers. Here the leader
+does, with a view change. A sequencer skips a flush if it has stamped a message since the last one,
+and after a long idle period it stops flushing until the leader asks.
 """
 
 from typing import ClassVar, cast
@@ -54,18 +57,18 @@ from concur.protocols.nopaxos.messages import RequestReply, ViewChange
 from concur.protocols.nopaxos.replica import Replica, place_of
 
 SESSIONS_PER_INCARNATION = 1 << 24
-"""Numbers for the sessions of one incarnation of a sequencer: none of them is used twice."""
+"""Session numbers reserved for each incarnation of a sequencer, so that none is reused."""
 
 
 IDLE_FLUSHES_MAX = 64
-"""After so many an idle sequencer says no more until it is asked."""
+"""Number of flush intervals after which an idle sequencer stops flushing."""
 
 MarkContents = tuple[tuple[int, ...], tuple[tuple[int, int], ...]]
-"""A place, and a session and a number of each sequencer: `HydraReplica.mark`."""
+"""A `place`, and a (session, number) pair for each sequencer. See `HydraReplica.mark`."""
 
 
 class Flush(Message, frozen=True):
-    """Sequencer -> all: behind message `number` there is nothing up to `clock`."""
+    """Sequencer -> all: every message after `number` will have a clock later than `clock`."""
 
     sequencer: int
     session: Count
@@ -74,27 +77,30 @@ class Flush(Message, frozen=True):
 
 
 class EndSession(Message, frozen=True):
-    """Leader -> sequencer: go on in a session after this one."""
+    """Leader -> sequencer: continue in a session later than `session`."""
 
     session: Count
 
 
 class KeepUp(Message, frozen=True):
-    """Leader -> sequencer: messages wait for your clock; another one shows `clock` already."""
+    """Leader -> sequencer: messages are waiting for this sequencer's clock to reach `clock`."""
 
     clock: int
 
 
 class Watermark(msgspec.Struct, frozen=True, array_like=True):
-    """What is known of a sequencer: how far it counted, and that nothing follows up to `clock`."""
+    """A sequencer's highest known message `number`, and a `clock` that later messages exceed."""
 
     number: int = 0
     clock: int = 0
 
 
 class Blocked(msgspec.Struct, frozen=True, array_like=True):
-    """At a leader, the message of that `place` waits for the clock of this sequencer, which has
-    been asked so often."""
+    """A stall at the leader: the message at `place` waits for the clock of `sequencer`.
+
+    `known` is that sequencer's watermark, and `requests` counts the `KeepUp` messages sent since it
+    last changed.
+    """
 
     place: tuple[int, ...]
     sequencer: int
@@ -103,12 +109,12 @@ class Blocked(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ClockedSequencer(Sequencer["Hydra"]):
-    """Stamps with a clock that never stands still, and tells the time while others may need it."""
+    """A sequencer that stamps messages with a strictly increasing clock, and flushes when idle."""
 
     clock: int = 0
-    offset_ns: int = 0  # of its own clock, to keep up with others that are faster
-    busy: bool = False  # since the last flush
-    flushes_left: int = 0  # flushes to come, unless somebody asks for something
+    offset_ns: int = 0  # added to the local clock to keep up with faster sequencers
+    busy: bool = False  # has stamped a message in this flush interval
+    flushes_left: int = 0  # intervals until flushing stops; any request resets it
 
     @on(Start)
     def begin_session(self, event: Start) -> None:
@@ -157,12 +163,12 @@ class ClockedSequencer(Sequencer["Hydra"]):
 
 
 class HydraReplica(Replica):
-    """A replica of NOPaxos that merges what several sequencers send."""
+    """A NOPaxos replica that merges the streams of several sequencers in clock order."""
 
     watermarks: tuple[Watermark, ...] = (Watermark(),)
     blocked: Blocked | None = None
 
-    # --- what is known of the sequencers ---------------------------------------------------------
+    # --- sequencer watermarks ---------------------------------------------------------------------
 
     def on_start(self, event: Start) -> None:
         self.watermarks = (Watermark(),) * len(self.config.role("sequencer"))
@@ -190,9 +196,7 @@ class HydraReplica(Replica):
             return
         if session > self.heard[at]:
             self.note_sessions((*self.heard[:at], session, *self.heard[at + 1 :]))
-        if (
-            len(m.place) > 3
-        ):  # from a log of a view that put it off (`above_floor`); this one may not
+        if len(m.place) > 3:  # restore the clock that `above_floor` raised in an earlier view
             m = msgspec.structs.replace(m, place=(m.place[-1], *m.place[1:3]))
         self.update_watermark(at, m.number, m.place[0])
         super().process_stamped(m)
@@ -217,25 +221,29 @@ class HydraReplica(Replica):
                 self.is_dropped()
             self.watch_for_stall()
 
-    # --- the order -------------------------------------------------------------------------------
+    # --- delivery order ---------------------------------------------------------------------------
 
     def above_floor(self, m: Stamped) -> Stamped:
-        """Clocks may have gone back where a session began; what comes in a view follows what the
-        view began with. The clock that `m` was sent with stays with it: views need not begin with
-        more and more, and the next one may put it off less."""
+        """Return `m` with its `place` raised above the view's initial log, if necessary.
+
+        Clocks can go backward when a session starts, but a view's new messages must follow its
+        initial log. The original clock is kept at the end of `place`, because the next view may
+        start with a shorter log and a lower floor.
+        """
         if m.place[0] > self.floor:
             return m
         return msgspec.structs.replace(m, place=(self.floor + 1, *m.place[1:], 0, m.place[0]))
 
     def is_next(self, m: Stamped) -> bool:
-        return False  # not without a look at the other sequencers: `following`
+        return False  # it depends on the other sequencers; see `next_buffered`
 
     def next_of(self, at: int) -> Stamped | None:
         return self.early.get((at, self.delivered[at] + 1))
 
     def first_buffered(self) -> "tuple[Stamped | None, int]":
-        """The first of the messages that are here, and the sequencer that may yet send an earlier
-        one; -1 if none can."""
+        """Return the earliest of the sequencers' next messages, and a sequencer that may still send
+        an earlier one (-1 if none can).
+        """
         active = [at for at, session in enumerate(self.joined) if session % 2 == 0]
         heads = {at: self.above_floor(m) for at in active if (m := self.next_of(at)) is not None}
         first = min(heads.values(), key=place_of, default=None)
@@ -260,7 +268,7 @@ class HydraReplica(Replica):
         )
 
     def no_ops_for_gap(self) -> tuple[Stamped, ...]:
-        """Of one sequencer; their place is right behind what is logged."""
+        """Return no-ops for one sequencer's gap, placed directly after the last log entry."""
         if self.heard != self.joined:
             return ()
         for at, session in enumerate(self.joined):
@@ -274,7 +282,7 @@ class HydraReplica(Replica):
                 )
         return ()
 
-    # --- logs that are sorted by place -----------------------------------------------------------
+    # --- logs sorted by place ---------------------------------------------------------------------
 
     @property
     def tail(self) -> tuple[int, ...]:
@@ -294,12 +302,15 @@ class HydraReplica(Replica):
         )
 
     def merge(self, synced: int, logs: tuple[ViewChange, ...]) -> tuple[Stamped, ...]:
-        """All that one of them has behind what is synced. Before the view began, slots are the same
-        everywhere; since then, numbers tell what is synced."""
+        """Return the union of the logs after `synced`, sorted by place.
+
+        Entries of earlier sessions have the same slot in every log, so the slot shows whether they
+        are synced. For entries of the current sessions, only the message number does.
+        """
         sessions = logs[0].last_normal.sessions
         best = next(c for c in logs if c.synced == synced)
         done = list(best.delivered)
-        for m in best.entries:  # who missed a no-op may have the next one before this message
+        for m in best.entries:  # after a missed no-op, a log's numbers may be out of order
             if m.session == sessions[m.sequencer]:
                 done[m.sequencer] = min(done[m.sequencer], m.number - 1)
         found: dict[tuple[int, int, int], Stamped] = {}
@@ -314,10 +325,10 @@ class HydraReplica(Replica):
     # --- snapshots --------------------------------------------------------------------------------
 
     def mark(self, slot: int) -> Mark:
-        """The place of the last message, and session and number of the last of each sequencer."""
+        """Encode the last place, and each sequencer's last session and number, up to `slot`."""
         known = self.log.base.mark
         if self.stable is not None and self.stable.index <= slot:
-            known = self.stable.mark  # so that a leader need not go through its log again and again
+            known = self.stable.mark  # spares the leader from rescanning its whole log
         place, numbers = self.decode_mark(known)
         last = list(numbers)
         for m in self.log.since(known[0], slot - known[0]):
@@ -325,7 +336,7 @@ class HydraReplica(Replica):
         return slot, msgspec.json.encode((place, last)).decode()
 
     def decode_mark(self, mark: Mark) -> MarkContents:
-        """What `mark` says; nothing is in front of the first slot."""
+        """Decode a mark. The empty mark stands for the start of the log."""
         if not mark[1]:
             return (0, 0, 0), ((0, 0),) * len(self.joined)
         decoded: MarkContents = msgspec.json.decode(mark[1], type=MarkContents)
@@ -338,8 +349,12 @@ class HydraReplica(Replica):
         super().check_snapshot(msgspec.structs.replace(snapshot, mark=(snapshot.index, "")))
 
     def skip_to_snapshot(self, snapshot: Snapshot) -> tuple[Stamped, ...]:
-        """Go by the numbers: a message of this log may be in another slot there, or a no-op. Who
-        went by slots would lack a message or have one twice, and vote for that log."""
+        """Select the remaining entries by message number, not by slot.
+
+        The snapshot may have a message of this log in another slot, or a no-op in its place.
+        Selecting by slot would lose or duplicate a message, and a view change could then adopt that
+        log.
+        """
         _, last = self.decode_mark(snapshot.mark)
         self.delivered = tuple(
             max(done, number) if session == joined else done
@@ -350,10 +365,10 @@ class HydraReplica(Replica):
         behind = self.log.since(self.synced)
         return tuple([m for m in behind if (m.session, m.number) > last[m.sequencer]])
 
-    # --- sequencers that fail --------------------------------------------------------------------
+    # --- sequencer failures -----------------------------------------------------------------------
 
     def watch_for_stall(self) -> None:
-        """Whose clock is it that messages wait for?"""
+        """At the leader, start the silence timer if a message waits for a sequencer's clock."""
         if self.blocked is None and self.early.held and self.leads():
             first, at = self.first_buffered()
             if first is not None and at >= 0:
@@ -369,13 +384,13 @@ class HydraReplica(Replica):
 
     @on(Timer("silence"), paper="sequencer failures")
     def on_silence_timeout(self) -> None:
-        """Perhaps that sequencer is idle, or its clock is behind; or it is gone."""
+        """Prompt the blocking sequencer, which may be idle or behind, or else exclude it."""
         blocked, self.blocked = self.blocked, None
         first, at = self.first_buffered()
         if blocked is None or first is None or at < 0 or not self.leads():
             return
         if first.place != blocked.place:
-            self.watch_for_stall()  # that one had to wait no longer than usual
+            self.watch_for_stall()  # the earlier message was delivered in time
             return
         same = (at, self.watermarks[at]) == (blocked.sequencer, blocked.known)
         requests = blocked.requests if same else 0
@@ -391,7 +406,9 @@ class HydraReplica(Replica):
         self.wait_for_clock(Blocked(first.place, at, self.watermarks[at], requests + 1))
 
     def synchronize(self) -> None:
-        """Clients avoid who was left out, so it is for the leader to see whether it is back."""
+        """Also probe the excluded sequencers. Clients avoid them, so the leader must find out
+        whether they are back.
+        """
         for at, session in enumerate(self.heard):
             if session % 2:
                 self.send_end_session(at)
@@ -403,9 +420,9 @@ class HydraReplica(Replica):
 
 
 class HydraClient(NOPaxosClient):
-    """Takes any sequencer that has not been left out, and the next one when it asks again."""
+    """A client that picks a random active sequencer, and moves to the next one when it retries."""
 
-    excluded: tuple[int, ...] = ()  # by the view of the last reply
+    excluded: tuple[int, ...] = ()  # sequencers whose session had ended, as of the last reply
 
     @property
     def replicas(self) -> tuple[str, ...]:
@@ -421,7 +438,13 @@ class HydraClient(NOPaxosClient):
 
 
 class Hydra(NOPaxos):
-    """NOPaxos with several sequencers."""
+    """NOPaxos with several sequencers, whose messages are ordered by loosely synchronized clocks.
+
+    `concur list hydra` describes the parameters.
+
+    >>> Hydra(sequencers=4)
+    Hydra(sequencers=4)
+    """
 
     name = "hydra"
     summary = "Several switches order commands by their clocks; the rest is NOPaxos."

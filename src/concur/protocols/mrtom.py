@@ -1,27 +1,29 @@
-"""MRTOM: a switch that orders messages also sees to it that they arrive, mostly.
+"""MRTOM: NOPaxos with a switch that also retransmits lost messages and aggregates the replies.
 
-**Problem.** In NOPaxos a lost message stops its receiver until replicas have talked about it, and a
-client must count the replies of all of them.
+**Problem.** In NOPaxos, a lost message stalls its receiver until the replicas have resolved the
+gap, and each client must process a reply from every replica.
 
 **Idea.** The sequencer is a programmable switch with some memory. It keeps each message until every
-replica has acknowledged it, and sends it again to those that have not. The acknowledgements are the
-replicas' replies, which pass the switch anyway; when a quorum has replied, the leader among it, the
-switch sends the client one reply, with the leader's result.
+replica has acknowledged it, and retransmits it to those that have not. The acknowledgements are the
+replicas' replies, which pass through the switch anyway. Once a quorum that includes the leader has
+replied, the switch sends the client a single reply with the leader's result.
 
-None of that is relied on. **When the memory of the switch is full**, a message is ordered and not
-kept: replicas reply to the client itself, which counts, as in NOPaxos. The same goes for a command
-that is asked for again: its replies may take longer than the switch remembers. When the switch
-fails, what it kept is gone, its successor begins another session, and clients ask again. What it
-did not deliver is agreed on as a gap. So everything else, and every argument, is that of
-concur.protocols.nopaxos.
+Correctness depends on none of this. **When the switch's memory is full**, it orders a message
+without keeping it, and the replicas reply to the client, which counts as in NOPaxos. Retried
+commands take the same path, because their replies may take longer than the switch keeps a message.
+When the switch fails, the kept messages are lost, its successor starts a new session, and clients
+retry. Gap agreement covers any message that the switch did not deliver. Everything else, including
+every safety argument, is as in `concur.protocols.nopaxos`.
 
-**When to use it.** As NOPaxos, where messages do get lost, or where clients are many and small.
+**When to use it.** Where NOPaxos fits, and either messages do get lost or there are many small
+clients.
 
-**What it costs.** At replicas what NOPaxos costs; a client gets one reply instead of N. The switch
-receives N replies for each command, and keeps `kept_max` messages of `kept_bytes_max` at the most.
+**What it costs.** Replicas do the same work as in NOPaxos, and a client receives one reply instead
+of N. The switch receives N replies per command, and keeps at most `kept_max` messages of up to
+`kept_bytes_max` bytes each.
 
-**Paper.** "Mostly Reliable Totally Ordered Multicast", of which only summaries were at hand: what
-they leave open is as in NOPaxos, on which it rests here.
+**Paper.** "Mostly Reliable Totally Ordered Multicast". This implementation is based on summaries of
+the paper, not its text, and follows NOPaxos wherever they leave something open.
 """
 
 from typing import ClassVar
@@ -41,7 +43,10 @@ from concur.values import Map
 
 
 class Kept(msgspec.Struct, frozen=True, array_like=True):
-    """A message that some replica may not have, who asked, and what came back."""
+    """A message that the switch keeps for retransmission, with its client and the replies so far.
+
+    `ticks` counts how often the retransmission timer has fired since the message was first sent.
+    """
 
     message: Stamped
     client: str
@@ -51,14 +56,14 @@ class Kept(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Switch(Sequencer["MRTOM"]):
-    """Orders, keeps, sends again, and answers clients. `kept` is by session and seq."""
+    """A sequencer that retransmits messages and replies to clients. `kept` is by (session, seq)."""
 
     kept: Map[tuple[str, int], Kept] = Map()
 
     def stamp(self, source: str, m: Request) -> None:
         command = m.command
         fits = len(command.body) <= self.params.kept_bytes_max
-        self.kept = self.kept.discard(command.id)  # who asks again gets another slot
+        self.kept = self.kept.discard(command.id)  # a retried command gets a new slot
         if m.again or not fits or len(self.kept) >= self.params.kept_max:
             self.observe("not_kept")
             super().stamp(source, m)
@@ -89,12 +94,12 @@ class Switch(Sequencer["MRTOM"]):
     def reply_for_client(
         self, replies: Map[str, RequestReply], m: RequestReply
     ) -> RequestReply | None:
-        """The reply that the client gets, if it may."""
+        """Return the leader's reply if the command is committed, else None."""
         return committed_reply(replies, m, self.config.members)
 
     @on(Timer("again"), paper="retransmission")
     def on_retransmit_timer(self) -> None:
-        """To those that have not replied, unless it was sent only now."""
+        """Resend each message that is at least one interval old to the replicas yet to reply."""
         expired = []
         for key, kept in self.kept.items():
             if kept.ticks > self.params.again_max:
@@ -121,7 +126,7 @@ class Switch(Sequencer["MRTOM"]):
 
 
 class MRTOMReplica(Replica):
-    """A replica of NOPaxos that replies again to what it gets again: its reply may be lost."""
+    """A NOPaxos replica that replies again to a retransmission, in case its reply was lost."""
 
     def process_stamped(self, m: Stamped) -> None:
         at = m.sequencer
@@ -143,7 +148,13 @@ class MRTOMReplica(Replica):
 
 
 class MRTOM(NOPaxos):
-    """NOPaxos with a switch that keeps what it orders until all have it, and answers clients."""
+    """NOPaxos with a switch that retransmits lost messages and sends each client a single reply.
+
+    `concur list mrtom` describes the parameters.
+
+    >>> MRTOM(kept_max=1024)
+    MRTOM(kept_max=1024)
+    """
 
     name = "mrtom"
     summary = "A switch orders commands, sends lost ones again and gives clients one reply."

@@ -1,48 +1,65 @@
-"""Paxos: one decision, for ever, although messages get lost and machines crash.
+"""Single-decree Paxos: choose one value, permanently, despite lost messages and crashes.
 
-**Problem.** Some processes may each propose a value. One of the proposed values, and only one, is
-to be chosen, and whoever learns of a choice learns the one that was made. There is no clock to
-trust and nobody who never fails.
+**Problem.** Several processes may each propose a value. Exactly one of the proposed values is to be
+chosen, and a process must never learn a value that was not chosen. No clock can be trusted, and any
+process may fail.
 
-**Idea.** Let a majority of acceptors vote: two majorities share a member. One vote for ever would
-get stuck when votes split or a proposer crashes, so voting happens in numbered ballots and an
-acceptor may vote in many. What keeps later ballots from choosing something else is phase 1: before
-proposing in ballot b, a proposer asks a majority to promise to ignore ballots below b, and to say
-what they last voted for. If one of them has voted, then the value of the highest such ballot is the
-only one that can have been chosen, and the proposer must propose it again; if none has, nothing was
-chosen below b, and nothing will be. So every proposal from the first choice on has its value.
+**Idea.** A value is chosen when a majority of the acceptors vote for it, and any two majorities
+share a member. A single round of voting could get stuck when votes split or a proposer crashes, so
+voting happens in numbered ballots, and an acceptor may vote in many of them. Each ballot has two
+phases:
 
-**When to use it.** To read, and to decide one thing: a configuration, a leader, a commit. For a log
-of commands see `concur.protocols.multi_paxos`, which does phase 1 once for all of them.
+1. (a) A proposer picks a new ballot b and sends `Prepare`. (b) An acceptor promises not to vote in
+   any ballot below b, and reports its latest vote in a `Promise`.
+2. (a) With promises from a majority, the proposer sends `Accept`. Its value is that of the
+   highest-numbered vote reported, or any value if there is none. (b) An acceptor votes for it
+   unless it has promised a higher ballot.
 
-**What it costs.** A decision: two round trips to a majority, 4(N-1) messages, and a sync before
-each of them and before the client's answer; N-1 more messages tell the others. A read before
-anything is chosen: one round trip. Whoever knows the choice answers alone: it cannot change.
+Phase 1 keeps a later ballot from choosing a different value. The value of the highest-numbered vote
+is the only one that can have been chosen below b. If no member of the majority has voted, nothing
+was chosen below b, and their promises ensure that nothing will be. So once a value is chosen, every
+later proposal has that value.
 
-**What a client gets.** The cluster holds a machine that executes one command, ever. If the client's
-command is the chosen one, the outcome is `Ok` with the result of applying it to the initial state.
-If another one is, the outcome is `Definite`: no second value is ever chosen, so that command, in
-whatever queue or message it still lingers, never takes effect. A read-only command is not proposed;
-its result is that on the state after the chosen command, or on the initial state if nothing was
-chosen when it asked. At the deadline the outcome is `Indefinite`: the command may be chosen later.
+**When to use it.** To learn Paxos, and to decide one thing, such as a configuration, a leader or a
+commit. For a log of commands, see `concur.protocols.multi_paxos`, which runs phase 1 once for all
+of them.
 
-**Paper.** L. Lamport, "Paxos Made Simple" (2001), section 2; section numbers in the code are its.
-Each replica is proposer, acceptor and learner; the proposer is the distinguished learner of 2.3.
+**What it costs.** A decision takes two round trips to a majority, or 4(N-1) messages, with an fsync
+before each message and before the reply to the client. Another N-1 messages inform the learners. A
+read takes one round trip while nothing is chosen. A replica that knows the chosen value replies on
+its own, because the value cannot change.
+
+**What a client gets.** The cluster holds a state machine that only ever executes one command.
+
+* If the client's command is chosen, the outcome is `Ok`, with the result of applying it to the
+  initial state.
+* If another command is chosen, the outcome is `Definite`. No second value is ever chosen, so the
+  client's command never takes effect, even if it is still queued or in flight.
+* A read-only command is not proposed. It runs on the state after the chosen command, or on the
+  initial state if nothing had been chosen when it was sent.
+* At the deadline, the outcome is `Indefinite`: the command may still be chosen.
+
+**Paper.** L. Lamport, "Paxos Made Simple" (2001), section 2. Section numbers in the code refer to
+it. Each replica is a proposer, an acceptor and a learner. The proposer acts as the distinguished
+learner of section 2.3.
 
     paper                         here
-    proposal number n             ballot: (round, id of the proposer), so that no two share one
-    accept request, 2(a)          Accept; the acceptor's answer is Accepted
-    v, "a value"                  a Command; its identity is (session, seq)
+    proposal number n             ballot: (round, proposer id), unique to one proposer
+    prepare request, 1(a)         Prepare; the acceptor responds with Promise
+    accept request, 2(a)          Accept; the acceptor responds with Accepted
+    accepted proposal             vote
+    value v                       a Command, identified by (session, seq)
 
-**Divergences.** An acceptor that votes also promises, which 2.2 does not say and needs. Refusals
-are said (`Nack`), as 2.2 suggests. There is no distinguished proposer (2.4): proposers that duel
-back off for random, growing times, which is progress with probability one. Reads are ours.
+**Divergences.** An acceptor that votes also raises its promise, which section 2.2 needs but does
+not state. Acceptors report rejections with `Nack`, as section 2.2 suggests. There is no
+distinguished proposer (section 2.4). Duelling proposers use randomized exponential back-off
+instead, which makes progress with probability one. Reads are an addition.
 
-**Losing a disk.** An acceptor without its promises could vote below one that it has given, and its
-lost vote may be the one by which two majorities meet. Nobody else knows all of them, so it cannot
-be made safe again: it never votes any more (`FORGOTTEN`), nor proposes, because it might use a
-ballot twice. To the others it is like a crashed one. But what is chosen it may learn, by asking,
-and it answers clients then. A cluster of 2f+1 survives f such losses and crashes together.
+**Losing a disk.** An acceptor that has lost its state could break a promise, and its lost vote may
+be the only one that two majorities share. No peer knows all its promises and votes, so it cannot be
+made safe again. It becomes `FORGOTTEN`: it never votes again, and never proposes, because it might
+reuse a ballot. Its peers see it as crashed. It can still learn the chosen value by asking them, and
+then serves clients. A cluster of 2f+1 replicas tolerates a total of f lost disks and crashes.
 """
 
 import msgspec
@@ -56,18 +73,20 @@ from concur.quorums import majority
 from concur.values import Map, Set
 
 Ballot = tuple[Count, str]
-"""(round, id of the proposer): totally ordered, and each is used by one proposer only."""
+"""(round, proposer id). Ballots are totally ordered, and each belongs to one proposer."""
 
 NEVER: Ballot = (0, "")
-"""Below every ballot that is used."""
+"""A ballot below every ballot in use."""
 
 VOTER, FORGOTTEN = "voter", "forgotten"
 
 DOUBLINGS_MAX = 5
-"""How often back-off doubles: 32 times the first is as long as a proposer waits."""
+"""Maximum number of times that the back-off doubles, which caps it at 32 times `back_off_s`."""
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True):
+    """A proposal that an acceptor has accepted."""
+
     ballot: Ballot
     value: Command
 
@@ -76,44 +95,50 @@ class Vote(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Prepare(Message, frozen=True):
+    """Phase 1a, proposer -> acceptors: request a promise for `ballot`."""
+
     ballot: Ballot
 
 
 class Promise(Message, frozen=True):
-    """No ballot below `ballot` gets a vote of mine; `vote` is the last that I cast."""
+    """Phase 1b: the acceptor will not vote in any ballot below `ballot`. `vote` is its latest."""
 
     ballot: Ballot
     vote: Vote | None
 
 
 class Accept(Message, frozen=True):
+    """Phase 2a, proposer -> acceptors: request a vote for `value` in `ballot`."""
+
     ballot: Ballot
     value: Command
 
 
 class Accepted(Message, frozen=True):
-    """My vote. The value is the one that was proposed in that ballot: there is only one."""
+    """Phase 2b: the acceptor voted in `ballot`. A ballot has only one value, so it is omitted."""
 
     ballot: Ballot
 
 
 class Nack(Message, frozen=True):
-    """Not in `ballot`: I have promised `promised`, which is higher."""
+    """The acceptor rejects `ballot`, because it has promised the higher ballot `promised`."""
 
     ballot: Ballot
     promised: Ballot
 
 
 class Ask(Message, frozen=True):
-    """What was chosen? Answered by Chosen, or not at all."""
+    """Request the chosen value. A learner that knows it responds with `Chosen`."""
 
 
 class Chosen(Message, frozen=True):
+    """To learners: `value` is chosen."""
+
     value: Command
 
 
 class Propose(Message, frozen=True):
-    """A client's wish. Without a `command` it only wants to know what is chosen."""
+    """Client -> replica: propose `command`, or only read the chosen value if it is None."""
 
     session: str
     seq: int
@@ -121,7 +146,9 @@ class Propose(Message, frozen=True):
 
 
 class Answer(Message, frozen=True):
-    """`chosen` is None if nothing was, at some time after the question."""
+    """Replica -> client: the chosen value, or None if there was none at a time after the
+    request.
+    """
 
     session: str
     seq: int
@@ -129,29 +156,32 @@ class Answer(Message, frozen=True):
 
 
 class Waiting(msgspec.Struct, frozen=True, array_like=True):
+    """A client's request that awaits an `Answer`."""
+
     client: str
     request: Propose
 
 
 class Replica(Node["Paxos"]):
-    """Acceptor, proposer and learner in one."""
+    """A process that plays all three roles: acceptor, proposer and learner."""
 
-    # Acceptor. Durable, for it must remember its promises (2.5); CORE 5 keeps answers behind them.
-    promised: Ballot = durable(NEVER)
-    vote: Vote | None = durable(None)
-    standing: str = durable("")
+    # Acceptor. It must remember its promise and vote across crashes (2.5). The driver sends a
+    # response only after these fields are synced (docs/contract.md, rule 5).
+    promised: Ballot = durable(NEVER)  # it never votes in a lower ballot
+    vote: Vote | None = durable(None)  # its highest-numbered vote
+    standing: str = durable("")  # VOTER, or FORGOTTEN after losing its disk
 
     # Proposer. "Each proposer remembers (in stable storage) the highest-numbered proposal it has
-    # tried to issue" (2.5); everything else about a ballot may be lost: it tries a higher one.
-    tried: int = durable(0)
-    highest_seen: int = 0
-    ballot: Ballot | None = None
-    promises: Map[str, Vote | None] = Map()
-    proposal: Command | None = None
-    votes: Set[str] = Set()
-    attempts: int = 0
-    waiting: tuple[Waiting, ...] = ()
-    waiting_at_prepare: tuple[Waiting, ...] = ()
+    # tried to issue" (2.5). A crash may lose the rest, because it then starts a higher ballot.
+    tried: int = durable(0)  # the highest round that it has used
+    highest_seen: int = 0  # the highest round reported in a `Nack`
+    ballot: Ballot | None = None  # the ballot in progress
+    promises: Map[str, Vote | None] = Map()  # phase 1 responses, by acceptor
+    proposal: Command | None = None  # the value sent in phase 2
+    votes: Set[str] = Set()  # the acceptors that voted for it
+    attempts: int = 0  # ballots since it was last idle, for the back-off
+    waiting: tuple[Waiting, ...] = ()  # unanswered client requests
+    waiting_at_prepare: tuple[Waiting, ...] = ()  # those that arrived before this ballot began
 
     # Learner.
     chosen: Command | None = durable(None)
@@ -161,10 +191,10 @@ class Replica(Node["Paxos"]):
         if event.kind == "new":
             self.standing = VOTER
         elif event.kind == "wiped" or self.standing == "":
-            # A disk with nothing on it may also be one whose wiping was forgotten by a crash.
+            # An empty disk on restart may be a wiped one whose first write was lost in a crash.
             self.standing = FORGOTTEN
         if self.chosen is not None:
-            self.decide(1, self.chosen)  # the crash may have come before anybody saw it
+            self.decide(1, self.chosen)  # the crash may have preceded the first report
         elif self.standing == FORGOTTEN:
             self.broadcast(self.config.members, Ask())
 
@@ -174,14 +204,14 @@ class Replica(Node["Paxos"]):
     def send_to_all(self, message: Message) -> None:
         self.broadcast(self.config.members, message)
 
-    # --- a client's wish, and phase 1 -------------------------------------------------------------
+    # --- client requests and phase 1 --------------------------------------------------------------
 
     @on(Propose)
     def handle_propose(self, source: str, m: Propose) -> None:
         waiter = Waiting(source, m)
         if self.chosen is not None:
             self.answer(waiter)
-        elif len(self.waiting) < self.params.waiting_max:  # else the client asks again, elsewhere
+        elif len(self.waiting) < self.params.waiting_max:  # else the client retries elsewhere
             if waiter not in self.waiting:
                 self.waiting = (*self.waiting, waiter)
             if not self.is_voter():
@@ -190,8 +220,11 @@ class Replica(Node["Paxos"]):
                 self.start_ballot()
 
     def start_ballot(self) -> None:
-        """2.2 1(a). A ballot never used before: above all that it tried, or heard of in a Nack. It
-        does not look at what it has promised as an acceptor: the roles may as well live apart."""
+        """Phase 1a: send `Prepare` with a ballot above all those used or seen in a `Nack`.
+
+        The proposer does not consult the local acceptor's promise, so the roles could run in
+        separate processes.
+        """
         self.tried = max(self.tried, self.highest_seen) + 1
         self.attempts += 1
         self.ballot = (self.tried, self.id)
@@ -203,19 +236,21 @@ class Replica(Node["Paxos"]):
 
     @on(Prepare, paper="2.2 1(b)")
     def handle_prepare(self, source: str, m: Prepare) -> None:
+        """Phase 1b: promise and report the latest vote, unless a higher ballot is promised."""
         if not self.is_voter():
             return
         if m.ballot < self.promised:
             self.send(source, Nack(m.ballot, self.promised))
             return
-        # Equal: a repetition, by its only proposer, who gets the same answer again.
+        # An equal ballot is a duplicate from the same proposer, and is promised again.
         self.promised = m.ballot
         self.send(source, Promise(m.ballot, self.vote))
 
     @on(Promise, paper="2.2 2(a)")
     def handle_promise(self, source: str, m: Promise) -> None:
+        """Phase 2a: once a majority has promised, propose a safe value."""
         if m.ballot != self.ballot or self.proposal is not None:
-            return  # of an earlier ballot, or phase 2 has begun
+            return  # a stale ballot, or phase 2 has already begun
         self.promises = self.promises.put(source, m.vote)
         if not self.enough_promises():
             return
@@ -223,10 +258,10 @@ class Replica(Node["Paxos"]):
         if self.proposal is not None:
             self.send_to_all(Accept(self.ballot, self.proposal))
             return
-        # Nobody voted and nobody wants to propose, so readers hear that nothing was chosen. Had
-        # something been chosen before they asked, one of this majority would have voted for it
-        # before it promised, and said so. That holds only for readers who asked before this ballot
-        # began: since a promise was given, another ballot may have come to its choice.
+        # There are no votes and only readers, so reply that nothing is chosen. If a value had been
+        # chosen before they asked, a member of this majority would have reported a vote. This holds
+        # only for readers that arrived before this ballot began, because another ballot may have
+        # chosen a value since the promises were made.
         for waiter in self.waiting_at_prepare:
             self.answer(waiter)
         self.waiting = self.waiting[len(self.waiting_at_prepare) :]
@@ -235,8 +270,11 @@ class Replica(Node["Paxos"]):
             self.start_ballot()
 
     def safe_value(self) -> Command | None:
-        """The value of the highest ballot that one of this majority has voted in: the only one that
-        can have been chosen (2.1, P2c). If none has voted, any: of the first client who has one."""
+        """Return the value of the highest-numbered vote among the promises (2.1, P2c).
+
+        No other value can have been chosen. If there are no votes, any value is safe, so return the
+        first waiting command, or None if only readers are waiting.
+        """
         votes = [vote for vote in self.promises.values() if vote is not None]
         if votes:
             return max(votes, key=lambda vote: vote.ballot).value
@@ -248,6 +286,7 @@ class Replica(Node["Paxos"]):
 
     @on(Accept, paper="2.2 2(b)")
     def handle_accept(self, source: str, m: Accept) -> None:
+        """Phase 2b: vote for the proposal, unless a higher ballot is promised."""
         if not self.is_voter():
             return
         if m.ballot < self.promised:
@@ -257,17 +296,18 @@ class Replica(Node["Paxos"]):
         self.send(source, Accepted(m.ballot))
 
     def cast_vote(self, ballot: Ballot, value: Command) -> None:
-        # A vote is a promise too. With the old promise left in place, a proposal of a ballot in
-        # between would be accepted later, and hide this vote from the next phase 1.
+        # A vote is also a promise. Otherwise a proposal from a ballot in between could be accepted
+        # later, and would hide this vote from the next phase 1.
         self.promised = ballot
         self.vote = Vote(ballot, value)
 
     @on(Accepted, paper="2.3")
     def handle_accepted(self, source: str, m: Accepted) -> None:
+        """Count a vote. The value is chosen once a majority has voted in the same ballot."""
         if m.ballot != self.ballot or self.proposal is None:
             return
         self.votes = self.votes.add(source)
-        if self.enough_votes():  # a majority voted in one ballot: this is what "chosen" means
+        if self.enough_votes():
             self.send_to_all(Chosen(self.proposal))
 
     def enough_promises(self) -> bool:
@@ -276,13 +316,13 @@ class Replica(Node["Paxos"]):
     def enough_votes(self) -> bool:
         return majority(self.config.members).is_phase2(self.votes)
 
-    # --- losing a ballot: a higher one is about, or messages were lost ----------------------------
+    # --- retrying after a rejection or a timeout --------------------------------------------------
 
     @on(Nack)
     def handle_nack(self, source: str, m: Nack) -> None:
         self.highest_seen = max(self.highest_seen, m.promised[0])
         if m.ballot == self.ballot:
-            # Two proposers that come back at once would outbid each other for ever (2.4).
+            # Back off: two proposers that retry at once could preempt each other forever (2.4).
             self.ballot, self.waiting_at_prepare = None, ()
             most_s = self.params.back_off_s * (1 << min(self.attempts, DOUBLINGS_MAX))
             self.set_timer("ballot", self.jitter(most_s / 2, most_s))
@@ -295,7 +335,7 @@ class Replica(Node["Paxos"]):
             self.become_idle()
 
     def become_idle(self) -> None:
-        """No ballot under way, and none to come until somebody wants one."""
+        """Abandon the current ballot. The next client request starts a new one."""
         if self.attempts:
             self.cancel_timer("ballot")
         self.ballot, self.proposal, self.waiting_at_prepare, self.attempts = None, None, (), 0
@@ -321,7 +361,7 @@ class Replica(Node["Paxos"]):
         request = waiting.request
         self.send(waiting.client, Answer(request.session, request.seq, self.chosen))
 
-    # --- what holds in every state ----------------------------------------------------------------
+    # --- invariants -------------------------------------------------------------------------------
 
     @invariant
     def every_vote_is_covered_by_a_promise(self) -> bool:
@@ -342,7 +382,9 @@ class Replica(Node["Paxos"]):
 
 
 class Operation(msgspec.Struct, frozen=True, array_like=True):
-    """An Invoke that is not completed; `command` is None for a read."""
+    """A pending client operation. `command` is None for a read, and `target` selects the
+    replica.
+    """
 
     body: bytes
     command: Command | None
@@ -351,13 +393,13 @@ class Operation(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PaxosClient(Node["Paxos"]):
-    """Asks one replica, then the next, until it knows; see "What a client gets"."""
+    """A client that tries the replicas in turn until one answers or the deadline passes."""
 
     operations: Map[int, Operation] = Map()
 
     @property
     def session(self) -> str:
-        """No earlier life of this client used it, so late answers to that one are not ours."""
+        """A name unique to this incarnation, so that late answers to an earlier one are ignored."""
         return f"{self.id}-{self.incarnation}"
 
     def is_full(self) -> bool:
@@ -371,7 +413,7 @@ class PaxosClient(Node["Paxos"]):
             return
         command = None if self.is_read(body) else Command(self.session, op, body)
         until = self.uptime + seconds(self.params.deadline_s)
-        # Clients begin with different replicas, so that several propose at once.
+        # Clients start at different replicas, so that several replicas propose at once.
         first = self.config.role("client").index(self.id) + op
         self.send_request(op, Operation(body, command, until, first))
 
@@ -379,7 +421,7 @@ class PaxosClient(Node["Paxos"]):
         try:
             return bool(self.machine.read_only(self.machine.decode(body)))
         except BadInput:
-            return False  # if it is chosen, the machine's answer will be an error
+            return False  # if it is chosen, executing it returns an error
 
     def send_request(self, op: int, operation: Operation) -> None:
         self.operations = self.operations.put(op, operation)
@@ -419,7 +461,13 @@ class PaxosClient(Node["Paxos"]):
 
 
 class Paxos(Protocol):
-    """One value, chosen once, by a majority of replicas."""
+    """Single-decree Paxos: a majority of the replicas chooses one value, once.
+
+    `concur list paxos` describes the parameters.
+
+    >>> Paxos(ballot_s=0.1)
+    Paxos(ballot_s=0.1)
+    """
 
     name = "paxos"
     summary = "Single-decree Paxos, the textbook file: one decision for ever, no log."
@@ -446,9 +494,11 @@ class Paxos(Protocol):
     )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """The replicas that no client asks: they never propose, and only those who propose have
-        ids whose order matters, in ballots. Each client begins with another replica, by a number,
-        so clients can be told apart."""
+        """Return as symmetric the replicas that no client contacts.
+
+        They never propose, and the order of ids matters only in ballots. Clients are not symmetric,
+        because a client's index determines which replica it contacts first.
+        """
         clients, members = world.config.role("client"), world.config.members
         if any(world.rings("retry", client) for client, _ in world.asking):
             return ()

@@ -1,18 +1,19 @@
-"""Unreplicated: one durable server, the upper bound that every comparison shows.
+"""Unreplicated: a single durable server, the performance baseline in every comparison.
 
-**Problem.** What does replication cost? Compare with a server that does the same work for its
-clients, at most once for each command, with the same client, log and snapshots, and no replicas.
+**Problem.** Measuring the cost of replication needs a server that has no replicas but otherwise
+does the same work, with the same client, at-most-once execution, log and snapshots.
 
-**Idea.** Append each command to a log, execute it, reply when the log is synced.
+**Idea.** Append each command to a log, execute it, and reply once the log is synced.
 
-**When to use it.** When losing the service with its machine, and the data with its disk, is fine.
+**When to use it.** When it is acceptable to lose the service with its machine, and the data with
+its disk.
 
-**What it costs.** Two messages and a share of a sync for each command; reads touch no disk. While
-the server is down, nothing is answered; clients say so at their deadline. There is exactly one
-server, whatever number of replicas a driver is asked for. A wiped server has lost commands that it
-acknowledged; it stays silent for ever rather than pretend that they never were.
+**What it costs.** A command takes two messages and a share of one fsync. Reads do not touch the
+disk. While the server is down, clients report an indefinite outcome at their deadline. There is
+exactly one server, however many replicas are requested. A wiped server has lost commands that it
+acknowledged, so it never responds again rather than serve a state without them.
 
-**Paper.** None. It is the "unreplicated" baseline of many evaluations, as of "Viewstamped
+**Paper.** None. This is the "unreplicated" baseline of many evaluations, such as "Viewstamped
 Replication Revisited", "NOPaxos" and "Scaling Replicated State Machines with Compartmentalization".
 """
 
@@ -29,7 +30,7 @@ EMPTY, READY, LOST = "", "ready", "lost"
 
 
 class Server(Snapshots["Unreplicated"]):
-    """Log, execute, reply. Replies wait for the sync, as everything visible does (CORE 5)."""
+    """Log, execute and reply. Replies wait until the log is synced (docs/contract.md, rule 5)."""
 
     disk: str = durable(EMPTY)
     log: Log[Command] = durable(Log())
@@ -59,6 +60,7 @@ class Server(Snapshots["Unreplicated"]):
         self.send(source, Reply(command.session, command.seq, self.apply(command)))
 
     def apply(self, command: Command) -> bytes | None:
+        """Execute the next logged command, take a snapshot if one is due, and return the result."""
         result = self.execute(command)
         self.decide(self.executed, command)
         if self.snapshot_due(self.executed, self.executed - 1, command.weight):
@@ -67,7 +69,7 @@ class Server(Snapshots["Unreplicated"]):
 
     @on(Read)
     def handle_read(self, source: str, m: Read) -> None:
-        """What is executed may not be synced yet; the reply waits until it is."""
+        """Reply from the current state. The driver holds the reply until that state is synced."""
         if self.disk != LOST:
             self.send(source, Reply(m.session, m.seq, self.query(m.body)))
 
@@ -75,7 +77,7 @@ class Server(Snapshots["Unreplicated"]):
         return None if self.disk == LOST else (0, "")
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
-        return False  # there is nobody to fetch from
+        return False  # there are no peers to fetch a snapshot from
 
     def take_over(self, snapshot: Snapshot) -> None:
         raise AssertionError("nothing is fetched")
@@ -89,11 +91,17 @@ class Server(Snapshots["Unreplicated"]):
 
 
 class UnreplicatedClient(Client["Unreplicated"]):
-    """The shared client."""
+    """The shared client, unchanged."""
 
 
 class Unreplicated(LogProtocol):
-    """One durable server: the upper bound of speed, and no availability while it is down."""
+    """A single durable server: an upper bound on speed, and unavailable while it is down.
+
+    `concur list unreplicated` describes the parameters.
+
+    >>> Unreplicated(snapshot_every=100)
+    Unreplicated(snapshot_every=100)
+    """
 
     name = "unreplicated"
     summary = "One durable server: the upper bound, unavailable while its one node is down."

@@ -1,81 +1,81 @@
-"""Mu: a leader writes its log into the memories of the others, and their permission is the promise.
+"""Mu: the leader replicates with one-sided RDMA writes, and write permissions replace promises.
 
-**Problem.** Applications that answer in microseconds cannot wait for the CPUs of other machines, as
-every protocol must that sends messages and counts answers.
+**Problem.** An application that responds in microseconds cannot wait for the CPUs of other
+machines, as every protocol must that exchanges messages and counts the responses.
 
-**Idea.** Network cards can write into the memory of another machine while its CPU does something
-else. So the leader appends a command to the others' logs itself, and a majority of the cards says
-that it is done: one one-sided round trip, and followers are silent. What keeps two leaders apart is
-not a promise that an acceptor remembers, but who may write: a memory has one permitted writer, and
-to take over is to be permitted by a majority. A leader that was replaced learns it by a write that
-fails.
+**Idea.** An RDMA network card can write to another machine's memory without involving its CPU. The
+leader therefore appends a command to its followers' logs itself, and the command is chosen when a
+majority of the memories hold it. That takes one one-sided round trip, and followers send nothing.
+Leaders are kept apart by permissions instead of promises: each memory has one permitted writer, and
+a replica takes over by obtaining the permission of a majority. A replaced leader finds out when a
+write fails.
 
-**When to use it.** Under one roof, with network cards that do RDMA; nowhere else. It keeps nothing
-on disk, so a power failure takes everything. A leader pays for N writes a batch and their answers,
-so it saturates first, as others do; followers pay next to nothing.
+**When to use it.** Only within one data centre, with RDMA network cards. Nothing is stored on disk,
+so a power failure loses everything. The leader handles N writes and their completions per batch, so
+as in other protocols it saturates first. Followers do almost no work.
 
-**What it costs.** A write: one round trip from card to card. A read (`reads="quorum"`): the same,
-for all reads that came meanwhile; with `reads="log"` what a write costs. A new leader: what it
-takes to notice that the old one is gone, two changes of a permission, which cards are slow at, and
-four round trips. A CPU that stands still costs nothing while its memory is served, up to
-`log_slots` slots; but a permission needs the CPU.
+**What it costs.**
 
-**What it tolerates.** The memory is volatile, as the paper's: a crash is the loss of a memory, and
-a majority must keep theirs at any time. A replica that lost its own recovers from the others. On a
-memory that lasts (`concur.parts.memory.LastingMemory`) all could crash at once and go on; it would
-take snapshots on disk, for cells are used again, and a leader that waits for its own memory too.
-That is not built.
+* A write takes one round trip from card to card.
+* With `reads="quorum"`, one such round trip serves all reads that have arrived since the last one.
+  With `reads="log"`, a read costs the same as a write.
+* A fail-over takes the failure detection time, two permission changes (which are slow on network
+  cards) and four round trips.
+* A follower's paused CPU costs nothing for up to `log_slots` slots, because its memory is still
+  served. Granting a permission does need the CPU.
 
-**Two planes**, as the paper has them, and a third thing that it leaves open:
+**What it tolerates.** Memory is volatile, as in the paper. A crash loses it, so a majority must
+have theirs at all times. A replica that lost its memory recovers from its peers. With non-volatile
+memory (`concur.parts.memory.LastingMemory`), the group could survive a simultaneous crash of all
+replicas. That is not implemented: it would need snapshots on disk, because cells are reused, and a
+leader that also waits for its own memory.
 
-| plane | what | file |
-| --- | --- | --- |
-| replication | permissions and the prepare phase (4.1, 4.2) | prepare.py |
-| | the accept phase, followers that lag, log recycling (4.2, 5.3) | leader.py |
-| | followers that look into their own memory | log.py |
-| background | who is alive, and so leads (5.1) | election.py |
-| | who may write (5.2) | permissions.py |
-| | coming back without a memory | recovery.py |
-
-with the cells of a memory, and what it does by itself, in cells.py. `concur.parts.memory` is the
-one-sided memory.
+**Where to read.** `replica.py` has both planes of the paper, and recovery, which the paper leaves
+open. The replication plane is the prepare and accept phases, catching up followers and log
+recycling (sections 4.1, 4.2 and 5.3). The background plane is failure detection and permission
+management (sections 5.1 and 5.2). `cells.py` has the memory layout, the messages and the memory
+node, which builds on `concur.parts.memory`.
 
 **What each mechanism guards against.**
 
 | mechanism | without it |
 | --- | --- |
-| one writer at a time | two leaders choose two values in a slot |
-| proposal numbers | a leader that regains a permission writes over what was chosen meanwhile |
-| a score, and two thresholds for it | a slow moment deposes a leader, and the next one another |
-| who cannot replicate does not count | nobody takes the place of a leader that is cut off |
-| entries that name their slot | what a cell held before is taken for what it holds |
-| no say without a memory | a majority is asked that has forgotten |
+| one writer at a time | two leaders choose different values for a slot |
+| proposal numbers | a leader that regains a permission overwrites a chosen value |
+| a score with two thresholds | brief delays depose one leader after another |
+| fate sharing | a leader that is cut off from a majority is never replaced |
+| entries name their slot | a cell's old contents are mistaken for a new entry |
+| no permissions while recovering | a new leader reads a majority that has lost chosen values |
 
 **Paper.** M. Aguilera, N. Ben-David, R. Guerraoui, V. Marathe, A. Xygkis, I. Zablotchi,
 "Microsecond Consensus for Microsecond Applications" (OSDI 2020), cited by its sections.
 
     paper                             here
-    replica's log, in its memory      the cells `slot/N` (cells.py)
+    replica's log, in its memory      the cells `slot/N`
     minProposal                       the cell `proposal`
     FUO, first undecided offset       committed + 1
     log head                          the cell `head`
-    confirmed followers               claimed; followers are those of them that lack nothing
-    pull-score                        scores (election.py)
+    confirmed followers               claimed; `followers` are those that are also up to date
+    pull-score                        scores
     permission request array          the cells `ask/R`
 
-**Divergences.** Several slots may be under way (`pipeline_max`), so an entry says up to where all
-is chosen; in the paper a slot is known to be chosen when the next one is written. Leaders count a
-majority of the memories, not all confirmed followers. Entries name their slot, where the paper
-zeroes cells and marks the end of an entry with a canary: a simulated write is never half done.
-Threads that spin are woken instead (cells.py). Who is alive is read often while somebody's fate is
-open, else seldom. A leader leads until its permission is taken, though a lower id may be alive by
-then. Replicas that lost their memory come back. `heartbeats="push"` is not the paper's: leaders
-write their counters into the others' memories. The members are fixed.
+**Divergences.**
 
-**Limits.** `queue_max` commands and as many reads wait at a leader, then Overloaded; `pipeline_max`
-slots under way, and `log_slots` that not all followers have executed, then the queue grows. A
-follower that holds up the others for `silence_s` is left behind, if a majority can do without it.
-Clients get an indefinite answer at their deadline.
+* Several slots may be in flight (`pipeline_max`), so each entry carries the commit index. In the
+  paper, a slot is known to be chosen when the next one is written.
+* A leader waits for a majority of the memories, not for all confirmed followers.
+* Entries name their slot. The paper instead zeroes cells and ends each entry with a canary byte,
+  but a simulated write is never partial.
+* The memory notifies its replica where the paper has spinning threads (`cells.LogMemory`).
+* Heartbeat counters are polled often while a replica is suspected, and rarely otherwise.
+* A leader leads until it loses its permissions, even if a replica with a lower id is alive by then.
+* Replicas that lost their memory rejoin. Membership is fixed.
+* `heartbeats="push"` is an addition, in which the leader writes its counter to the other memories.
+
+**Limits.** A leader queues `queue_max` commands and as many reads, and then replies `Overloaded`.
+The queue grows once `pipeline_max` slots are in flight, or `log_slots` slots are not yet executed
+by all followers. A follower that blocks the others for `silence_s` is dropped, if a majority
+remains without it. Clients report an indefinite outcome at their deadline.
 """
 
 from collections.abc import Iterable
@@ -91,14 +91,20 @@ from concur.protocols.mu.replica import Replica
 
 
 class MuClient(Client["Mu"]):
-    """The shared client; reads go to the leader directly unless they are to use the log."""
+    """The shared client. Reads bypass the log unless `reads` is "log"."""
 
     def reads_bypass_log(self) -> bool:
         return self.params.reads == "quorum"
 
 
 class Mu(shared.BatchedProtocol):
-    """Mu, with recovery of replicas that lost their memory."""
+    """Mu: replication by one-sided RDMA writes, with recovery of replicas that lost their memory.
+
+    `concur list mu` describes the parameters.
+
+    >>> Mu(heartbeats="push")
+    Mu(heartbeats='push')
+    """
 
     name = "mu"
     summary = "The leader writes into the memories of the others, whose permission is the promise."
@@ -138,7 +144,7 @@ class Mu(shared.BatchedProtocol):
         default=2048, at_least=1, doc="cells of the log in a memory, used in turn"
     )
 
-    # Mutants replace the replica, or its memory, and nothing else.
+    # Mutants replace these node classes.
     replica: ClassVar[type[Node["Mu"]]] = Replica
     memory: ClassVar[type[Memory]] = LogMemory
 
@@ -151,7 +157,7 @@ class Mu(shared.BatchedProtocol):
             )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Clients only: the lowest id leads."""
+        """Return only the clients as symmetric, because the replica with the lowest id leads."""
         return (world.config.role("client"),)
 
     def roles(self) -> tuple[Role, ...]:

@@ -1,17 +1,17 @@
-"""What is in a replica's memory, and the messages that are not requests to a memory.
+"""The layout of a Mu replica's RDMA memory, the node that serves it, and Mu's own messages.
 
 | cell | holds | written by |
 | --- | --- | --- |
-| `proposal` | the highest proposal number that was prepared here | the permitted writer |
-| `slot/N` | the `Entry` of a slot; slots that are `log_slots` apart share a cell | the same |
-| `committed` | up to where everything is chosen, and by whose word: `Commit` | the same |
-| `head` | what this replica has executed: `Head` | its own replica |
-| `heart` | a counter that moves while this replica's CPU runs | its own replica |
-| `ask/R` | the number with which R asks for the permission to write here | R |
-| `beat/R` | the counter that R writes, where leaders write theirs | R |
+| `proposal` | the highest proposal number prepared here | the permitted writer |
+| `slot/N` | an `Entry`; slots that are `log_slots` apart share a cell | the permitted writer |
+| `committed` | a `Commit`: the commit index and its leader | the permitted writer |
+| `head` | a `Head`: how far the owner has executed | the owner |
+| `heart` | a heartbeat counter that advances while the owner's CPU runs | the owner |
+| `ask/R` | the number of R's request for write permission | R |
+| `beat/R` | R's heartbeat counter, with `heartbeats="push"` | R |
 
-The first three are the replication plane of the paper, the others its background plane, which needs
-no permission.
+The owner is the replica on the same host. The first three cells form the paper's replication plane.
+The others form its background plane, which needs no permission.
 """
 
 from functools import cached_property
@@ -25,10 +25,10 @@ from concur.node import invariant, on
 from concur.parts.memory import Memory, ReadCell, WriteCell
 
 Proposal = tuple[int, str]
-"""(round, id of the leader): totally ordered, and never shared by two leaders."""
+"""(round, leader id). Proposal numbers are totally ordered, and each belongs to one leader."""
 
 Value = tuple[Command, ...]
-"""What a slot decides: a batch. The empty one is the no-op."""
+"""The value of a slot: a batch of commands. The empty batch is the no-op."""
 
 NO_PROPOSAL: Proposal = (0, "")
 
@@ -44,9 +44,9 @@ def beat_cell(replica: str) -> str:
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A slot as the leader of `proposal` has written it, when slots up to `committed` were chosen.
+    """A log entry written by the leader of `proposal`, when slots up to `committed` were chosen.
 
-    It names its slot, so that a cell need not be zeroed before it is used again.
+    It names its slot, so that a cell need not be zeroed before reuse.
     """
 
     slot: int
@@ -59,50 +59,54 @@ NO_ENTRY = Entry(0, NO_PROPOSAL, 0, ())
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The leader of `proposal` says that slots up to `committed` are chosen."""
+    """A notice from the leader of `proposal` that slots up to `committed` are chosen."""
 
     proposal: Proposal = NO_PROPOSAL
     committed: int = 0
 
 
 class Head(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A replica has executed slots up to `executed`. Those up to `floor` came to it in a snapshot:
-    its memory may never have held them."""
+    """A replica's progress: it has executed slots up to `executed`.
+
+    It received slots up to `floor` in a snapshot, so its memory may never have held them.
+    """
 
     executed: int = 0
     floor: int = 0
 
 
 def decode_cell(value: bytes | None, kind: Any, default: Any) -> Any:
-    """What a cell holds; `default` if it is empty, or holds what nobody here can have written."""
+    """Decode a cell's contents as `kind`. Return `default` if the cell is empty or malformed."""
     try:
         return default if value is None else decode(value, kind)
     except BadInput:
         return default
 
 
-# --- messages between replicas, and from a memory to its own --------------------------------------
+# --- messages -------------------------------------------------------------------------------------
 
 
 class Stirred(Message, frozen=True):
-    """Memory -> its own replica: somebody has read the counter, or asks for the permission."""
+    """Memory -> owner: a peer has read the heartbeat counter or requested write permission."""
 
 
 class Granted(Message, frozen=True):
-    """The sender's memory can be written by you, and by nobody else; you asked with `number`."""
+    """Permission request `number` is granted: only the receiver may write the sender's log."""
 
     number: int
 
 
 class Rejoin(Message, frozen=True):
-    """The sender has lost its memory; a new one began with incarnation `born`."""
+    """Recovering replica -> all: the sender lost its memory, and is now incarnation `born`."""
 
     born: int
 
 
 class Welcome(Message, frozen=True):
-    """The sender leads `proposal`; one who has executed up to `slot` has a say again. Before, grant
-    the sender's request `number`, and no other."""
+    """Leader of `proposal` -> recovering replica: recovery ends once `slot` is executed.
+
+    Until then, the receiver grants the sender's permission request `number` and no other.
+    """
 
     born: int
     proposal: Proposal
@@ -114,26 +118,26 @@ class Welcome(Message, frozen=True):
 
 
 class LogMemory(Memory):
-    """A replica's memory: the log that its leader writes, and the cells of the background plane.
+    """A replica's memory: the log that the leader writes, and the cells of the background plane.
 
-    The paper's replicas have threads that spin on the background plane: one counts up a number as
-    long as the CPU runs, one looks for requests. A simulated thread costs an event for each turn,
-    and most turns change nothing that anybody could notice. So here the memory tells its replica
-    when a turn would matter, at most once until the replica has answered: the counter moves if it
-    was read since it last moved, and the CPU has run since.
+    In the paper, two threads spin on the background plane. One increments the heartbeat counter,
+    and one polls for permission requests. Simulating them would cost an event per iteration, and
+    most iterations have no observable effect. This memory instead notifies its owner when an
+    iteration would matter, with at most one notification outstanding. The counter therefore
+    advances if it has been read since its last increment and the CPU has run since.
     """
 
     notified: bool = False
     notify_again: bool = False
-    prepared_by: str = ""  # who wrote a proposal number last
-    written_by: str = ""  # who wrote what only the permitted writer may write
+    prepared_by: str = ""  # the last writer of the `proposal` cell
+    written_by: str = ""  # the last writer of any cell in the replication plane
 
     @cached_property
     def owner(self) -> str:
         return self.config.members[self.config.role("memory").index(self.id)]
 
     def may_permit(self, source: str, writers: tuple[str, ...]) -> bool:
-        """Permissions are a matter of the replica's own CPU (section 5.2)."""
+        """Allow only the owner's CPU to change permissions (section 5.2)."""
         return source == self.owner
 
     def may_write(self, source: str, address: str) -> bool:
@@ -166,8 +170,11 @@ class LogMemory(Memory):
 
     @invariant
     def only_who_prepared_a_log_last_writes_into_it(self) -> bool:
-        """What an acceptor of Paxos checks, and a network card cannot. The permission stands for
-        it, so a leader that counts on one which it has lost is seen here, by its first write."""
+        """Check what a Paxos acceptor would enforce and a network card cannot.
+
+        Permissions stand in for this check. A leader that relies on a permission that it lost in
+        between violates it with its first write.
+        """
         return self.written_by == self.prepared_by
 
     def notify_owner(self) -> None:

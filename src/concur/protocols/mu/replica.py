@@ -1,127 +1,25 @@
-"""A replica's log: what it has executed, and what it finds in its own memory (section 4.1).
+"""The Mu replica: replication, failure detection, permissions, leader changes and recovery.
 
-Followers are silent. A leader writes into their memories, and they look there when they have time.
+The live replica with the lowest id leads. To take over, it goes through four phases, each with
+every member of one majority, its *confirmed followers*:
 
-Leaders: the accept phase, and what keeps followers up to date (sections 4.2 and 5.3).
+1. `asking`: they grant it write permission, which revokes the permission of every other replica.
+2. `reading`: it reads their highest proposal numbers and picks a higher one.
+3. `claiming`: it writes that number to each of them. A failed write means that a rival was faster.
+4. `adopting`: it reads their slots, and proposes again every value that may have been chosen.
 
-A command costs one write to each follower, and is chosen when a majority of the memories hold it,
-the leader's own among them.
+From then on it is `leading`, and a batch costs one write to each follower. A slot is chosen when a
+majority of the memories, including the leader's own, hold its entry. Followers send nothing. They
+poll their local memory and execute the chosen entries.
 
-**Late followers.** A majority is enough to begin. Others are asked for their permission again and
-again; who gives it is prepared alone, by steps 2 and 3, and gets what it lacks.
+Every safety argument here rests on one property of permissions:
 
-**Log recycling.** Cells are used in turn. A leader looks up, now and then, what its followers have
-executed, and writes no further than `log_slots` ahead of the slowest.
+    Everything that a replica reads and writes in a memory between two of its own permission
+    requests, up to a write that succeeds, happens under one permission. No other replica has
+    written to that memory's log in between.
 
-How a replica comes to lead: permissions, and the prepare phase (sections 4.1 and 4.2).
-
-An attempt goes through four steps, each with all of a majority, the *confirmed followers*:
-
- 1. `asking`: they give the permission to write to this replica, and so take it from all others.
- 2. `reading`: their highest proposal number. This attempt's is higher.
- 3. `claiming`: it is written to all of them. If a write fails, somebody else was faster.
- 4. `adopting`: their slots are read. What may have been chosen is proposed again.
-
-From then on a command costs one write to each follower (leader.py). A slot is chosen when a
-majority of the memories hold its entry.
-
-**Why no two values are chosen in a slot.** Say a majority Q holds v in slot s, written by the
-leader of p, and let q > p be the lowest number with which another value is written there. The
-leader of q has read the slots of a majority; some memory x is in both. If v was written to x before
-it was read, q's leader has seen it, or the same value with a number between, and the highest number
-binds it. If after: q's leader had the permission of x when it wrote q there, before it read, so p's
-leader has got it back since. It then reads the proposal number of x anew (`confirm`), finds q or a
-higher one, and gives up. Nor does any write of before come late (permissions.py).
-
-**One majority for all steps.** An attempt ends when the connection to a confirmed follower breaks,
-even if that one has answered all that it was asked. Else the slots that are read next would come
-from fewer than a majority. And if it has crashed, an empty memory would be read as the one that was
-claimed.
-
-**What a memory may no longer hold.** A replica that was given a snapshot has executed slots that
-were never written next door, up to its `floor`; and cells are used again, once all followers have
-executed what they held. A new leader that has not executed up to there fetches a snapshot first.
-Above, every memory that took part in choosing a slot still has it.
-
-**Where it stops reading.** A leader writes no slot further than `pipeline_max` above what it knows
-to be chosen. So beyond as many empty slots in a row, at a majority, nothing can have been chosen.
-
-Who may write into this replica's log: one at a time (section 5.2).
-
-The permission is the promise. Whoever gets it has taken it from whoever had it, whose writes fail
-from then on. Requests lie in the memory; the replica grants them one after the other.
-
-**Why no old write is left over.** A replica asks by writing `ask/R` into the memory, on the same
-stream as its writes before. So when it gets the permission (again), every write of an earlier
-attempt has arrived and was judged by the permission of its time.
-
-**Why a permission that was lost does not come back unnoticed.** A request is granted once, and only
-the answer to the last one counts. Whoever asks again (a connection broke, an answer is missing)
-writes nothing there until that very request is answered (`request_permission` in prepare.py). If two answers
-counted, somebody else could have had the permission between the two grants, and the second one
-would let the first asker go on as if nothing had happened. So:
-
-    What a replica reads and writes in a memory between two requests of its own, up to a write that
-    succeeds, it did under one permission: nobody else has written there meanwhile.
-
-All that is said about two leaders rests on this sentence (prepare.py, leader.py, recovery.py).
-
-Who leads: the replica with the lowest id that is alive, as each sees it (section 5.1).
-
-**Alive** is who counts. A replica reads the counter in another one's memory. If it has moved, the
-other one's score goes up by one, else down, between 0 and `SCORE_MAX`; below `SCORE_FAILED` it is
-taken for dead, and above `SCORE_RECOVERED` for alive again. A slow network makes the reads slow,
-and not the counter look still, so the score may be quick to judge; a memory is served while its CPU
-stands still, so a dead process is told from a dead network. The two thresholds keep a replica that
-is now slow, now not, from being replaced again and again.
-
-**How often.** `look_s` has three paces: for while somebody's score is on its way up or down, for
-while there are commands, and else. (The paper reads at one pace, as fast as it can.) Only those are
-watched who would lead before this replica, up to the first that is alive.
-
-**The alternative** (`heartbeats="push"`): whoever leads writes its counter into the others'
-memories, and they look next door. That spares them a round trip. But a message that is late then
-looks like a counter that stands still; and no one can look faster than the leader writes.
-
-**Fate sharing.** A replica that cannot replicate must not count, or nobody takes its place: while
-it has no memory of its own, cannot reach a majority, or rests after a failed attempt.
-
-Starting, and coming back without a memory (CORE.md, 19). The paper leaves it open.
-
-A replica w that crashed has lost its memory: entries that others count on, and the number with
-which somebody prepared it. It gives no permission to anybody, so nobody counts it. The rule by
-which it has a say again:
-
- 1. It tells everybody `Rejoin(born)`, with the incarnation in which its new memory began.
- 2. A leader, of p, makes sure that it still leads: it writes to its followers, after it has heard
-    that, and a majority takes it. w is not among them. It waits until what it adopted is chosen.
- 3. Then it asks w for the permission, and sends `Welcome` with the number of this request and T,
-    the last slot that it has proposed. w grants this request, and no other yet, and so becomes a
-    follower of this leader.
- 4. When w has executed up to T, it has a say again.
-
-**Why that is safe.** *What w held.* Say v is or will be chosen in slot s with an entry in w's lost
-memory, written by the leader of q. If q < p, the prepare phase of p found v, for two majorities
-share a member, which had v before it was read (prepare.py) or is w, which was read before it was
-lost; so s <= T. If q = p, s was proposed before w was lost, and s <= T. And q > p cannot be: all of
-a majority were claimed for q before w was lost. One of them, not w, took the write of step 2 later,
-so it had given its permission back to p's leader, which read q there, and gave up.
-
-*Who had prepared w.* Say somebody prepares q > p, and the lost memory is one of its confirmed
-followers. It reads slots when all of them have its number. If w's slots were read before w was
-lost, all of a majority were claimed for q by then, and the last paragraph holds. If not, it never
-reads them: the connection breaks before the new memory can say anything, and that ends the attempt
-(prepare.py).
-
-*Who was welcomed, and counts too early.* The request that w grants is one of the leader of p. If
-that replica gives up, and makes a new attempt while w still recovers, it asks with a new number,
-which w does not grant.
-
-The two majorities share a member other than w because one of them is without w: (N/2 + 1) + N/2 is
-more than N - 1.
-
-**When it works.** As long as a majority does not need to recover. If more lose their memory, what
-was chosen is lost for ever: nobody answers any more, but nobody answers wrongly.
+`request_permission` shows why it holds. The arguments that use it are in the docstrings of
+`read_proposals` (agreement), `read_index` (reads) and `handle_rejoin` (recovery).
 """
 
 from functools import cached_property
@@ -178,10 +76,10 @@ FOLLOWING, LEADING = "following", "leading"
 ASKING, READING, CLAIMING, ADOPTING = "asking", "reading", "claiming", "adopting"
 
 CLAIM = -1
-"""The number of the write of a proposal number; slots have their own, rounds are below."""
+"""The `op` of a proposal-number write. Slot writes use the slot, and read rounds count down."""
 
 PROGRESS = 0
-"""The number of a look at what a follower has executed."""
+"""The `op` of a read that checks how far a follower has executed."""
 
 NO_REQUEST = ("", 0)
 
@@ -190,11 +88,11 @@ SCORE_FAILED = 2
 SCORE_RECOVERED = 6
 
 FAILURES_MAX = 8
-"""Failed attempts after which a replica rests no longer than before."""
+"""Number of failed attempts to lead after which the back-off stops doubling."""
 
 
 class Proposed(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A slot under way: what is proposed, for whom, and whose memory has it."""
+    """A slot in flight: its value, the clients to reply to, and the replicas that hold it."""
 
     value: Value
     clients: tuple[str, ...]
@@ -203,66 +101,67 @@ class Proposed(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
-    """A Mu replica."""
+    """A Mu replica: the CPU of a host whose memory is a `LogMemory`. All its state is volatile."""
 
     # Every replica.
     phase: str = FOLLOWING
-    log: Log[Value] = Log()  # what was chosen, for followers that lag
-    floor: int = 0  # slots up to it came in a snapshot
+    log: Log[Value] = Log()  # chosen values, kept for followers that lag
+    floor: int = 0  # slots up to here were received in a snapshot
     published: Head = Head()
 
     # Leader: the accept phase.
     proposal: Proposal = NO_PROPOSAL
     next_slot: int = 1
     proposals: Map[int, Proposed] = Map()
-    last_adopted: int = 0  # the last slot that was adopted
-    free_to: int = 0  # up to here cells are free
-    announced: int = 0
+    last_adopted: int = 0  # the highest slot found in the prepare phase
+    free_to: int = 0  # the highest slot whose cell may be overwritten
+    announced: int = 0  # the commit index last written to the followers
 
     # Leader: its followers.
-    followers: Set[str] = Set()  # confirmed, and up to date: they are written to
-    confirming: Set[str] = Set()  # late followers that are to take the proposal number
+    followers: Set[str] = Set()  # confirmed and up to date; they receive new entries
+    confirming: Set[str] = Set()  # late followers whose proposal number is being written
     heads: Map[str, Head] = Map()
-    responsive: Set[str] = Set()  # who has answered since the last look
-    offered: Set[str] = Set()  # who has been offered a snapshot since
-    lacked_majority: bool = False
+    responsive: Set[str] = Set()  # followers that responded since the last "tend" timer
+    offered: Set[str] = Set()  # followers that were offered a snapshot since then
+    lacked_majority: bool = False  # had too few followers at the last "tend" timer
 
     # Candidate and leader: permissions and the prepare phase.
-    number: int = 0  # of the last request for a permission
-    requested: Map[str, int] = Map()  # who has not answered yet, and which request
-    granted: Map[str, int] = Map()  # who gives the permission, and to which request
+    number: int = 0  # the number of the latest permission request
+    requested: Map[str, int] = Map()  # outstanding request numbers, by replica
+    granted: Map[str, int] = Map()  # granted request numbers, by replica
     claimed: Set[str] = Set()  # the confirmed followers
-    pending: Set[str] = Set()  # whose answer this step lacks
-    highest: int = 0  # round found by this attempt
-    next_read: Map[str, int] = Map()
+    pending: Set[str] = Set()  # replicas that have not yet responded in this phase
+    highest: int = 0  # the highest round that this attempt has read
+    next_read: Map[str, int] = Map()  # the next slot to read from each replica
     adopted: Map[int, Entry] = Map()
 
     # Granting permissions.
-    writer: str = ""  # who may write here, as far as this replica has had its say
-    switching: tuple[str, int] = NO_REQUEST
-    served: Map[str, int] = Map()
+    writer: str = ""  # the replica that was last granted permission
+    switching: tuple[str, int] = NO_REQUEST  # the request being granted: (replica, number)
+    served: Map[str, int] = Map()  # the last request granted to each replica
 
     # Failure detection.
-    heartbeat: int = 0
+    heartbeat: int = 0  # this replica's own counter
     scores: Map[str, int] = Map()
-    counters: Map[str, int] = Map()  # the counters, as seen last
+    counters: Map[str, int] = Map()  # the last heartbeat counter read from each replica
     dead: Set[str] = Set()
-    polling: Set[str] = Set()  # whose counter has been asked for
-    disconnected: Set[str] = Set()  # to whose memory there is no connection
-    last_poll_commit: int = 0  # what was executed at the last look
+    polling: Set[str] = Set()  # replicas whose counter is being read
+    disconnected: Set[str] = Set()  # replicas whose memory is unreachable
+    last_poll_commit: int = 0  # `committed` at the previous poll
     is_busy: bool = False
     failures: int = 0
     backing_off: bool = False
 
     # Recovery.
     born: int = 0
-    recovering: bool = False  # lost its memory, and has no say: recovery.py
+    recovering: bool = False  # has lost its memory, and may neither grant permissions nor lead
     welcome: Welcome = Welcome(0, NO_PROPOSAL, 0, 0)
+    # At the leader: each recovering replica's incarnation, and the round to be confirmed first.
     returning: Map[str, tuple[int, int]] = Map()
 
     @cached_property
     def memories(self) -> dict[str, str]:
-        """Each replica's memory."""
+        """The memory node of each replica."""
         return dict(zip(self.config.members, self.config.role("memory"), strict=True))
 
     @cached_property
@@ -271,7 +170,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
 
     @cached_property
     def memory(self) -> str:
-        """The one next door."""
+        """This replica's local memory node."""
         return self.memories[self.id]
 
     @cached_property
@@ -286,12 +185,12 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         return f"slot/{slot % self.params.log_slots}"
 
     def write_local(self, address: str, value: bytes) -> None:
-        """Into the memory next door: first in, first out, and certain, so nothing is to answer."""
+        """Write to the local memory. Local writes are ordered and reliable, and get no response."""
         self.send(self.memory, WriteCell(UNANSWERED, address, value))
 
     @on(Start)
     def on_start(self, event: Start) -> None:
-        # Numbers of an earlier life are not used again.
+        # Never reuse the numbers of an earlier incarnation.
         self.number = self.round = self.confirmed = self.heartbeat = event.incarnation << 32
         self.born = event.incarnation
         first = event.kind == "new" and self.id == self.config.members[0]
@@ -326,7 +225,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.broadcast(
             tuple([self.memories[r] for r in self.followers]), WriteCell(slot, cell, entry)
         )
-        # Next door last: nobody waits for it, and whoever takes the permission there finds it.
+        # Write locally last: no step waits for this write, and it precedes any permission change.
         self.write_local(cell, entry)
         chosen = self.majority == 1
         self.proposals = self.proposals.put(slot, Proposed(batch, clients, (self.id,), chosen))
@@ -365,7 +264,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.execute_chosen()
 
     def execute_chosen(self) -> None:
-        """Execute what is chosen, up to the first slot that is not."""
+        """Execute the chosen slots, up to the first one that is not chosen."""
         while (proposed := self.proposals.get(self.committed + 1)) and proposed.chosen:
             self.proposals = self.proposals.remove(self.committed + 1)
             self.execute_slot(proposed.value, proposed.clients)
@@ -375,7 +274,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.serve_reads()
 
     def execute_slot(self, value: Value, clients: tuple[str, ...] = ()) -> None:
-        """Execute the batch of the next slot; answer `clients` if this replica proposed it."""
+        """Execute the next slot's batch, and reply to `clients` if this replica proposed it."""
         self.log = self.log.append(value)
         self.in_flight_bytes -= self.execute_batch(value, clients)
         self.end_batch(value)
@@ -384,20 +283,23 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     # --- leader: reads (concur.parts.reads) -------------------------------------------------------
 
     def send_round(self) -> None:
-        """A write shows that this replica still has the permission."""
+        """Write to each follower. Success shows that this replica still has the permission."""
         self.announced = self.committed
         commit = encode(Commit(self.proposal, self.committed))
         message = WriteCell(CLAIM - self.round, COMMITTED, commit)
         self.broadcast(tuple([self.memories[r] for r in self.followers]), message)
 
     def read_index(self) -> int:
-        """What must be executed for a read that comes at time t.
+        """Return the slot that must be executed before serving a read that arrives at time t.
 
-        Let w be a command that completed before t, chosen by the leader of q; this replica leads p.
-        If q < p, w is in a slot up to `last_adopted`, where the prepare phase found it. If q = p, it was
-        counted and executed here. If q > p, a majority had been claimed for q before t. But a
-        majority takes a write after t, so somebody who was claimed gave the permission back to this
-        attempt, which then read the number q there, and gave up.
+        Let this replica lead proposal p, and let w be a command that the leader of q chose and
+        completed before t.
+
+        * If q < p, the prepare phase found w, in a slot up to `last_adopted`.
+        * If q = p, this replica chose and executed w.
+        * If q > p, a majority was claimed for q before t. The read is served only after a majority
+          accepts a write sent after t, so one of those replicas granted its permission to this
+          leader again. This leader would then have read q there and stepped down.
         """
         return max(self.last_adopted, self.committed)
 
@@ -410,11 +312,11 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     # --- follower: replaying the local log (section 4.1) ------------------------------------------
 
     def replay(self) -> None:
-        """Execute what the leader has written next door, as far as it says that it is chosen.
+        """Execute the entries in the local memory, as far as their leader has marked them chosen.
 
-        An entry counts if the leader who says so has written it: a leader writes one value into a
-        slot, and knows what is chosen there. An older entry may be for a value that lost; the
-        leader replaces it before it says anything about it (leader.py).
+        An entry counts only if it was written by the leader that reports it as chosen, because a
+        leader writes one value per slot and knows which is chosen. An older entry may hold a value
+        that lost. The leader overwrites it before it reports that slot (`update_follower`).
         """
         if self.phase == LEADING:
             return
@@ -436,7 +338,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.publish()
 
     def publish(self) -> None:
-        """Say in the memory next door what is executed, so that the leader may use cells again."""
+        """Write the execution progress to the local memory, so that the leader can reuse cells."""
         head = Head(self.committed, self.floor)
         if head != self.published:
             self.published = head
@@ -445,7 +347,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     # --- leader: late followers and log recycling (sections 4.2 and 5.3) --------------------------
 
     def poll_followers(self) -> None:
-        """In passing: say what is chosen, if nothing else does, and see who has executed what."""
+        """Announce the commit index if no entry has carried it, and read followers' progress."""
         if self.phase != LEADING:
             return
         if self.announced < self.committed:
@@ -461,7 +363,12 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
 
     @on(Timer("tend"))
     def on_tend_timer(self) -> None:
-        """Who has not answered is no follower any more; who is none is asked to be one."""
+        """Drop unresponsive or blocking followers, and ask unconfirmed replicas for permission.
+
+        A majority is enough to start leading. A replica that grants its permission later goes
+        through the `reading` and `claiming` phases on its own, and then receives the entries that
+        it lacks.
+        """
         full = self.next_slot > self.free_to
         for replica in self.followers:
             late = full and self.heads[replica].executed + self.params.log_slots < self.next_slot
@@ -483,7 +390,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.set_timer("tend", seconds(self.params.silence_s))
 
     def handle_follower_progress(self, replica: str, m: CellValues) -> None:
-        """A follower's number and head: of one that is to be confirmed, or to be caught up."""
+        """Use a follower's proposal number and head to confirm it, update it or recycle cells."""
         if len(m.values) != 2 or replica not in self.granted:
             return
         proposal, head = m.values
@@ -496,8 +403,11 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.confirm(replica, decode_cell(proposal, Proposal, NO_PROPOSAL))
 
     def confirm(self, replica: str, proposal: Proposal) -> None:
-        """The prepare phase with one more follower. A higher number there means that somebody has
-        read its slots since this attempt began, and may have found less than there will be."""
+        """Run the prepare phase with a late follower.
+
+        A higher proposal number there means that a rival may have read its slots since this attempt
+        began, and would miss what this leader writes next. The leader must then step down.
+        """
         if proposal > self.proposal:
             self.step_down("outnumbered")
         else:
@@ -505,7 +415,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.claim(replica)
 
     def update_follower(self, replica: str) -> None:
-        """Give a confirmed follower what it lacks, from the log or by a snapshot (section 4.2)."""
+        """Send a confirmed follower the entries that it lacks, or a snapshot (section 4.2)."""
         head = self.heads[replica]
         if head.executed < self.log.base.index:
             if replica not in self.offered:
@@ -522,7 +432,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.followers = self.followers.add(replica)
 
     def recycle_cells(self) -> None:
-        """Cells are used again when all followers have executed what they held."""
+        """Allow writes up to `log_slots` beyond what the slowest follower has executed (5.3)."""
         executed = [self.heads[replica].executed for replica in self.followers]
         self.free_to = min([self.committed, *executed]) + self.params.log_slots
         if self.phase == LEADING:
@@ -530,8 +440,13 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.flush()
 
     def drop_follower(self, replica: str) -> None:
-        """Who leads can do without it, while there is a majority. The prepare phase cannot, though
-        this one may have answered all that it was asked (prepare.py)."""
+        """Stop using `replica`. A leader continues while it can reach a majority.
+
+        A candidate steps down, because the prepare phase must use one majority throughout, even if
+        `replica` has answered every request so far. Otherwise the next slots would be read from
+        less than a majority. And if `replica` has crashed, its empty memory would be mistaken for
+        the one that was claimed.
+        """
         preparing = self.phase != LEADING and replica in self.claimed
         self.forget_permission(replica)
         if preparing or self.is_ineligible():
@@ -552,6 +467,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
 
     @on(Timer("look"))
     def on_poll_timer(self) -> None:
+        """Replay the local log, check the watched heartbeats, and campaign if all are dead."""
         self.replay()
         self.is_busy, self.last_poll_commit = (
             self.committed != self.last_poll_commit,
@@ -576,7 +492,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.poll_followers()
 
     def watched(self) -> tuple[str, ...]:
-        """Those who would lead before this replica, up to the first that is alive."""
+        """Return the replicas that would lead before this one, up to the first that is alive."""
         found: list[str] = []
         for replica in self.config.members:
             if replica == self.id:
@@ -596,7 +512,16 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.campaign_if_first()
 
     def update_score(self, replica: str, counter: int) -> None:
-        """A look at a counter is over."""
+        """Raise the score of `replica` by one if its heartbeat counter has moved, else lower it.
+
+        The score stays between 0 and SCORE_MAX. A replica counts as dead below SCORE_FAILED, and as
+        alive again above SCORE_RECOVERED. This hysteresis keeps an intermittently slow leader from
+        being replaced repeatedly.
+
+        The score can react quickly, because a slow network delays the reads but does not make the
+        counter appear stuck. A memory is served while its CPU is paused, so a dead process can be
+        distinguished from a dead network.
+        """
         moved = counter != self.counters.get(replica, 0)
         self.counters = self.counters.put(replica, counter)
         score = self.scores.get(replica, SCORE_MAX) + (1 if moved else -1)
@@ -610,8 +535,11 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.observe("dead", replica)
 
     def schedule_poll(self) -> None:
-        """The next look: soon if somebody's fate is open; late while an answer is on its way, for
-        on a connection that works it will come."""
+        """Set the poll timer from `look_s`: for a suspected replica, a busy log or an idle one.
+
+        While a read is outstanding, wait `silence_s` instead, because a working connection will
+        deliver the response. The paper polls at a single rate, as fast as possible.
+        """
         suspect_s, busy_s, idle_s = self.params.look_s
         if self.polling:
             interval_s = self.params.silence_s
@@ -627,7 +555,12 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         return not self.pushes and 0 < self.scores.get(replica, SCORE_MAX) < SCORE_MAX
 
     def push_heartbeat(self) -> None:
-        """Where leaders write their counters: so does whoever leads, or is about to."""
+        """Write the heartbeat counter to the other memories, if this replica is first in line.
+
+        With `heartbeats="push"`, followers poll locally and save a round trip. However, a delayed
+        write then looks like a stuck counter, and followers cannot poll faster than the leader
+        writes.
+        """
         if not self.is_ineligible() and all(replica in self.dead for replica in self.watched()):
             self.heartbeat += 1
             message = WriteCell(UNANSWERED, beat_cell(self.id), encode(self.heartbeat))
@@ -635,6 +568,11 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.broadcast(tuple(others), message)
 
     def is_ineligible(self) -> bool:
+        """Return whether this replica is recovering, backing off or cut off from a majority.
+
+        It cannot replicate then, so its heartbeat stops (fate sharing). Otherwise no other replica
+        would take its place.
+        """
         reached = len(self.config.members) - len(self.disconnected)
         return self.recovering or self.backing_off or reached < self.majority
 
@@ -658,7 +596,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     # --- candidate: acquiring permissions (section 4.1) -------------------------------------------
 
     def campaign_if_first(self) -> None:
-        """Whoever finds nobody alive before it begins to lead."""
+        """Start an attempt to lead if every replica with a lower id appears dead."""
         first = all(replica in self.dead for replica in self.watched())
         if first and self.phase == FOLLOWING and not self.is_ineligible():
             self.campaign()
@@ -671,7 +609,19 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.set_timer("attempt", seconds(self.params.silence_s))
 
     def request_permission(self, replicas: tuple[str, ...]) -> None:
-        """Who is asked counts for nothing until it has answered this request (permissions.py)."""
+        """Request write permission from `replicas`, and stop using each until it grants this
+        request.
+
+        **No old write is still in flight.** The request is a write to `ask/R`, on the same stream
+        as this replica's earlier writes. By the time it is granted, each of those has arrived and
+        was checked against the permission in force at that time.
+
+        **A lost permission is never regained unnoticed.** Each request is granted at most once, and
+        only the grant of the latest request counts. A replica that asks again, after a broken
+        connection or a missing response, writes nothing to that log until then. If two grants
+        counted, a rival could hold the permission between them, and the second would let this
+        replica continue as if nothing had happened.
+        """
         self.number += 1
         for replica in replicas:
             self.forget_permission(replica)
@@ -695,6 +645,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
 
     @on(Stirred)
     def handle_stirred(self, source: str, m: Stirred) -> None:
+        """Advance the heartbeat counter and serve the permission requests in the local memory."""
         if source != self.memory:
             return
         if not self.is_ineligible():
@@ -703,7 +654,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.grant_next()
 
     def grant_next(self) -> None:
-        """The request of the lowest id first (section 5.2)."""
+        """Grant the waiting request of the replica with the lowest id, one at a time."""
         if self.switching != NO_REQUEST:
             return
         for replica in self.config.members:
@@ -713,7 +664,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
                 return
 
     def begin_switch(self, replica: str, number: int) -> None:
-        """One change revokes a permission and one grants it; each takes `permission_s`."""
+        """Start to revoke the old permission and grant the new one. Each takes `permission_s`."""
         self.switching = replica, number
         self.served = self.served.put(replica, number)
         if replica != self.id and self.phase != FOLLOWING:
@@ -727,18 +678,18 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     @on(Timer("permission"))
     def switch_permission(self) -> None:
         replica, number = self.switching
-        self.publish()  # it will be read
+        self.publish()  # the new writer reads the head next
         self.permit(number, replica)
         self.writer = replica
         self.leader = replica if replica != self.id else ""
 
     def permit(self, number: int, replica: str) -> None:
-        """One writer at a time (mutant: two)."""
+        """Make `replica` the only writer. The previous writer's writes fail from then on."""
         self.send(self.memory, Permit(number, (replica,)))
 
     @on(Permitted)
     def handle_permitted(self, source: str, m: Permitted) -> None:
-        """Only now: before, the one who had the permission could still write."""
+        """Send `Granted` only now, because until now the old writer could still write."""
         replica, number = self.switching
         if source == self.memory and m.op == number:
             self.switching = NO_REQUEST
@@ -748,7 +699,23 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     # --- candidate: the prepare phase (sections 4.1 and 4.2) --------------------------------------
 
     def read_proposals(self) -> None:
-        """Not before all of them have given their permission: recovery.py relies on it."""
+        """Start the prepare phase with the majority that has granted permission.
+
+        Nothing is read until the whole majority has granted it. Recovery relies on this
+        (`handle_rejoin`).
+
+        **No two values are chosen in a slot.** Suppose that a majority Q holds v in slot s, written
+        by the leader of p. Let q > p be the lowest proposal number with which another value is
+        written to s. The leader of q read the slots of a majority, which shares some memory x with
+        Q.
+
+        * If v was written to x before that read, the leader of q saw v, with number p or one
+          between p and q, and had to adopt it as the highest entry.
+        * Otherwise, note that the leader of q held the permission of x when it wrote q there,
+          before it read. The leader of p must have regained the permission since. It then read the
+          proposal number of x again (`confirm`), found q or higher, and stepped down. None of its
+          earlier writes can arrive late (`request_permission`).
+        """
         self.phase = READING
         self.highest, self.heads = 0, Map()
         self.pending = self.claimed = Set(self.granted.keys())
@@ -757,6 +724,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.read_header(replica)
 
     def read_header(self, replica: str) -> None:
+        """Read the proposal number and the head from the memory of `replica`."""
         addresses = PROPOSAL, HEAD
         self.send(self.memories[replica], ReadCells(self.granted[replica], addresses))
 
@@ -792,7 +760,12 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             self.claim(other)
 
     def catch_up_with(self, replica: str) -> None:
-        """It has executed slots that nobody's memory may still hold."""
+        """Step down and fetch a snapshot from `replica`, whose memory lacks needed slots.
+
+        A memory may never have held the slots up to its replica's `floor`, and a cell is reused
+        once all followers have executed it. Above that point, every memory that helped to choose a
+        slot still holds it.
+        """
         self.step_down("behind")
         self.fetch_snapshot(replica)
 
@@ -814,7 +787,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.read_slots(self.committed + 1)
 
     def read_slots(self, first: int) -> None:
-        """The next `pipeline_max` slots of all confirmed followers."""
+        """Read `pipeline_max` slots, starting at `first`, from all confirmed followers."""
         self.next_slot = first + self.params.pipeline_max
         self.pending = self.claimed
         self.next_read = Map([(replica, first) for replica in self.pending])
@@ -827,13 +800,17 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.send(self.memories[replica], ReadCells(slots[0], cells))
 
     def adopt(self, replica: str, m: CellValues) -> None:
-        """The value with the highest number is proposed again."""
+        """Keep the highest entry of each slot, and read on until `pipeline_max` in a row are empty.
+
+        A leader never writes more than `pipeline_max` slots beyond its commit index, so nothing can
+        have been chosen after that many slots that are empty at a majority.
+        """
         first = self.next_read[replica]
         if m.op != first or not 0 < len(m.values) <= self.next_slot - first:
             return
         for slot, value in enumerate(m.values, first):
             entry: Entry = decode_cell(value, Entry, NO_ENTRY)
-            if entry.slot > slot:  # the cell has been used again
+            if entry.slot > slot:  # the cell has been reused
                 self.catch_up_with(replica)
                 return
             if entry.slot == slot:
@@ -853,7 +830,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
                 self.become_leader()
 
     def highest_entry(self, known: Entry, found: Entry) -> Entry:
-        """The entry of the highest proposal binds a leader, and nothing else does."""
+        """Return the entry with the higher proposal number, whose value the leader must propose."""
         return found if found.proposal > known.proposal else known
 
     def become_leader(self) -> None:
@@ -868,7 +845,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         for replica in confirmed:
             self.update_follower(replica)
         for replica in self.granted:
-            if replica not in self.claimed:  # it came late
+            if replica not in self.claimed:  # granted after the prepare phase began
                 self.read_header(replica)
         self.claimed = self.responsive = confirmed
         self.renew_reads()
@@ -876,7 +853,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.recycle_cells()
 
     def propose_adopted(self) -> None:
-        """Finish what earlier leaders may have chosen; fill the gaps with no-ops."""
+        """Propose the values that earlier leaders may have chosen, and fill gaps with no-ops."""
         while self.next_slot <= self.last_adopted and self.may_propose():
             self.propose((), self.adopted.get(self.next_slot, NO_ENTRY).value)
         if self.next_slot > self.last_adopted:
@@ -889,7 +866,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.step_down("no majority")
 
     def step_down(self, reason: str) -> None:
-        """What was under way may or may not be chosen: clients ask again."""
+        """Stop leading or campaigning. Slots in flight may still be chosen, and clients retry."""
         self.returning = Map()
         if self.phase == FOLLOWING:
             return
@@ -903,7 +880,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
             for client, command in zip(proposed.clients, proposed.value, strict=False):
                 self.send(client, NotLeader(command.session, command.seq, self.leader))
         self.proposals, self.pending = Map(), Set()
-        # Who has not given its permission yet need not take it from others any more.
+        # Withdraw outstanding requests, so that they do not revoke another leader's permission.
         silent = tuple([m for r, m in self.memories.items() if r not in self.granted])
         self.broadcast(silent, WriteCell(UNANSWERED, ask_cell(self.id), encode(0)))
         self.redirect_queued()
@@ -911,7 +888,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.back_off()
 
     def back_off(self) -> None:
-        """After a failed attempt, longer each time: somebody else may be better placed."""
+        """Wait longer after each failed attempt, so that a better-connected replica can lead."""
         self.failures = min(self.failures + 1, FAILURES_MAX)
         self.backing_off = True
         least = self.params.look_s[1] * 2 ** (self.failures - 1)
@@ -927,7 +904,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     def mark_state_lost(self, incarnation: int) -> None:
         super().mark_state_lost(incarnation)
         self.observe("recovering", self.born)
-        self.set_timer("rejoin", seconds(self.params.look_s[0]))  # connections come first
+        self.set_timer("rejoin", seconds(self.params.look_s[0]))  # let the links come up first
 
     def send_rejoin(self) -> float:
         self.broadcast(tuple(r for r in self.config.members if r != self.id), Rejoin(self.born))
@@ -935,6 +912,44 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
 
     @on(Rejoin)
     def handle_rejoin(self, source: str, m: Rejoin) -> None:
+        """At the leader, readmit a replica w that lost its memory (docs/contract.md, rule 19).
+
+        w has lost entries that others rely on, and the proposal number with which it was prepared.
+        It grants no permissions, so it is in no majority. The paper leaves recovery open. The rule
+        here is:
+
+        1. w broadcasts `Rejoin` with its new incarnation.
+        2. After receiving it, the leader of p confirms that it still leads, by a write that a
+           majority without w accepts. It also waits until all the slots that it adopted are chosen.
+        3. The leader requests permission from w, and sends `Welcome` with that request's number and
+           T, the last slot that it has proposed. w grants only this request, and so becomes its
+           follower.
+        4. w has recovered once it has executed up to T.
+
+        **Entries that w held.** Suppose that v is or will be chosen in slot s with the help of an
+        entry in the lost memory, written by the leader of q.
+
+        * If q < p, the prepare phase of p found v, so s <= T. The two majorities share a member,
+          which either held v before it was read (`read_proposals`) or is w, read before the loss.
+        * If q = p, s was proposed before the loss, so s <= T.
+        * q > p is impossible. A whole majority was claimed for q before the loss. One of its
+          members other than w later accepted the write of step 2, so it had granted its permission
+          to the leader of p again, which would have read q there and stepped down. That member
+          exists because one of the two majorities excludes w, and (N/2 + 1) + N/2 > N - 1.
+
+        **Candidates that had claimed w.** Suppose that the lost memory was a confirmed follower of
+        a candidate with q > p. A candidate reads slots only after its whole majority holds q. If it
+        read the slots of w before the loss, the previous case applies. Otherwise it never reads
+        them, because the connection breaks before the new memory can respond, and that ends the
+        attempt (`drop_follower`).
+
+        **Counting w too early.** w grants one request of the leader of p. If that replica steps
+        down and campaigns again while w is recovering, it uses a new request number, which w does
+        not grant.
+
+        Recovery succeeds as long as a majority has its memory. If more replicas lose theirs, chosen
+        values are lost for good. The group then stops responding, but never responds incorrectly.
+        """
         if self.phase != LEADING or source not in self.memories:
             return
         born, round = self.returning.get(source, (0, 0))
@@ -944,9 +959,10 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
                 self.returning = self.returning.put(source, (m.born, self.round + 1))
                 self.begin_round()
         elif round <= self.confirmed and source not in self.granted:
-            self.send_welcome(source, born)  # it was busy, or has been lost since
+            self.send_welcome(source, born)  # the last `Welcome` was lost or not yet acted on
 
     def serve_reads(self) -> None:
+        """Also welcome the recovering replicas whose round is now confirmed."""
         super().serve_reads()
         for replica, (born, round) in self.returning.items():
             known = replica in self.requested or replica in self.granted
@@ -984,7 +1000,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     # --- snapshots (concur.parts.transfer) --------------------------------------------------------
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
-        """Memory is all there is, so a snapshot is as safe at once as it will ever be."""
+        """Treat the snapshot as durable at once, because there is no disk."""
         self.snapshot_is_durable(snapshot.index)
 
     def executed_mark(self) -> Mark | None:
@@ -1000,7 +1016,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.try_finish_recovery()
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        """Keep some of what the snapshot covers, for those that lag a little."""
+        """Compact the log, keeping up to `lag_max` covered entries for lagging followers."""
         last = min(snapshot.mark[0], self.committed)
         covered = (self.log[slot] for slot in range(last, self.log.base.index, -1))
         upto = last - self.entries_to_keep(self.params.lag_max, covered)

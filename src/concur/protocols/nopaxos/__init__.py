@@ -1,50 +1,50 @@
-"""NOPaxos: the network orders, so replicas need not talk to each other.
+"""NOPaxos: a switch orders the commands, so replicas normally do not coordinate with each other.
 
-**Problem.** A leader that orders commands does 2N messages for each, and waits for a round trip.
-But in one building, all messages to a group can be made to pass one switch, and a switch can count.
+**Problem.** A leader that orders commands handles 2N messages per command and adds a round trip.
+Within one data centre, however, all messages to a group can be routed through one switch, and a
+switch can number them.
 
-**Idea.** Clients send to a sequencer in the network, which numbers their commands and multicasts
-them (concur.parts.ordered). Every replica that gets the next number logs the command in the next
-slot and replies to the client at once; the leader executes it too. When the client has replies for
-the same slot from a quorum, with the leader's result among them, the command is committed. Replicas
-coordinate only when that order fails: when a message is dropped, when the leader is not heard, and
-when another sequencer takes over.
+**Idea.** Clients send commands to a sequencer in the network, which numbers and multicasts them
+(`concur.parts.ordered`). A replica that receives the next number logs the command in its next slot
+and replies to the client at once. The leader also executes it. The command is committed when the
+client has replies for the same slot from a quorum that includes the leader. Replicas coordinate
+only when a message is dropped, the leader is silent, or another sequencer takes over.
 
-**When to use it.** In a rack or a data centre with programmable switches, or with a server as the
-sequencer, for commands that take microseconds. Not between regions: they have no switch in common.
-Any message to the group may be lost, and none may take another way.
+**When to use it.** In a rack or data centre with programmable switches, or with a server as the
+sequencer, for commands that take microseconds. It does not work between regions, which share no
+switch. Any message to the group may be lost, but none may bypass the sequencer.
 
-**What it costs.** A command: one round trip; at each replica one message received and one sent,
-however many replicas there are, so the leader does no more than a server that is not replicated.
-The client gets N replies. A read costs the same, and there is no other way to read. A dropped
-message: a round trip between leader and followers, while its receiver waits; if nobody has it, a
-second one, and the client asks again. A synchronization: 2(N-1) messages for `sync_every` commands.
-A view change: N(N-1) small messages, N-1 with what is not synchronized to the new leader, N-1 from
-it.
+**What it costs.**
 
-| protocol | file |
+* A command takes one round trip. Each replica receives one message and sends one, whatever the
+  group size, so the leader does no more work than an unreplicated server. The client receives N
+  replies. Reads are ordered like writes, and there is no other read path.
+* A dropped message stalls its receiver for a round trip between leader and followers. If no replica
+  has the message, a second round trip fills the slot with a no-op, and the client retries.
+* A synchronization takes 2(N-1) messages per `sync_every` commands.
+* A view change takes N(N-1) small messages, N-1 messages that carry the unsynchronized log to the
+  new leader, and N-1 that carry the merged log back.
+
+**Where to read.** `replica.py` has normal operation, gap agreement, synchronization, view changes
+and recovery, with their safety arguments. `client.py` has the commit rule, and `messages.py` the
+messages.
+
+**What each mechanism guards against.** The labels name mutants in `tests/mutants/nopaxos.py`.
+
+| mechanism | without it |
 | --- | --- |
-| normal operation, gap agreement, synchronization | normal.py |
-| view changes, of the leader and of the session | view_change.py |
-| recovery | recovery.py |
-
-with the log and who executes what in state.py, the client in client.py, the arrows in messages.py.
-
-**What each mechanism guards against.**
-
-| mechanism | without it | file |
-| --- | --- | --- |
-| the leader's reply is one of the quorum | the result is from a log that nobody follows | client |
-| a gap is agreed on before a leader goes on (N3) | a command appears where none was | normal |
-| a no-op beats a message (N3) | the same, in a view change | view_change |
-| followers execute what is synchronized (N3) | they execute what a view change undoes | normal |
-| StartView is for those who wait for one (N1) | what was replied since is forgotten | view_change |
-| a session is part of the view | two sequencers fill the same slot | view_change |
-| crash vectors (V2) | what was forgotten is counted | recovery, client |
+| the quorum includes the leader | the result comes from a log that no replica follows |
+| the leader waits for gap agreement (N3) | a command appears in a slot that was a no-op |
+| a no-op wins when logs are merged (N3) | the same happens in a view change |
+| followers execute only synced slots (N3) | they execute commands that a view change undoes |
+| a started view ignores `StartView` (N1) | commands acknowledged since are lost |
+| the session is part of the view | two sequencers fill the same slot |
+| crash vectors (V2) | messages from a lost incarnation count toward a quorum |
 
 **Paper.** J. Li, E. Michael, N. Sharma, A. Szekeres, D. Ports, "Just Say NO to Paxos Overhead:
-Replacing Consensus with Network Ordering" (OSDI 2016), cited by its headings, and the authors'
-specification in TLA+. Recovery: E. Michael and others (DISC 2017), see recovery.py.
+Replacing Consensus with Network Ordering" (OSDI 2016), cited by its headings, and the authors' TLA+
+specification. Recovery follows E. Michael and others, "Recovering Shared Objects Without Stable
+Storage" (DISC 2017).
 
     paper                              here
     libOUM                             concur.parts.ordered
@@ -54,16 +54,21 @@ specification in TLA+. Recovery: E. Michael and others (DISC 2017), see recovery
     REQUEST                            Request (concur.parts.client), then Stamped
     REPLY, VIEW-CHANGE-REQ             RequestReply, ViewChangeRequest
 
-**Divergences.** A leader that misses a message asks the others for it once before it gives the slot
-up. One gap agreement covers all messages that are missing in a row. SyncPrepare names the no-ops
-instead of carrying the log, and says what the last synchronization came to, so there is no
-SyncCommit. Nobody tells clients who leads, for they do not need to know. The controller that
-chooses a sequencer is not modelled: the sequencer comes back as another one (concur.parts.ordered).
+**Divergences.**
 
-**Limits.** `log_entries_max` slots in a log, and UNSYNCED_BYTES_MAX bytes of commands behind the
-sync-point: then messages wait, EARLY_MAX at the most, and the leader says Overloaded for others.
-The group is fixed. Nothing is on disk: if more replicas lose their memory at a time than a quorum
-can spare, what was committed is lost, and nobody answers any more.
+* A leader that misses a message asks the followers for it once before it fills the slot with a
+  no-op.
+* One gap agreement covers a whole run of missing messages.
+* `SyncPrepare` lists the no-ops instead of carrying the log. It also carries the result of the
+  previous synchronization, so there is no SyncCommit.
+* Clients are not told which replica leads, because they do not need to know.
+* The controller that chooses a sequencer is not modelled. The sequencer restarts with a new session
+  instead (`concur.parts.ordered`).
+
+**Limits.** A log holds `log_entries_max` slots, and UNSYNCED_BYTES_MAX bytes of commands after the
+sync point. Beyond that, up to EARLY_MAX messages are buffered, and the leader replies `Overloaded`
+to the rest. Membership is fixed. Nothing is stored on disk: if more replicas lose their state at
+once than a quorum can spare, committed commands are lost and the group stops responding.
 """
 
 from collections.abc import Iterable
@@ -78,7 +83,13 @@ from concur.protocols.nopaxos.replica import Replica
 
 
 class NOPaxos(LogProtocol):
-    """Network-Ordered Paxos: a switch orders, replicas reply to the client at once."""
+    """Network-Ordered Paxos: a switch orders commands, and replicas reply directly to the client.
+
+    `concur list nopaxos` describes the parameters.
+
+    >>> NOPaxos(sync_every=100)
+    NOPaxos(sync_every=100)
+    """
 
     name = "nopaxos"
     summary = "A switch orders commands and clients count replies; replicas talk when one is lost."
@@ -110,7 +121,7 @@ class NOPaxos(LogProtocol):
         default=100_000, at_least=1, doc="slots in a log; at the limit it takes no more commands"
     )
 
-    # Mutants replace these and nothing else.
+    # Variants and mutants replace these node classes.
     replica: ClassVar[type[Node["NOPaxos"]]] = Replica
     client: ClassVar[type[NOPaxosClient]] = NOPaxosClient
 
@@ -119,7 +130,7 @@ class NOPaxos(LogProtocol):
         yield from log_size_problems(self, "snapshot_every", "lag_max", "sync_every")
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Clients only: who leads goes by the order of ids."""
+        """Return only the clients as symmetric, because leadership rotates in id order."""
         return (world.config.role("client"),)
 
     def roles(self) -> tuple[Role, ...]:

@@ -1,4 +1,4 @@
-"""The client, which sends to the sequencer and counts the replies itself."""
+"""The NOPaxos client, which sends commands to the sequencer and detects when they commit."""
 
 from typing import TYPE_CHECKING
 
@@ -13,12 +13,15 @@ if TYPE_CHECKING:
 
 
 class NOPaxosClient(Client["NOPaxos"]):
-    """`replies` are the newest of each replica, for each command that is under way."""
+    """A client that collects replies from the replicas until a quorum agrees on a slot.
+
+    `replies` holds the newest reply of each replica for each command in flight, by session and seq.
+    """
 
     replies: Map[tuple[str, int], Map[str, RequestReply]] = Map()
 
     def reads_bypass_log(self) -> bool:
-        return False  # a read is ordered as any command, and takes one round trip as it is
+        return False  # an ordered read already takes only one round trip
 
     def address(self, to: str) -> str:
         return self.config.role("sequencer")[0]
@@ -35,7 +38,7 @@ class NOPaxosClient(Client["NOPaxos"]):
             self.handle_reply(source, Reply(*key, leader_reply.result))
 
     def handle_overloaded(self, source: str, m: Overloaded) -> None:
-        """The leader says so, who was not asked directly."""
+        """Back off. The sender is the leader, although the request went to the sequencer."""
         operation = self._find(m.session, m.seq)
         if operation is not None:
             self._wait(operation, self.jitter(self.params.retry_s / 2, self.params.retry_s))
@@ -48,7 +51,7 @@ class NOPaxosClient(Client["NOPaxos"]):
 def keep_newest(
     replies: Map[str, RequestReply], source: str, m: RequestReply
 ) -> Map[str, RequestReply]:
-    """The newest reply of each replica, now that `m` has come from `source`."""
+    """Return `replies` with `m` as the reply of `source`, unless it already holds a newer one."""
     known = replies.get(source)
     return (
         replies if known and (known.view, known.slot) > (m.view, m.slot) else replies.put(source, m)
@@ -58,9 +61,11 @@ def keep_newest(
 def committed_reply(
     replies: Map[str, RequestReply], m: RequestReply, members: tuple[str, ...]
 ) -> RequestReply | None:
-    """The leader's reply, if a quorum, the leader among it, has the command where `m` has it.
+    """Return the leader's reply if the command is committed in the view and slot of `m`.
 
-    concur.parts.incarnations says why not every reply is worth something.
+    That requires matching replies from a quorum that includes the leader. A reply does not count if
+    the leader's crash vector shows that its sender has lost its state since (see
+    `Replica.request_recovery`).
     """
     leader_reply = replies.get(members[m.view.leader % len(members)])
     if leader_reply is None or (leader_reply.view, leader_reply.slot) != (m.view, m.slot):

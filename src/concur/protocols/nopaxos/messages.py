@@ -1,4 +1,4 @@
-"""The arrows of NOPaxos, and what they carry."""
+"""The messages of NOPaxos, and the view identifier that they carry."""
 
 import msgspec
 
@@ -8,10 +8,10 @@ from concur.values import Map
 
 
 class View(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """A view-id: the leader's number, and the session of each sequencer (NOPaxos has one).
+    """A view-id: the leader number, and the session of each sequencer (NOPaxos has one).
 
-    Both only grow, each for itself. So two replicas may be on their way to views of which neither
-    is the later one; then both go on to the `join`.
+    The components grow independently, so two replicas may move to views of which neither is the
+    later one. Both then move on to the `join` of the two.
     """
 
     leader: Count
@@ -22,8 +22,11 @@ class View(msgspec.Struct, frozen=True, array_like=True, order=True):
 
 
 class RequestReply(Message, frozen=True):
-    """Replica -> client: the command is in `slot` of my log of `view`. Only its leader executes,
-    so only from it does `result` mean anything. `born`, `reborn`: recovery.py."""
+    """Replica -> client: the command is in `slot` of the sender's log in `view`.
+
+    Only the leader's `result` is meaningful, because only the leader has executed the command.
+    `born` is the sender's incarnation and `reborn` its crash vector (`concur.parts.incarnations`).
+    """
 
     session: str
     seq: int
@@ -38,15 +41,18 @@ class RequestReply(Message, frozen=True):
 
 
 class SlotLookup(Message, frozen=True):
-    """What do you have after slot `after`?"""
+    """Request the receiver's log entries after slot `after`."""
 
     view: View
     after: int
 
 
 class SlotLookupReply(Message, frozen=True):
-    """The slots after `after` as the sender has them, in its log of `view`; those up to `synced`
-    are so in every log. For the leader also messages that wait for others there."""
+    """The entries after slot `after` in the sender's log of `view`.
+
+    Those up to `synced` are final. A reply to the leader also carries the messages that the sender
+    has buffered.
+    """
 
     view: View
     after: int
@@ -55,7 +61,7 @@ class SlotLookupReply(Message, frozen=True):
 
 
 class GapCommit(Message, frozen=True):
-    """Leader -> all: nobody shall ever find anything but these no-ops from `slot` on."""
+    """Leader -> all: fill the slots from `slot` on with these no-ops, permanently."""
 
     view: View
     slot: int
@@ -63,6 +69,8 @@ class GapCommit(Message, frozen=True):
 
 
 class GapCommitReply(Message, frozen=True):
+    """Follower -> leader: the no-ops from `slot` on are in the sender's log."""
+
     view: View
     slot: int
 
@@ -71,8 +79,11 @@ class GapCommitReply(Message, frozen=True):
 
 
 class SyncPrepare(Message, frozen=True):
-    """Leader -> all: my log reaches to `last`. It is as you got it from the sequencer, but for
-    these no-ops after `synced`. Up to there, a quorum holds it; it may be executed."""
+    """Leader -> all: the log up to `last` holds the sequencer's messages, except for `no_ops`.
+
+    Only no-ops after `synced` are listed. A quorum holds the log up to `synced`, so followers may
+    execute that far.
+    """
 
     view: View
     synced: int
@@ -81,7 +92,7 @@ class SyncPrepare(Message, frozen=True):
 
 
 class SyncReply(Message, frozen=True):
-    """My log is yours up to `last`; it reaches to `have`."""
+    """Follower -> leader: the sender's log matches up to `last`, and ends at `have`."""
 
     view: View
     last: int
@@ -98,8 +109,11 @@ class ViewChangeRequest(Message, frozen=True):
 
 
 class ViewChange(Message, frozen=True):
-    """For the leader of `view`: the log behind `synced`, as it was in `last_normal`, and up to
-    which numbers it holds the sequencers' messages."""
+    """Replica -> leader of `view`: the sender's log after `synced`, as of view `last_normal`.
+
+    `delivered` holds the number of the last message in that log from each sequencer. `tail` is the
+    `place` of its last entry (Hydra only).
+    """
 
     view: View
     last_normal: View
@@ -112,7 +126,7 @@ class ViewChange(Message, frozen=True):
 
 
 class StartView(Message, frozen=True):
-    """The log of `view`, behind `synced`; the next messages are those after `delivered`."""
+    """Leader -> all: the log of `view` after `synced`. Delivery resumes after `delivered`."""
 
     view: View
     synced: int
@@ -129,13 +143,13 @@ class StartView(Message, frozen=True):
 
 
 class Recovery(Message, frozen=True):
-    """The sender's memory begins with its incarnation `born`."""
+    """Recovering replica -> all: the sender lost its state, and is now incarnation `born`."""
 
     born: Count
 
 
 class RecoveryResponse(Message, frozen=True):
-    """To the memory `nonce`: the sender is in `view`; its leader says how that goes on."""
+    """Reply to incarnation `nonce`: the sender is in `view`. The leader adds its log, `start`."""
 
     nonce: int
     view: View

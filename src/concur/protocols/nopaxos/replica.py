@@ -1,69 +1,22 @@
-"""A replica's log: how it grows, what of it is executed, and how it is brought to another one.
+"""The NOPaxos replica: normal operation, gap agreement, synchronization, view changes, recovery.
 
-A slot is filled by the sequencer, with the same message everywhere, or by a gap agreement, with a
-no-op. So within a view two logs differ only where one has a message and the other a no-op that
-somebody else has not heard of, and what is `synced` is the same in all.
+**The log.** A slot is filled either by the sequencer, with the same message at every replica, or by
+a gap agreement, with a no-op. Within a view, two logs therefore differ only where one holds a
+message and has not yet learned of the no-op that replaces it. The prefix up to `synced` is final
+and the same in all logs.
 
-**Who executes what.** The leader executes a command when it comes, and its client waits for the
-others. Followers execute what is synced. If a leader is deposed, what it executed behind `synced`
-may have to be undone: `stable` is the state up to there, which costs nothing to keep where a state
-is a value; an adapted object is copied at each synchronization. A decision is announced only when
-it is final, that is, synced.
+**Commit rule.** A command is committed when a quorum that includes the leader has it in the same
+slot in the same view. Replicas do not coordinate for this: the sequencer determines the slot, and
+the client counts the replies.
 
-Normal operation, gap agreement and synchronization.
+**Execution.** The leader executes a command on arrival, and the client waits for the other replies.
+Followers execute only up to `synced`. A deposed leader may have to undo what it executed after
+`synced`, so it keeps the state at that point in `stable`. This is free if the state is an immutable
+value, whereas an adapted object is copied at each synchronization. A decision is reported to the
+driver only once it is synced.
 
-**A command is committed** when a quorum, the leader among it, has it in the same slot of the log of
-the same view. Nobody coordinates that: the sequencer says which slot it is, and the client counts.
-
-**Gap agreement.** A replica that missed a message asks the leader for it. A leader that missed one
-asks the others, once; if nobody answers, it fills the slot with a no-op, and goes on when a quorum
-has done the same (mutant N3: at once). So whoever begins the next view hears of that no-op, from
-one replica at least, and a no-op beats the message that others may have in the slot. Nothing is
-lost by it: without the leader, the message was not committed. Who hears of a no-op and lacks what
-precedes it forgets it again, and takes both from the leader's log: kept for later, it might meet a
-view in which nobody who voted had it, and that found the message.
-
-**Synchronization.** Now and then the leader says how far its log goes and which of its slots are
-no-ops. When a quorum has the same, that part is final: followers execute it, and all forget it.
-
-View changes: another leader, or another session of the sequencer.
-
-A replica that does not hear its leader moves on to the next leader's number, and one that gets a
-message of a later session to that session; both tell the others, and send their log to the leader
-of the new view. From a quorum of logs it makes one: of those that were last normal in the latest
-view, slot by slot, **a no-op if any has one, else the message**.
-
-**Why that log has every committed command.** Views that begin form a chain. For view u to begin, a
-quorum has left everything that does not precede u or equal it; two quorums share a replica; so of
-two views that began, that replica went from one to the other.
-
-Say a command is in slot n, committed in view v: its leader and others, a quorum W, had it there. By
-induction on the views u above v that begin: the quorum of u shares a replica with W. It was last
-normal in v or later, and so are the logs that are merged. If later, the view that these come from
-began with the command, by induction. If in v, one of them has it in slot n. None has a no-op there:
-the leader of v filled the slot with the message, and nobody else can make it a no-op. And in every
-slot before n there is what the leader had there when it replied: a message that all have got, or a
-no-op, for which it had waited until a quorum had it, of which one is among these (mutant N3).
-
-**What a replica must not do**: take a StartView of the view that it is in already, for its log may
-have grown since (mutant N1; the paper's words allow it).
-
-Recovery without a disk, and starting.
-
-The paper keeps its logs in memory. A replica that restarts has forgotten what it acknowledged and
-which views it has left; what it said may still be on its way, and must not be held against it: so
-memories are numbered (concur.parts.incarnations). A replica recovers when a quorum of others has
-answered, with the log of the leader of their latest view.
-
-The argument is that of `concur.protocols.viewstamped_replication.recovery`, with one difference:
-there the primary counts acknowledgements, and what it counts is in its log. Here the client counts,
-and a follower may acknowledge slot n before the leader has got it. Say it does, loses its memory,
-and recovers with the leader's log up to n-1; then the leader gets n, and replies. But it knows of
-the recovery by then, and its reply says so: the client does not count what the follower had said.
-Had it replied before, n would have been in the log that it gave.
-
-A gap agreement and a synchronization need no numbers: what the leader asks for is in its log first,
-so whoever recovers with that log has it.
+The safety arguments are in the docstrings of `start_gap_agreement`, `choose_log`, `may_start` and
+`request_recovery`.
 """
 
 from operator import attrgetter
@@ -100,62 +53,60 @@ if TYPE_CHECKING:
 NORMAL, VIEW_CHANGE, RECOVERING = "normal", "view-change", "recovering"
 
 UNSYNCED_BYTES_MAX = 1 << 25
-"""Bytes of commands behind `synced`. They fit into one message, which a view change sends."""
+"""Maximum size of the commands after `synced`. A view change sends them in one message."""
 
 ENTRIES_MAX = 1024
-"""Slots in one answer; the rest is asked for."""
+"""Maximum number of entries in one `SlotLookupReply`. The receiver requests the rest."""
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""Bytes of their commands, if it is more than one."""
+"""Maximum total size of the commands in a `SlotLookupReply` with more than one entry."""
 
 DOUBLINGS_MAX = 10
-"""How often the time between two repetitions doubles, at the most."""
+"""Maximum number of times that the interval between lookups doubles."""
 
 TIMEOUT_FACTOR_MAX = 4
-"""How many times longer than usual a replica waits after view changes that came to nothing."""
+"""Maximum factor by which failed view changes lengthen the leader timeout."""
 
 place_of = attrgetter("place")
 
 
 class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]):
-    """A NOPaxos replica."""
+    """A NOPaxos replica. All its state is volatile."""
 
     # The state in the paper.
     status: str = NORMAL
     view: View = View(0, (0,))
     last_normal: View = View(0, (0,))
     log: Log[Stamped] = Log()
-    synced: int = 0  # the sync-point: a quorum holds the log up to here, for ever
+    synced: int = 0  # the sync point: a quorum holds the log up to here, and it is final
     unsynced_bytes: int = 0
 
     # Follower.
-    matched: int = 0  # up to here its log is the leader's
-    pending_sync: SyncPrepare | None = None  # what it cannot answer yet
+    matched: int = 0  # the log equals the leader's up to this slot
+    pending_sync: SyncPrepare | None = None  # cannot be acknowledged until entries arrive
 
     # Leader.
-    stable: Snapshot | None = None  # at a leader: the state at `synced`
-    gap: GapCommit | None = None  # the gap agreement under way, and who has done it
-    gap_replies: Set[str] = Set()
-    tentative: Snapshot | None = None  # the synchronization under way, and who has the same log
-    sync_replies: Set[str] = Set()
+    stable: Snapshot | None = None  # the state at `synced`
+    gap: GapCommit | None = None  # the gap agreement in progress
+    gap_replies: Set[str] = Set()  # the replicas that have its no-ops
+    tentative: Snapshot | None = None  # the state at the end of the synchronization in progress
+    sync_replies: Set[str] = Set()  # the replicas whose logs match that far
 
     # Detecting dropped messages.
-    known_last: int = 0  # somebody's log reaches up to here
+    known_last: int = 0  # the highest slot that a peer is known to have
     drop_timer_set: bool = False
-    stalled_at: int = 0  # nothing has come since the log ended here,
-    lookups: int = 0  # for so many rings of the timer
+    stalled_at: int = 0  # where the log ended when the wait began
+    lookups: int = 0  # requests sent since then
 
     # View change.
     view_changes: Map[str, ViewChange] = Map()
-    pending_view: StartView | None = (
-        None  # the view that has begun: what is synced there is missing
-    )
-    fetch_source: str = ""  # who has it
-    failures: int = 0  # view changes since a leader was last heard
+    pending_view: StartView | None = None  # a started view whose synced prefix is missing here
+    fetch_source: str = ""  # the replica that has that prefix
+    failures: int = 0  # view changes since this replica last entered a view
 
     # Recovery.
-    born: int = 0
-    reborn: Map[str, int] = Map()
+    born: int = 0  # this incarnation
+    reborn: Map[str, int] = Map()  # the crash vector
     responses: Map[str, RecoveryResponse] = Map()
 
     @property
@@ -164,7 +115,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     @property
     def tail(self) -> tuple[int, ...]:
-        """The place of its last message, where places tell the order."""
+        """The `place` of the last entry, or () if, as in NOPaxos, messages have no places."""
         return ()
 
     def leader_of(self, view: View) -> str:
@@ -200,20 +151,23 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         return self.status == NORMAL and self.gap is None and self.has_room()
 
     def has_room(self) -> bool:
-        """A leader stops first: it needs followers that take all that it has, and they may have cut
-        their logs at an earlier snapshot."""
+        """Return whether the log can take another entry.
+
+        The leader's limit is lower, because its followers must be able to hold all its entries, and
+        they may have compacted their logs at an earlier snapshot.
+        """
         most = self.params.log_entries_max + (0 if self.leads() else self.params.snapshot_every)
         return len(self.log) < most and self.unsynced_bytes < UNSYNCED_BYTES_MAX
 
     def accept(self, m: Stamped) -> None:
-        """The paper's normal operation: log it, execute it if leader, and reply."""
+        """Process the sequencer's next message, and start a synchronization if one is due."""
         self.append(m)
         behind = self.log.last_index - self.synced
         if behind >= self.params.sync_every and self.tentative is None and self.leads():
             self.synchronize()
 
     def append(self, m: Stamped) -> None:
-        """The next slot is filled: tell the client, and execute it at the leader."""
+        """Log `m` in the next slot, execute it if this replica leads, and reply to the client."""
         self.log = self.log.append(m)
         self.mark_delivered(m)
         self.unsynced_bytes += m.command.weight
@@ -243,13 +197,13 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     # --- dropped messages -------------------------------------------------------------------------
 
     def is_dropped(self) -> None:
-        """Perhaps it is only late, on a network that reorders: wait a bit."""
+        """Start the drop timer. The network may reorder, so the message may only be late."""
         if not self.drop_timer_set:
             self.drop_timer_set, self.stalled_at, self.lookups = True, self.log.last_index, 0
             self.set_timer("drop", seconds(self.params.drop_after_s))
 
     def expect_slots_to(self, upto: int) -> None:
-        """Somebody has the log up to there."""
+        """Record that a peer's log reaches slot `upto`. A shorter local log means a drop."""
         self.known_last = max(self.known_last, upto)
         if self.log.last_index < self.known_last:
             self.is_dropped()
@@ -268,13 +222,16 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.lookups += 1
             self.observe("drop_notification")
             self.request_missing()
-        else:  # that one has come meanwhile; what is missing now has a wait of its own
+        else:  # the log has advanced, so restart the wait for the slot that is missing now
             self.stalled_at, self.lookups = self.log.last_index, 0
         self.drop_timer_set = True
         wait_s = self.params.drop_after_s * (1 << min(self.lookups, DOUBLINGS_MAX))
         self.set_timer("drop", seconds(min(wait_s, self.params.resend_s)))
 
     def request_missing(self) -> None:
+        """Ask the leader for missing entries. A leader asks its followers once, and then starts a
+        gap agreement.
+        """
         last = self.log.last_index
         if not self.leads():
             self.send(self.leader_of(self.view), SlotLookup(self.view, self.lookup_after()))
@@ -288,14 +245,16 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
                 self.broadcast(self.others, SlotLookup(self.view, last))
 
     def lookup_after(self) -> int:
-        """The slot behind which a follower asks for its leader's log."""
+        """Return the slot after which a follower requests the leader's entries."""
         behind = self.pending_sync is not None and self.matched < self.pending_sync.synced
         return self.matched if behind else self.log.last_index
 
     @on(SlotLookup, paper="gap agreement")
     def handle_slot_lookup(self, source: str, m: SlotLookup) -> None:
-        """Of this log if it is of the same view; else what is synced, which is in every log. The
-        leader gets what waits here too: it looks for messages, and not for slots."""
+        """Reply with log entries: any if the sender is in the same view, else only synced ones.
+
+        The leader also gets the buffered messages, because it looks for messages rather than slots.
+        """
         if source not in self.config.members or m.after < 0:
             return
         if m.after < self.log.base.index:
@@ -325,17 +284,17 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         elif m.view != self.view or m.after > self.log.last_index:
             return
         elif self.leads():
-            for entry in m.entries:  # as if it came from the sequencer: it is the same message
+            for entry in m.entries:  # these are the sequencer's messages, merely forwarded
                 if entry.client:
                     self.process_stamped(entry)
         elif source == self.leader_of(self.view) and m.after >= self.log.base.index:
             self.adopt_leader_entries(m.after, m.entries)
 
     def adopt_leader_entries(self, after: int, entries: tuple[Stamped, ...]) -> None:
-        """The leader has these entries behind slot `after`."""
+        """Replace the entries after slot `after` with the leader's."""
         done = max(self.synced - after, 0)
         after, entries = after + done, entries[done:]
-        if not self.has_room():  # only a synchronization makes some, and that waits for these
+        if not self.has_room():  # only a sync frees space, and it needs the existing slots fixed
             entries = entries[: self.log.last_index - after]
         if entries:
             self.rewrite(after, self.splice(entries, self.log.since(after)))
@@ -345,8 +304,10 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.reply_to_sync()
 
     def rewrite(self, after: int, entries: tuple[Stamped, ...]) -> None:
-        """Have these entries behind slot `after`, instead of as many or fewer that are there.
-        Clients whose command is in another slot now are told."""
+        """Replace the log after slot `after` with `entries`, which must not shorten it.
+
+        Reply again to the clients whose commands are now in another slot.
+        """
         here = self.log.since(after)
         if here == entries or not entries:
             return
@@ -361,7 +322,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     def splice(
         self, entries: tuple[Stamped, ...], rest: tuple[Stamped, ...]
     ) -> tuple[Stamped, ...]:
-        """These entries, and of the `rest`, which are here now, those that follow them."""
+        """Return `entries`, followed by the part of the local suffix `rest` that extends them."""
         return entries + rest[len(entries) :]
 
     def recount_unsynced_bytes(self) -> None:
@@ -370,7 +331,13 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     # --- gap agreement ----------------------------------------------------------------------------
 
     def start_gap_agreement(self, no_ops: tuple[Stamped, ...]) -> None:
-        """The no-ops are in the leader's log first: whoever gets that log has them."""
+        """Fill the missing slots with no-ops, and pause until a quorum has done the same.
+
+        **Safety.** The leader of the next view learns of an agreed no-op from at least one replica,
+        and in the merge a no-op wins over the message that others may hold in its slot. No
+        committed command is lost, because the message cannot have committed without the leader. The
+        leader logs the no-ops first, so any replica that copies its log has them too.
+        """
         self.observe("gap_agreement", len(no_ops))
         self.gap = GapCommit(self.view, self.log.last_index + 1, no_ops)
         self.gap_replies = Set()
@@ -383,18 +350,23 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     def handle_gap_commit(self, source: str, m: GapCommit) -> None:
         if self.check_leader(source, m.view):
             self.put_no_ops(m.no_ops)
-            before = max(m.slot - 1, self.synced)  # a snapshot may end between them
+            before = max(m.slot - 1, self.synced)  # a snapshot may cover some of the no-ops
             rest = m.no_ops[before + 1 - m.slot :]
             if self.log.since(before, len(rest)) == rest:
                 self.send(source, GapCommitReply(m.view, m.slot))
             else:
                 self.expect_slots_to(
                     before + len(rest)
-                )  # first what precedes; the leader will ask again
+                )  # Fetch the preceding slots first. The leader will resend.
 
     def put_no_ops(self, no_ops: tuple[Stamped, ...]) -> None:
-        """Have these, whatever there is with their numbers. Those of earlier sessions are in the
-        log that the view began with, which is here. None waits for what precedes it."""
+        """Put `no_ops` in the log, replacing any messages with the same numbers.
+
+        No-ops of earlier sessions are already in the log that the view started with. A no-op whose
+        predecessors are missing is dropped, and later fetched with them from the leader. If it were
+        buffered, it could survive into a view whose quorum never saw it and kept the message
+        instead.
+        """
         tail, given = self.tail[:3], {}
         for m in no_ops:
             at = m.sequencer
@@ -425,13 +397,18 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
                 self.drain()
 
     def gap_is_committed(self) -> bool:
+        """Return whether a quorum has the no-ops (mutant N3: always)."""
         return self.is_quorum(tuple(self.gap_replies))
 
     # --- synchronization --------------------------------------------------------------------------
 
     @on(Timer("sync"), paper="synchronization")
     def synchronize(self) -> None:
-        """Also tells the followers that their leader lives."""
+        """Send the leader's log length and no-ops to the followers. This is also its heartbeat.
+
+        Once a quorum has the same log, that prefix is final. Followers execute it, and every
+        replica may compact it.
+        """
         if self.tentative is None and self.executed > self.synced:
             self.tentative, self.sync_replies = self.capture_state(), Set((self.id,))
         last = self.synced if self.tentative is None else self.tentative.index
@@ -449,7 +426,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.reply_to_sync()
 
     def reply_to_sync(self) -> None:
-        """Once this log is the leader's up to there."""
+        """Acknowledge the pending `SyncPrepare` if the log now matches the leader's that far."""
         m = self.pending_sync
         if m is None:
             return
@@ -457,7 +434,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             before = self.log
             self.put_no_ops(m.no_ops)
             while self.log is not before and self.log.last_index >= m.last:
-                # One no-op has let in what waited behind it, perhaps where another one belongs.
+                # A no-op released buffered messages, which may occupy the slot of another no-op.
                 before = self.log
                 self.put_no_ops(m.no_ops)
             if self.log.last_index >= m.last:
@@ -486,7 +463,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.drain()
 
     def commit(self, upto: int) -> None:
-        """Slots up to `upto` are synced, and this log has them right. Not for a leader."""
+        """Execute a follower's log up to the new sync point `upto`. It must match that far."""
         if upto <= self.synced:
             return
         while self.synced < upto:
@@ -499,7 +476,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.recount_unsynced_bytes()
 
     def commit_stable(self, stable: Snapshot) -> None:
-        """The same for a leader, which has executed them already: `stable` was the state then."""
+        """Advance the leader's sync point to `stable`. It has executed those slots already."""
         before, self.synced, self.stable = self.synced, stable.index, stable
         for slot in range(before + 1, self.synced + 1):
             command = self.log[slot].command
@@ -527,11 +504,12 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.start_view_change(View(self.view.leader + 1, self.heard))
 
     def session_terminated(self) -> None:
+        """Start a view change to the new session, keeping the same leader."""
         if self.status != RECOVERING:
             self.start_view_change(View(self.view.leader, self.heard))
 
     def check_leader(self, source: str, view: View) -> bool:
-        """Whether the leader of this follower's view is speaking."""
+        """Return whether `source` leads this follower's current view. React to any other view."""
         if self.status == NORMAL and view == self.view:
             return source == self.leader_of(view) and source != self.id
         self.note_view(source, view)
@@ -542,21 +520,21 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.note_view(source, m.view)
 
     def note_view(self, source: str, view: View) -> None:
-        """Somebody is, or was, in another view."""
+        """Catch up with a peer's view, and tell the peer if it is behind."""
         if source in self.config.members and self.status != RECOVERING:
             self.start_view_change(view)
             if self.view != view:
                 self.send(source, ViewChangeRequest(self.view))
 
     def start_view_change(self, view: View) -> None:
-        """Leave for that view, or for one that follows it and this replica's too; say so."""
+        """Move to the join of `view` and the current view, and announce it if it is new."""
         view = self.view.join(view)
         if view != self.view:
             self.leave_view(view)
             self.send_view_change()
 
     def leave_view(self, view: View) -> None:
-        """From here on this replica says nothing more in views that do not follow."""
+        """Move to `view`. From now on, this replica takes no part in views that precede it."""
         self.roll_back()
         self.reset_view_state()
         self.status, self.view = VIEW_CHANGE, view
@@ -567,13 +545,13 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.reset_leader_timer()
 
     def roll_back(self) -> None:
-        """A leader leaves its view: what it executed behind `synced` may turn out otherwise."""
+        """Undo what a leader executed after `synced`, which the next view may change."""
         if self.stable is not None:
             self.install(self.stable)
             self.stable = None
 
     def reset_view_state(self) -> None:
-        """Nothing that was under way goes on."""
+        """Abandon the gap agreement, synchronization and lookups of the current view."""
         self.gap = self.tentative = self.pending_sync = None
         self.known_last, self.drop_timer_set = 0, False
         self.cancel_timer("sync")
@@ -581,7 +559,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     @on(Timer("repeat"))
     def send_view_change(self) -> None:
-        """Messages get lost: say it again until the view begins."""
+        """Announce the view change and send the log to the new leader, until the view starts."""
         if self.pending_view is not None:
             self.fetch_synced()
         if self.pending_view is not None or self.status != VIEW_CHANGE:
@@ -614,12 +592,30 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         if self.view != m.view or self.leader_of(m.view) != self.id:
             return
         if self.status == NORMAL:
-            self.send(source, self.start_view_message())  # it has begun
+            self.send(source, self.start_view_message())  # the view has already started
         elif self.pending_view is None:
             self.view_changes = self.view_changes.put(source, m)
             self.choose_log()
 
     def choose_log(self) -> None:
+        """Start the view once a quorum has sent its logs. Merge those from the latest normal view.
+
+        **The views that start form a chain.** For view u to start, a quorum must have left every
+        view that neither precedes nor equals u. Two quorums share a replica, so for any two views
+        that started, that replica moved from one to the other.
+
+        **The merged log has every committed command.** Suppose that a command committed in slot n
+        of view v, so a quorum W that includes the leader had it there. Use induction on the views u
+        after v that start. The quorum of u shares a replica with W. That replica was last normal in
+        v or later, and so were those whose logs are merged.
+
+        * If the logs are from a later view, that view started with the command, by induction.
+        * If they are from v, one of them has the command in slot n. None has a no-op there, because
+          the leader of v put the message in that slot and only the leader creates no-ops. Every
+          slot before n gets what the leader had when it replied. That is either a message, which is
+          the same everywhere, or a no-op. The leader waited until a quorum had each no-op, and one
+          of these logs comes from that quorum (mutant N3).
+        """
         counted = self.without_lost(self.view_changes)
         if self.id not in counted or not self.is_quorum(tuple(counted)):
             return
@@ -643,7 +639,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.enter_view()
 
     def merge(self, synced: int, logs: tuple[ViewChange, ...]) -> tuple[Stamped, ...]:
-        """One log out of several of the same view, behind `synced`."""
+        """Merge logs of the same view slot by slot, and return the entries after `synced`."""
         tails = [c.entries[synced - c.synced :] for c in logs]
         longest = max(map(len, tails))
         return tuple(
@@ -651,10 +647,11 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         )
 
     def merge_slot(self, found: list[Stamped]) -> Stamped:
+        """Return a no-op if any log has one in this slot, and otherwise the message."""
         return next((m for m in found if not m.client), found[0])
 
     def start_view_message(self) -> StartView:
-        """The log of a replica behind what is synced, as its view begins with it for others."""
+        """Return the `StartView` with which another replica can enter this replica's view."""
         entries = self.log.since(self.synced)
         return StartView(self.view, self.synced, entries, self.delivered, self.floor)
 
@@ -676,10 +673,15 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.enter_view()
 
     def may_start(self, view: View) -> bool:
+        """Reject a `StartView` for the view that this replica is already normal in.
+
+        Its log may have grown since, and those entries were acknowledged. The paper's wording
+        allows accepting it (mutant N1).
+        """
         return self.view != view or self.status == VIEW_CHANGE
 
     def enter_view(self) -> None:
-        """Once this replica has what is synced there. Its own log stays until then."""
+        """Enter the pending view once its synced prefix is here. Keep the old log until then."""
         m = self.pending_view
         if m is None:
             return
@@ -688,7 +690,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             return
         self.pending_view = None
         if self.synced > m.last:
-            self.send_view_change()  # an old message: the leader has said more since
+            self.send_view_change()  # stale: the leader has synced beyond this message
             return
         recovering = self.status == RECOVERING
         own = self.log.since(self.synced)
@@ -708,7 +710,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         for entry in m.entries[self.synced - m.synced :]:
             self.append(entry)
         self.matched = self.log.last_index
-        for entry in own:  # what else this replica has got, it need not get again
+        for entry in own:  # reprocess the old log's messages instead of fetching them again
             if entry.client:
                 self.process_stamped(entry)
         if self.leads():
@@ -725,8 +727,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.set_timer("repeat", seconds(self.params.resend_s))
 
     def install_synced(self, after: int, entries: tuple[Stamped, ...]) -> None:
-        """These are synced: no log has anything else there. What follows them here stays, for it
-        was acknowledged."""
+        """Install final entries from a peer. Keep the later ones, which were acknowledged."""
         target = self.pending_view.synced if self.pending_view is not None else 0
         new = entries[max(self.synced - after, 0) : max(target - after, 0)]
         if after <= self.synced and new:
@@ -735,6 +736,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.resume_after_catch_up()
 
     def resume_after_catch_up(self) -> None:
+        """Resume the work that waited for the sync point to advance."""
         if self.status == NORMAL:
             self.matched = max(self.matched, self.synced)
             self.drain()
@@ -746,13 +748,32 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     @on(Timer("recovery"), paper="recovery")
     def request_recovery(self) -> None:
+        """Ask the peers for the current view and log, and repeat until recovery ends.
+
+        As in the paper, logs are kept in memory. A restarted replica has forgotten its
+        acknowledgements and the views that it left, while its earlier messages may still be in
+        flight. Crash vectors keep those from counting (`concur.parts.incarnations`). The replica
+        has recovered once a quorum of peers has responded and it has the log of the leader of their
+        latest view.
+
+        **Safety.** The argument for `concur.protocols.viewstamped_replication` applies, with one
+        difference. There the primary counts acknowledgements, and only for entries in its own log.
+        Here the client counts, and a follower may acknowledge slot n before the leader has it.
+        Suppose that it does, loses its state, and recovers with the leader's log up to n-1. When
+        the leader then receives n, it knows of the recovery, and the crash vector in its reply
+        makes the client discard the follower's acknowledgement. Had the leader replied earlier, n
+        would have been in the log that it sent.
+
+        Gap agreement and synchronization need no crash vectors. The leader logs what it asks for
+        first, so a replica that recovers from the leader's log has it.
+        """
         if self.status == RECOVERING:
             self.broadcast(self.others, Recovery(self.born))
             self.set_timer("recovery", seconds(self.params.resend_s))
 
     @on(Recovery, paper="recovery")
     def handle_recovery(self, source: str, m: Recovery) -> None:
-        """Only in a normal status: in a view change nobody knows yet what will be."""
+        """Respond only in normal status, because the outcome of a view change is not yet known."""
         if source in self.config.members:
             self.note_incarnation(source, m.born)
             if self.status == NORMAL:
@@ -780,11 +801,11 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
     # --- snapshots (concur.parts.transfer) --------------------------------------------------------
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
-        """Memory is all there is, so a snapshot is as safe at once as it will ever be."""
+        """Treat the snapshot as durable at once, because there is no disk."""
         self.snapshot_is_durable(snapshot.index)
 
     def mark(self, slot: int) -> Mark:
-        """What a snapshot that ends there says of the messages that it covers."""
+        """Return the mark of a snapshot that ends at `slot`. It identifies the messages covered."""
         return slot, ""
 
     def executed_mark(self) -> Mark | None:
@@ -797,7 +818,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         return index > self.synced and not self.leads()
 
     def cut_log(self, snapshot: Snapshot) -> None:
-        """Keep some of what it covers, for those that lag a little."""
+        """Compact the log, keeping up to `lag_max` covered entries for lagging replicas."""
         last = min(snapshot.index, self.synced)
         covered = ((self.log[at].command,) for at in range(last, self.log.base.index, -1))
         upto = last - self.entries_to_keep(self.params.lag_max, covered)
@@ -805,7 +826,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             self.log = self.log.compact(upto, self.mark(upto))
 
     def take_over(self, snapshot: Snapshot) -> None:
-        """What this replica acknowledged behind it stays."""
+        """Continue from a fetched snapshot. Keep the later entries, which were acknowledged."""
         rest = self.skip_to_snapshot(snapshot)
         self.log, self.synced = Log((), Base(snapshot.index, snapshot.mark)), snapshot.index
         self.rewrite(self.synced, rest)
@@ -813,8 +834,10 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.resume_after_catch_up()
 
     def skip_to_snapshot(self, snapshot: Snapshot) -> tuple[Stamped, ...]:
-        """The log behind a snapshot; count what that covers. Within a session, each slot has the
-        next number."""
+        """Count the messages that `snapshot` covers as delivered, and return the entries after it.
+
+        Within a session, consecutive slots hold consecutive message numbers.
+        """
         missed = max(snapshot.index - self.log.last_index, 0)
         self.delivered = (self.delivered[0] + missed,)
         return self.log.since(snapshot.index)
