@@ -60,8 +60,8 @@ def _installed() -> tuple[type[Protocol], ...]:
         other = found.setdefault(known.name, known)
         if other is not known:
             raise BadInput(
-                f"entry point {entry.name!r} of group {GROUP}: protocol {known.name!r} exists "
-                f"already, in {other.__module__}; expected another name"
+                f"entry point {entry.name!r} of group {GROUP}: protocol {known.name!r} is already "
+                f"defined in {other.__module__}; expected another name"
             )
     return tuple(found[name] for name in sorted(found))
 
@@ -86,7 +86,7 @@ def protocol(name: str) -> type[Protocol]:
     'MultiPaxos'
     """
     if name.endswith(".py"):
-        raise BadInput(f"protocol {name!r}: no class is named, expected {name}:ClassName")
+        raise BadInput(f"protocol {name!r}: class name missing, expected {name}:ClassName")
     if ":" in name:
         return _load(name, f"protocol {name!r}")
     known = {each.name: each for each in _installed()}
@@ -151,7 +151,7 @@ def _load(path: str, where: str) -> type[Protocol]:
     module, _, attribute = path.rpartition(":")
     is_file = module.endswith(".py")
     if not module or not attribute:
-        raise BadInput(f"{where}: {path!r} is no import path, expected package.module:Class")
+        raise BadInput(f"{where}: {path!r} is not an import path, expected package.module:Class")
     try:
         found: object = import_file(module) if is_file else importlib.import_module(module)
     except Exception as error:  # a user's module may raise anything while it is imported

@@ -456,12 +456,12 @@ class Hydra(NOPaxos):
         needs=("sequencer", "synchronized_clock"),
     )
 
-    sequencers: int = parameter(default=2, at_least=1, at_most=64, doc="switches that order")
+    sequencers: int = parameter(default=2, at_least=1, at_most=64, doc="number of sequencers")
     flush_s: float = parameter(
-        default=0.002, above=0, doc="after which an idle sequencer tells what time it is"
+        default=0.002, above=0, doc="interval at which an idle sequencer announces its clock"
     )
     silence_s: float = parameter(
-        default=0.1, above=0, doc="after which a sequencer that holds others up is left out"
+        default=0.1, above=0, doc="time after which a sequencer that blocks delivery is excluded"
     )
 
     replica: ClassVar[type[Node["NOPaxos"]]] = HydraReplica

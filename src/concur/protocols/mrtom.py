@@ -157,7 +157,7 @@ class MRTOM(NOPaxos):
     """
 
     name = "mrtom"
-    summary = "A switch orders commands, sends lost ones again and gives clients one reply."
+    summary = "A switch orders commands, retransmits lost ones and sends clients one reply."
     paper = "Mostly Reliable Totally Ordered Multicast"
     tags = Tags(
         leader=True,
@@ -168,14 +168,14 @@ class MRTOM(NOPaxos):
 
     drop_after_s = 0.002
     again_s: float = parameter(
-        default=0.0005, above=0, doc="after which the switch sends again what is not acknowledged"
+        default=0.0005, above=0, doc="interval at which the switch resends unacknowledged messages"
     )
-    again_max: int = parameter(default=8, at_least=1, doc="how often it does; then replicas must")
+    again_max: int = parameter(default=8, at_least=1, doc="most retransmissions per message")
     kept_max: int = parameter(
-        default=4096, at_least=1, doc="messages that the switch keeps; others are only ordered"
+        default=4096, at_least=1, doc="most messages that the switch keeps; it only orders the rest"
     )
     kept_bytes_max: int = parameter(
-        default=1400, at_least=1, doc="bytes of a command that it keeps: a packet"
+        default=1400, at_least=1, doc="largest command that the switch keeps (one packet)"
     )
 
     replica: ClassVar[type[Node["NOPaxos"]]] = MRTOMReplica

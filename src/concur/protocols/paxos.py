@@ -196,7 +196,7 @@ class Replica(Node["Paxos"]):
         if self.chosen is not None:
             self.decide(1, self.chosen)  # the crash may have preceded the first report
         elif self.standing == FORGOTTEN:
-            self.broadcast(self.config.members, Ask())
+            self.send_to_all(Ask())
 
     def is_voter(self) -> bool:
         return self.standing == VOTER
@@ -215,7 +215,7 @@ class Replica(Node["Paxos"]):
             if waiter not in self.waiting:
                 self.waiting = (*self.waiting, waiter)
             if not self.is_voter():
-                self.broadcast(self.config.members, Ask())
+                self.send_to_all(Ask())
             elif self.ballot is None and self.attempts == 0:
                 self.start_ballot()
 
@@ -278,9 +278,8 @@ class Replica(Node["Paxos"]):
         votes = [vote for vote in self.promises.values() if vote is not None]
         if votes:
             return max(votes, key=lambda vote: vote.ballot).value
-        return next(
-            (w.request.command for w in self.waiting if w.request.command is not None), None
-        )
+        commands = (waiter.request.command for waiter in self.waiting)
+        return next((command for command in commands if command is not None), None)
 
     # --- phase 2 ----------------------------------------------------------------------------------
 
@@ -470,28 +469,24 @@ class Paxos(Protocol):
     """
 
     name = "paxos"
-    summary = "Single-decree Paxos, the textbook file: one decision for ever, no log."
+    summary = "Single-decree Paxos, as in the textbook: chooses one value, and has no log."
     paper = "L. Lamport, Paxos Made Simple (2001), section 2"
     tags = Tags(log=False, recovers_wiped=False)
 
     ballot_s: float = parameter(
-        default=0.5, above=0, doc="a proposer tries a higher ballot after once to twice this long"
+        default=0.5, above=0, doc="a proposer tries a higher ballot after 1 to 2 times this"
     )
     back_off_s: float = parameter(
-        default=0.05,
-        above=0,
-        doc="how long a refused proposer waits at most; doubles with each attempt",
+        default=0.05, above=0, doc="base wait of a rejected proposer; doubles with each attempt"
     )
     retry_s: float = parameter(
-        default=1.0, above=0, doc="a client asks another replica after this long"
+        default=1.0, above=0, doc="time after which a client tries the next replica"
     )
     deadline_s: float = parameter(
-        default=10.0, above=0, doc="a client gives an indefinite answer after this long"
+        default=10.0, above=0, doc="time after which a client reports an indefinite outcome"
     )
-    waiting_max: int = parameter(default=1000, at_least=1, doc="clients that wait at a replica")
-    in_flight_max: int = parameter(
-        default=8, at_least=1, doc="commands that a client may have outstanding"
-    )
+    waiting_max: int = parameter(default=1000, at_least=1, doc="most pending requests per replica")
+    in_flight_max: int = parameter(default=8, at_least=1, doc="most commands in flight per client")
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return as symmetric the replicas that no client contacts.

@@ -104,7 +104,7 @@ class Unreplicated(LogProtocol):
     """
 
     name = "unreplicated"
-    summary = "One durable server: the upper bound, unavailable while its one node is down."
+    summary = "One durable server: an upper bound on speed, unavailable while it is down."
     paper = "none: the usual baseline"
     tags = Tags(leader=True, crash_tolerant=False, recovers_wiped=False)
 

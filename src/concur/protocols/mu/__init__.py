@@ -107,7 +107,7 @@ class Mu(shared.BatchedProtocol):
     """
 
     name = "mu"
-    summary = "The leader writes into the memories of the others, whose permission is the promise."
+    summary = "The leader writes to its followers' memory by RDMA; permissions replace promises."
     paper = "Aguilera et al., Microsecond Consensus for Microsecond Applications, 2020"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("one_sided_memory",))
 
@@ -117,7 +117,7 @@ class Mu(shared.BatchedProtocol):
     reads: str = parameter(
         default="quorum",
         one_of=("quorum", "log"),
-        doc="linearizable reads: a write that shows the permission of a majority, or a slot",
+        doc="linearizable reads: confirm the permission of a majority, or use a log slot",
     )
     heartbeats: str = parameter(
         default="pull",
@@ -128,8 +128,7 @@ class Mu(shared.BatchedProtocol):
         default=(0.00004, 0.002, 0.02),
         above=0,
         ascending=True,
-        doc="between two looks at a counter, and at the log: while somebody's fate is open, while "
-        "there are commands, and else",
+        doc="polling interval for heartbeats and the log: leader suspected, busy, idle",
     )
     permission_s: float = parameter(
         default=0.00012,
@@ -137,11 +136,11 @@ class Mu(shared.BatchedProtocol):
         doc="how long a network card takes to revoke a permission, or to grant one",
     )
     silence_s: float = parameter(
-        default=0.5, above=0, doc="after which what a memory does not answer counts as failed"
+        default=0.5, above=0, doc="time after which an unanswered request to a memory fails"
     )
     lag_max: int = shared.LAG_MAX
     log_slots: int = parameter(
-        default=2048, at_least=1, doc="cells of the log in a memory, used in turn"
+        default=2048, at_least=1, doc="number of cells in the circular log of each memory"
     )
 
     # Mutants replace these node classes.
@@ -152,8 +151,8 @@ class Mu(shared.BatchedProtocol):
         least = self.snapshot_every + self.lag_max + self.pipeline_max
         if self.log_slots < least:
             yield (
-                f"log_slots {self.log_slots}, expected at least snapshot_every, lag_max and "
-                f"pipeline_max together, {least}: a replica that lags would find its slots gone"
+                f"log_slots {self.log_slots}, expected at least {least} (snapshot_every + lag_max "
+                "+ pipeline_max), or slots that a lagging replica needs would be overwritten"
             )
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:

@@ -469,17 +469,14 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
     def on_poll_timer(self) -> None:
         """Replay the local log, check the watched heartbeats, and campaign if all are dead."""
         self.replay()
-        self.is_busy, self.last_poll_commit = (
-            self.committed != self.last_poll_commit,
-            self.committed,
-        )
+        self.is_busy = self.committed != self.last_poll_commit
+        self.last_poll_commit = self.committed
         watched = self.watched()
         if self.pushes:
             self.push_heartbeat()
             for replica in watched:
-                self.update_score(
-                    replica, decode_cell(self.peek(self.memory, beat_cell(replica)), int, 0)
-                )
+                counter = decode_cell(self.peek(self.memory, beat_cell(replica)), int, 0)
+                self.update_score(replica, counter)
         else:
             for replica in watched:
                 if replica in self.polling or replica in self.disconnected:

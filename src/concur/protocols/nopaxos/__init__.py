@@ -92,7 +92,7 @@ class NOPaxos(LogProtocol):
     """
 
     name = "nopaxos"
-    summary = "A switch orders commands and clients count replies; replicas talk when one is lost."
+    summary = "A switch orders commands and clients count replies; replicas coordinate on loss."
     paper = "Li and others, Just Say NO to Paxos Overhead, OSDI 2016"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
@@ -100,25 +100,25 @@ class NOPaxos(LogProtocol):
     drop_after_s: float = parameter(
         default=0.001,
         above=0,
-        doc="how late a message may be, others having come before it, until it counts as dropped",
+        doc="time after a later message arrives until a missing one counts as dropped",
     )
     sync_every: int = parameter(
         default=1000, at_least=1, doc="commands after which a leader synchronizes the logs"
     )
     heartbeat_s: float = parameter(
-        default=0.05, above=0, doc="between two synchronizations when there are fewer commands"
+        default=0.05, above=0, doc="longest interval between synchronizations"
     )
     election_timeout_s: tuple[float, float] = parameter(
         default=(0.25, 0.5), above=0, ascending=True, doc="silence after which a leader is replaced"
     )
     resend_s: float = parameter(
-        default=0.1, above=0, doc="after which an unanswered message is repeated, at the latest"
+        default=0.1, above=0, doc="longest wait before an unanswered message is resent"
     )
     lag_max: int = parameter(
-        default=1000, at_least=0, doc="slots kept below a snapshot, for replicas that lag a little"
+        default=1000, at_least=0, doc="slots kept below a snapshot for lagging replicas"
     )
     log_entries_max: int = parameter(
-        default=100_000, at_least=1, doc="slots in a log; at the limit it takes no more commands"
+        default=100_000, at_least=1, doc="most slots in a log; a full log accepts no commands"
     )
 
     # Variants and mutants replace these node classes.

@@ -756,9 +756,9 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         has recovered once a quorum of peers has responded and it has the log of the leader of their
         latest view.
 
-        **Safety.** The argument for `concur.protocols.viewstamped_replication` applies, with one
-        difference. There the primary counts acknowledgements, and only for entries in its own log.
-        Here the client counts, and a follower may acknowledge slot n before the leader has it.
+        **Safety.** The argument in `concur.protocols.viewstamped_replication.replica` applies, with
+        one difference. There the primary counts acknowledgements, and only for entries in its own
+        log. Here the client counts, and a follower may acknowledge slot n before the leader has it.
         Suppose that it does, loses its state, and recovers with the leader's log up to n-1. When
         the leader then receives n, it knows of the recovery, and the crash vector in its reply
         makes the client discard the follower's acknowledgement. Had the leader replied earlier, n
