@@ -286,6 +286,17 @@ def test_a_message_that_came_before_the_view_is_not_lost() -> None:
     assert state(table, "r1").log.last_index == 3
 
 
+def test_the_status_names_the_leader_of_a_started_view_only() -> None:
+    table = group()
+    r1, r2 = state(table, "r1"), state(table, "r2")
+    assert (r1.replica_status().leads, r2.replica_status().leader) == (True, "r1")
+    table.ring("r2", "leader")
+    assert (r2.replica_status().leads, r2.replica_status().leader) == (False, "")
+    table.settle()
+    assert (r2.replica_status().leads, r1.replica_status().leader) == (True, "r2")
+    assert r1.replica_status().follows
+
+
 def test_every_member_may_lead() -> None:
     table = group(5)
     for leader in ("r2", "r3", "r4", "r5", "r1"):

@@ -22,6 +22,8 @@ The safety arguments are in the docstrings of `start_gap_agreement`, `choose_log
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from concur.effects import Snapshot, Start, Timer
 from concur.logs import Base, Log, Mark
 from concur.node import invariant, on, seconds
@@ -45,6 +47,7 @@ from concur.protocols.nopaxos.messages import (
     ViewChangeRequest,
 )
 from concur.quorums import majority
+from concur.status import ReplicaStatus
 from concur.values import Map, Set
 
 if TYPE_CHECKING:
@@ -127,6 +130,10 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
 
     def is_quorum(self, replicas: tuple[str, ...]) -> bool:
         return majority(self.config.members).is_phase1(replicas)
+
+    def replica_status(self) -> ReplicaStatus:
+        leader = self.leader_of(self.view) if self.status == NORMAL else ""
+        return replace(super().replica_status(), leader=leader, leads=leader == self.id)
 
     @on(Start)
     def on_start(self, event: Start) -> None:
