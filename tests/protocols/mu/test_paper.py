@@ -14,23 +14,31 @@ from concur.simulate.costs import FREE
 from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 from concur.workloads import workload
+from tests.scale import scaled
 
 STEADY = msgspec.structs.replace(network("rack"), distribution="constant", jitter=0.0)
 """A microsecond from card to card."""
 FAST: dict[str, Any] = {"look_s": (0.00004, 0.00004, 0.00004)}
 """Counters are read as often as a fail-over in less than a millisecond takes."""
+SLOWDOWN = scaled(5, 1)
+"""The short suite sends this many times fewer commands."""
+FAST_RUN_S = scaled(0.021, 0.05)
 
 
 def run(
-    *faults: AnyFault, seconds: float = 0.05, seed: int = 0, replicas: int = 3, **params: Any
+    *faults: AnyFault,
+    seconds: float = 0.05,
+    think_s: float = 0.0002 * SLOWDOWN,
+    replicas: int = 3,
+    **params: Any,
 ) -> Simulation:
     """A group in a rack, whose clients ask again after a millisecond."""
     made = Simulation(
-        Mu(retry_s=0.001, **params), replicas=replicas, clients=4, network="rack", seed=seed
+        Mu(retry_s=0.001, **params), replicas=replicas, clients=4, network="rack", seed=0
     )
     last = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
     schedule = Schedule(tuple(faults), last + 0.001) if faults else "none"
-    made.run(workload("mixed", think_s=0.0002), faults=schedule, seconds=seconds)
+    made.run(workload("mixed", think_s=think_s), faults=schedule, seconds=seconds)
     assert made.violations_ == ()
     assert made.verdict_.valid is True
     return made
@@ -66,13 +74,19 @@ def test_followers_are_silent_and_their_cpus_are_not_needed() -> None:
         Pause(at_s=0.01, for_s=0.02, host="r2"),
         Crash(at_s=0.01, for_s=0.02, host="r3"),
     )
-    assert answered(made, 0.012, 0.029) > 100, "a majority needs the memory of r2"
+    assert answered(made, 0.012, 0.029) > 100 / SLOWDOWN, "a majority needs the memory of r2"
     assert made.coverage_["leader"] == 1
 
 
 def test_cells_are_used_again_and_a_follower_that_holds_them_up_is_left_behind() -> None:
     small: dict[str, Any] = {"log_slots": 64, "snapshot_every": 20, "lag_max": 10}
-    made = run(Pause(at_s=0.01, for_s=0.04, host="r3"), seconds=0.08, silence_s=0.005, **small)
+    made = run(
+        Pause(at_s=0.01, for_s=0.04, host="r3"),
+        seconds=0.08,
+        think_s=0.0002,
+        silence_s=0.005,
+        **small,
+    )
     slots = [cell for cell in replica(made, "m1").cells if cell.startswith("slot/")]
     assert len(slots) == 64
     assert replica(made, "r1").committed > 200
@@ -90,8 +104,10 @@ def test_a_log_that_a_laggard_could_not_catch_up_with_is_refused() -> None:
 
 @pytest.mark.parametrize("heartbeats", ["pull", "push"])
 def test_a_leader_that_stands_still_is_replaced_within_a_millisecond(heartbeats: str) -> None:
-    made = run(Pause(at_s=0.01, for_s=0.01, host="r1"), heartbeats=heartbeats, **FAST)
-    assert answered(made, 0.0112, 0.02) > 50
+    made = run(
+        Pause(at_s=0.01, for_s=0.01, host="r1"), seconds=FAST_RUN_S, heartbeats=heartbeats, **FAST
+    )
+    assert answered(made, 0.0112, 0.02) > 50 / SLOWDOWN
     assert made.coverage_["leader"] > 1
 
 
@@ -102,20 +118,22 @@ def test_the_lowest_id_leads_again_when_it_is_back() -> None:
 
 
 def test_a_short_moment_deposes_nobody() -> None:
-    made = run(Pause(at_s=0.01, for_s=0.0004, host="r1"), **FAST)
+    made = run(Pause(at_s=0.01, for_s=0.0004, host="r1"), seconds=FAST_RUN_S, **FAST)
     assert made.coverage_["leader"] == 1
 
 
 def test_a_slow_network_makes_reads_slow_and_written_counters_stand_still() -> None:
     late = SlowLink(at_s=0.01, for_s=0.002, host="r1", extra_s=0.001)
-    assert "dead" not in run(late, heartbeats="pull", **FAST).coverage_
-    assert run(late, heartbeats="push", **FAST).coverage_["dead"] > 0
+    assert "dead" not in run(late, seconds=FAST_RUN_S, heartbeats="pull", **FAST).coverage_
+    assert run(late, seconds=FAST_RUN_S, heartbeats="push", **FAST).coverage_["dead"] > 0
 
 
 def test_who_cannot_reach_a_majority_does_not_count_and_is_replaced() -> None:
     cut = Partition(at_s=0.01, for_s=0.03, groups=(("r1",), ("r3", "r4", "r5")))
-    made = run(cut, replicas=5, seconds=0.05, **FAST)
-    assert answered(made, 0.03, 0.04) > 50, "r2 still reaches r1, and must not wait for it"
+    made = run(cut, replicas=5, seconds=scaled(0.041, 0.05), **FAST)
+    assert answered(made, 0.03, 0.04) > 50 / SLOWDOWN, (
+        "r2 still reaches r1, and must not wait for it"
+    )
 
 
 # --- recovery -------------------------------------------------------------------------------------
@@ -127,7 +145,7 @@ def test_a_replica_without_a_memory_is_welcomed_and_then_counts() -> None:
         Crash(at_s=0.04, for_s=0.02, host="r2"),
         seconds=0.08,
     )
-    assert answered(made, 0.045, 0.06) > 100, "a majority needs the new memory of r3"
+    assert answered(made, 0.045, 0.06) > 100 / SLOWDOWN, "a majority needs the new memory of r3"
     assert made.coverage_["recovered"] == 2
 
 
@@ -141,7 +159,7 @@ def test_who_restarts_while_another_is_down_does_not_wait_for_its_answer() -> No
         seconds=0.21,
         replicas=5,
     )
-    assert answered(made, 0.17, 0.2) > 100
+    assert answered(made, 0.17, 0.2) > 100 / SLOWDOWN
 
 
 def test_a_connection_that_only_one_end_has_tried_comes_back_with_the_other_way() -> None:

@@ -8,18 +8,19 @@ from concur.node import Node
 from concur.protocols.paxos import NEVER, VOTER, Accept, Ballot, Prepare, Promise, Replica, Vote
 from tests.protocols.paxos.scheduler import Broken, play
 from tests.protocols.paxos.test_paper import WANT_V, WANT_W, Driver, V, W
+from tests.scale import scaled
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 5])
 def test_one_value_is_chosen_whatever_happens_and_everybody_gets_an_answer(replicas: int) -> None:
-    chosen = 0
-    for seed in range(60):
+    chosen, seeds = 0, scaled(15, 60)
+    for seed in range(seeds):
         wipes = (replicas - 1) // 2 if seed % 2 else 0
         cluster = play(seed, replicas=replicas, clients=2 + seed % 2, wipes=wipes)
         cluster.heal(600)
         assert not cluster.pending, f"seed {seed}: {cluster.pending}"
         chosen += cluster.chosen is not None
-    assert chosen > 40
+    assert chosen > 2 * seeds / 3
 
 
 def test_the_same_seed_is_the_same_day() -> None:
@@ -53,10 +54,13 @@ class VotesAfterLosingItsDisk(Replica):
         self.standing = VOTER
 
 
-@pytest.mark.parametrize("mutant", [AnyPromises, AnyVotes, OwnValue, VotesAfterLosingItsDisk])
-def test_random_days_find_what_is_wrong_with(mutant: type[Replica]) -> None:
+@pytest.mark.parametrize(
+    ("mutant", "known_seed"),
+    [(AnyPromises, 103), (AnyVotes, 20), (OwnValue, 12), (VotesAfterLosingItsDisk, 210)],
+)
+def test_random_days_find_what_is_wrong_with(mutant: type[Replica], known_seed: int) -> None:
     def campaign() -> None:
-        for seed in range(300):
+        for seed in scaled([known_seed], range(300)):
             play(seed, kind=mutant, wipes=1)
 
     with pytest.raises(Broken):
