@@ -3,7 +3,7 @@
 from concur.protocols.mrtom import MRTOM, Switch
 from concur.protocols.nopaxos.messages import RequestReply
 from concur.values import Map
-from tests.mutants.nopaxos import staged
+from tests.mutants.nopaxos import scheduled
 
 
 class AnswersTooEarly(Switch):
@@ -20,4 +20,4 @@ class Hasty(MRTOM):
     switch = AnswersTooEarly
 
 
-MRTOM_MUTANTS = (staged(Hasty, MRTOM, 0, "n3_quorum"),)
+MRTOM_MUTANTS = (scheduled(Hasty, MRTOM, 0, "n3_quorum"),)

@@ -1,7 +1,7 @@
-"""Mu, broken on purpose. Each mutant changes one thing that the safety argument needs.
+"""Mutants of Mu. Each removes one thing that the safety argument needs.
 
-Two leaders at a time, which is when it is needed, take a replica that both can reach while they do
-not reach each other: the faults of these campaigns are partitions with such a bridge.
+The argument matters only with two leaders at once, which takes a replica that both can reach while
+they cannot reach each other. The campaigns therefore use partitions with such a bridge.
 """
 
 from pathlib import Path
@@ -20,8 +20,8 @@ class AcceptsTwoWriters(Replica):
         self.send(self.memory, Permit(number, both))
 
 
-class Unsuspecting(LogMemory):
-    # The rule that it breaks is a local property, which would tell at once.
+class UncheckedMemory(LogMemory):
+    # Disable the local invariant, which would catch the mutant at once.
     only_who_prepared_a_log_last_writes_into_it = None  # type: ignore[assignment]
 
 
@@ -30,10 +30,10 @@ class TwoWriters(Mu):
 
     name = "mutant-mu-two-writers"
     replica = AcceptsTwoWriters
-    memory = Unsuspecting
+    memory = UncheckedMemory
 
 
-class ConfirmsAnybody(Replica):
+class ConfirmsAnyProposal(Replica):
     def confirm(self, replica: str, proposal: Proposal) -> None:
         super().confirm(replica, min(proposal, self.proposal))
 
@@ -42,7 +42,7 @@ class Unprepared(Mu):
     """A late follower is confirmed whatever proposal number has been written there meanwhile."""
 
     name = "mutant-mu-unprepared"
-    replica = ConfirmsAnybody
+    replica = ConfirmsAnyProposal
 
 
 class TakesAnyEntry(Replica):
@@ -57,7 +57,7 @@ class AnyEntry(Mu):
     replica = TakesAnyEntry
 
 
-class HasASayAtOnce(Replica):
+class SkipsRecovery(Replica):
     def mark_state_lost(self, incarnation: int) -> None:
         self.observe("recovered", self.born)
 
@@ -66,7 +66,7 @@ class Forgetful(Mu):
     """A replica that lost its memory gives permissions and leads at once, with nothing in it."""
 
     name = "mutant-mu-forgetful"
-    replica = HasASayAtOnce
+    replica = SkipsRecovery
 
 
 SMALL: dict[str, Any] = {"snapshot_every": 100}

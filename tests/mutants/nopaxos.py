@@ -1,8 +1,7 @@
-"""NOPaxos, broken on purpose: each mutant changes one thing that matters, one that does not.
+"""Mutants of NOPaxos. Each changes one rule, and all but N2 are incorrect.
 
-The numbers are those of the known-bug corpus that the project keeps: N1 the guard of StartView, N2
-the first number of a session (harmless), N3 what gap agreements and quorums are for, V2 recovery
-without a disk.
+The labels are those of the project's corpus of known bugs: N1 is the guard on StartView, N2 the
+first number of a session (harmless), N3 gap agreement and quorums, and V2 recovery without a disk.
 """
 
 from typing import Any
@@ -67,7 +66,7 @@ class GoesOnAtOnce(Replica):
 
 
 class N3Gap(NOPaxos):
-    """A leader that has given a slot up goes on before a quorum knows."""
+    """A leader that fills a slot with a no-op continues before a quorum has it."""
 
     name = "mutant-n3-gap"
     replica = GoesOnAtOnce
@@ -105,7 +104,7 @@ class BelievesTheLeader(NOPaxosClient):
 
 
 class N3Quorum(NOPaxos):
-    """A client is content with the leader's reply."""
+    """A client accepts the leader's reply alone."""
 
     name = "mutant-n3-quorum"
     client = BelievesTheLeader
@@ -120,7 +119,7 @@ class TrustsTheForgetful(Replica):
 
 
 class V2(NOPaxos):
-    """What a memory said that was lost since is counted in view changes: no crash vectors."""
+    """View changes count messages from lost incarnations: there are no crash vectors."""
 
     name = "mutant-nopaxos-v2"
     replica = TrustsTheForgetful
@@ -132,39 +131,39 @@ class CountsTheForgetful(NOPaxosClient):
 
 
 class V2Reply(NOPaxos):
-    """Clients count replies of memories that were lost since."""
+    """Clients count replies from lost incarnations."""
 
     name = "mutant-nopaxos-v2-reply"
     client = CountsTheForgetful
 
 
-STORIES = "tests/mutants/schedules"
-"""Schedules of faults that set a stage; the other mutants are caught by stories that are told step
-by step (tests/protocols/nopaxos/test_mutants.py).
+SCHEDULES = "tests/mutants/schedules"
+"""Fault schedules that expose two of the mutants. Step-by-step scenarios catch the others
+(tests/protocols/nopaxos/test_mutants.py).
 
-* `n3_merge.json`: r3 is cut off from r1 and r2, which miss messages that it gets. They agree on
-  no-ops without it; then r3 begins another view with r2.
-* `n3_quorum.json`: r1 alone hears the sequencer, then r2 and r3 alone do.
+* `n3_merge.json`: r3 is cut off from r1 and r2, which miss messages that it receives. They agree on
+  no-ops without it. Then r3 starts another view with r2.
+* `n3_quorum.json`: at first only r1 receives from the sequencer, and then only r2 and r3.
 """
 SLOW: dict[str, Any] = {"heartbeat_s": 0.2}
-"""Much that is committed is not synchronized yet."""
+"""Synchronize rarely, so that many committed commands are not yet synced."""
 
 
-def staged(broken: type[NOPaxos], unbroken: type[NOPaxos], seed: int, story: str) -> Mutant:
-    """A mutant that is caught by one of the stories, which the unbroken protocol survives."""
+def scheduled(broken: type[NOPaxos], unbroken: type[NOPaxos], seed: int, schedule: str) -> Mutant:
+    """Return a mutant that is caught by a fault schedule that the correct protocol survives."""
     return Mutant(
         broken(**SLOW),
         3,
         SAFETY,
         seed,
         unbroken(**SLOW),
-        faults=f"{STORIES}/{story}.json",
+        faults=f"{SCHEDULES}/{schedule}.json",
         seconds=4.0,
         unbroken_seeds=tuple(range(20)),
     )
 
 
 NOPAXOS_MUTANTS: tuple[Mutant, ...] = (
-    staged(N3Merge, NOPaxos, 4, "n3_merge"),
-    staged(N3Quorum, NOPaxos, 0, "n3_quorum"),
+    scheduled(N3Merge, NOPaxos, 4, "n3_merge"),
+    scheduled(N3Quorum, NOPaxos, 0, "n3_quorum"),
 )

@@ -1,7 +1,7 @@
-"""Single-decree Paxos, broken on purpose, and changed without harm: for the model checker.
+"""Incorrect and harmless variants of single-decree Paxos, for the model checker.
 
-The numbers are those of the known-bug corpus that the project keeps. No campaign hunts these: the
-same bugs of Multi-Paxos are hunted, and here exhaustive search finds the shortest story.
+The labels are those of the project's corpus of known bugs. Exhaustive search finds their shortest
+counterexamples. Simulation campaigns cover the same bugs in Multi-Paxos instead.
 """
 
 from typing import ClassVar
@@ -24,7 +24,7 @@ class Changed(Paxos):
 
 
 class VotesWithoutPromise(Replica):
-    # The rule that it breaks is a local property, which would tell at once.
+    # Disable the local invariant, which would catch the mutant at once.
     every_vote_is_covered_by_a_promise = None  # type: ignore[assignment]
 
     def cast_vote(self, ballot: Ballot, value: Command) -> None:
@@ -87,7 +87,7 @@ class PaxosP3(Changed):
 
 
 class BeginsAnew(Replica):
-    # Its promise among them: an acceptor that kept that would refuse its own old ballots.
+    # The promise is volatile too, or the local acceptor would reject the reused ballots.
     promised: Ballot = NEVER
     tried: int = 0
 

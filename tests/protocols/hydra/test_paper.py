@@ -1,4 +1,4 @@
-"""One test for each claim: of the paper, and of the essay at the top of hydra.py."""
+"""One test for each claim of the paper and of the overview in hydra.py."""
 
 from typing import Any
 
@@ -50,7 +50,7 @@ def flush(table: Table, *sequencers: str) -> None:
     table.deliver(Flush)
 
 
-def give_up(table: Table) -> None:
+def force_gap_agreement(table: Table) -> None:
     """Let r1 ask for what it lacks, and get no answer; its GapCommit is on its way."""
     flush(table, "s1", "s2")
     while not table.find(GapCommit):
@@ -114,7 +114,7 @@ def test_a_message_that_the_leader_gives_up_leaves_its_place_in_other_logs() -> 
     assert len(set(table.decided_by.values()) - {0}) == 1
 
 
-def test_who_missed_a_no_op_and_got_the_next_one_does_not_make_others_forget_it() -> None:
+def test_a_no_op_survives_a_merge_with_a_log_that_has_only_the_next_one() -> None:
     """r3 still has "lost", behind the no-op for "lost too". r2 has executed the log of r1, and is
     not asked what it has."""
     table = group(replicas=5)
@@ -122,12 +122,12 @@ def test_who_missed_a_no_op_and_got_the_next_one_does_not_make_others_forget_it(
     stamp(table, "s2", "lost")
     table.take(Stamped, source="s2", to="r1")
     table.deliver(Stamped)
-    give_up(table)
+    force_gap_agreement(table)
     table.take(GapCommit, to="r3")
     table.settle()
-    for told in ("r2", "r4"), ("r2",):
+    for receivers in ("r2", "r4"), ("r2",):
         table.ring("r1", "sync")
-        for replica in told:
+        for replica in receivers:
             table.deliver(SyncPrepare, to=replica)
         table.take(SyncPrepare)
         table.settle()
@@ -135,7 +135,7 @@ def test_who_missed_a_no_op_and_got_the_next_one_does_not_make_others_forget_it(
     stamp(table, "s2", "lost too")
     table.take(Stamped, to="r1")
     table.deliver(Stamped)
-    give_up(table)
+    force_gap_agreement(table)
     table.deliver(GapCommit, to="r3")
     assert [m.number for m in state(table, "r3").log][3:] == [2, 1]
     table.crash("r1")
@@ -148,7 +148,7 @@ def test_who_missed_a_no_op_and_got_the_next_one_does_not_make_others_forget_it(
     assert table.decided_by["r2"] == table.decided_by["r3"] == 5
 
 
-def test_what_one_view_put_off_is_put_off_no_more_in_one_that_begins_with_less() -> None:
+def test_a_raised_place_is_lowered_again_in_a_view_with_a_lower_floor() -> None:
     """Clocks go back where sessions begin. r3 gets "a" in a view that began behind "lost"."""
     table = group()
     now = table.time_ns
@@ -161,7 +161,7 @@ def test_what_one_view_put_off_is_put_off_no_more_in_one_that_begins_with_less()
     stamp(table, "s2", "lost")
     table.deliver(Stamped, to="r2")
     table.take(Stamped)
-    give_up(table)
+    force_gap_agreement(table)
     table.take(GapCommit, to="r2")
     table.settle()
     begin_session("s1", now - 3)
@@ -183,7 +183,7 @@ def test_what_one_view_put_off_is_put_off_no_more_in_one_that_begins_with_less()
     assert len(set(table.decided_by.values()) - {0}) == 1
 
 
-def test_who_leads_with_a_snapshot_has_each_message_once() -> None:
+def test_a_new_leader_with_a_snapshot_has_each_message_once() -> None:
     """r2 has got nothing else. The log of r4 begins earlier: it has not heard what is synced."""
     table = Table(Hydra(snapshot_every=5, lag_max=0, sync_every=5), 5, 1)
     leader, follower = state(table, "r1"), state(table, "r2")
@@ -214,7 +214,7 @@ def test_a_snapshot_ends_before_another_message_than_the_slot_tells() -> None:
     stamp(table, "s2", "lost")
     table.take(Stamped, source="s2", to="r1")
     table.deliver(Stamped)
-    give_up(table)
+    force_gap_agreement(table)
     table.ring("r1", "sync")
     table.settle(cut=apart("r3"))
     assert [len(state(table, r).log) for r in ("r1", "r3")] == [1, 2]
@@ -240,7 +240,7 @@ def test_a_sequencer_that_fails_is_left_out_and_comes_back_in_another_session() 
     assert node.view.sessions[1] % 2 == 0
 
 
-def test_one_that_was_only_slow_is_told_to_begin_another_session() -> None:
+def test_a_sequencer_that_was_only_slow_is_told_to_begin_another_session() -> None:
     table = group()
 
     def cut(source: str, to: str) -> bool:
@@ -266,6 +266,6 @@ def test_clients_avoid_a_sequencer_for_as_long_as_it_is_left_out() -> None:
     assert asked() == "s1"
     table.run(0.5, cut=apart("s1"))
     assert asked() == "s2"
-    table.run(0.2)  # it has long been silent, and nobody but the leader turns to it
+    table.run(0.2)  # it has long been silent, and only the leader contacts it
     table.write(3)
     assert asked() == "s1"

@@ -1,4 +1,4 @@
-"""One test for each claim: of the essay at the top of mrtom.py."""
+"""One test for each claim of the overview in mrtom.py."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""One test for each claim: of the paper, and of the essay at the top of the package."""
+"""One test for each claim of the paper and of the overview in the package."""
 
 from typing import Any
 
@@ -22,7 +22,7 @@ FAST: dict[str, Any] = {"look_s": (0.00004, 0.00004, 0.00004)}
 """Counters are read as often as a fail-over in less than a millisecond takes."""
 SLOWDOWN = scaled(5, 1)
 """The short suite sends this many times fewer commands."""
-FAST_RUN_S = scaled(0.021, 0.05)
+FAST_RUN_S = scaled(0.025, 0.05)
 
 
 def run(
@@ -78,7 +78,7 @@ def test_followers_are_silent_and_their_cpus_are_not_needed() -> None:
     assert made.coverage_["leader"] == 1
 
 
-def test_cells_are_used_again_and_a_follower_that_holds_them_up_is_left_behind() -> None:
+def test_cells_are_reused_and_a_follower_that_blocks_reuse_is_dropped() -> None:
     small: dict[str, Any] = {"log_slots": 64, "snapshot_every": 20, "lag_max": 10}
     made = run(
         Pause(at_s=0.01, for_s=0.04, host="r3"),
@@ -94,7 +94,7 @@ def test_cells_are_used_again_and_a_follower_that_holds_them_up_is_left_behind()
     assert replica(made, "r3").committed > 200, "r3 caught up"
 
 
-def test_a_log_that_a_laggard_could_not_catch_up_with_is_refused() -> None:
+def test_a_log_that_a_laggard_could_not_catch_up_with_is_rejected() -> None:
     with pytest.raises(BadInput, match="log_slots 100, expected at least"):
         Mu(log_slots=100).validate(3)
 
@@ -103,7 +103,7 @@ def test_a_log_that_a_laggard_could_not_catch_up_with_is_refused() -> None:
 
 
 @pytest.mark.parametrize("heartbeats", ["pull", "push"])
-def test_a_leader_that_stands_still_is_replaced_within_a_millisecond(heartbeats: str) -> None:
+def test_a_paused_leader_is_replaced_within_a_millisecond(heartbeats: str) -> None:
     made = run(
         Pause(at_s=0.01, for_s=0.01, host="r1"), seconds=FAST_RUN_S, heartbeats=heartbeats, **FAST
     )
@@ -112,25 +112,25 @@ def test_a_leader_that_stands_still_is_replaced_within_a_millisecond(heartbeats:
 
 
 def test_the_lowest_id_leads_again_when_it_is_back() -> None:
-    made = run(Crash(at_s=0.01, for_s=0.01, host="r1"), seconds=0.2)
+    made = run(Crash(at_s=0.01, for_s=0.01, host="r1"), seconds=scaled(0.08, 0.2), think_s=0.0002)
     assert made.coverage_["leader"] == 3
     assert replica(made, "r1").phase == "leading"
 
 
-def test_a_short_moment_deposes_nobody() -> None:
+def test_a_short_pause_does_not_depose_the_leader() -> None:
     made = run(Pause(at_s=0.01, for_s=0.0004, host="r1"), seconds=FAST_RUN_S, **FAST)
     assert made.coverage_["leader"] == 1
 
 
-def test_a_slow_network_makes_reads_slow_and_written_counters_stand_still() -> None:
+def test_a_slow_network_causes_false_suspicion_with_push_but_not_with_pull() -> None:
     late = SlowLink(at_s=0.01, for_s=0.002, host="r1", extra_s=0.001)
     assert "dead" not in run(late, seconds=FAST_RUN_S, heartbeats="pull", **FAST).coverage_
     assert run(late, seconds=FAST_RUN_S, heartbeats="push", **FAST).coverage_["dead"] > 0
 
 
-def test_who_cannot_reach_a_majority_does_not_count_and_is_replaced() -> None:
+def test_a_leader_cut_off_from_a_majority_stops_its_heartbeat_and_is_replaced() -> None:
     cut = Partition(at_s=0.01, for_s=0.03, groups=(("r1",), ("r3", "r4", "r5")))
-    made = run(cut, replicas=5, seconds=scaled(0.041, 0.05), **FAST)
+    made = run(cut, replicas=5, seconds=0.05, **FAST)
     assert answered(made, 0.03, 0.04) > 50 / SLOWDOWN, (
         "r2 still reaches r1, and must not wait for it"
     )
@@ -149,7 +149,7 @@ def test_a_replica_without_a_memory_is_welcomed_and_then_counts() -> None:
     assert made.coverage_["recovered"] == 2
 
 
-def test_who_restarts_while_another_is_down_does_not_wait_for_its_answer() -> None:
+def test_a_restarted_replica_does_not_wait_for_a_peer_that_is_down() -> None:
     """r2 comes back and would lead, if it knew that there is no connection to r1. The others wait
     for it when their leader, r3, is gone."""
     made = run(

@@ -1,8 +1,8 @@
-"""What each rule of NOPaxos is for: a story that breaks the protocol without it, and not with it.
+"""One scenario per rule of NOPaxos: it breaks the mutant without that rule, but not the protocol.
 
-Commands append to a text. What one client was told to be in it must stay there, in that order. Most
-stories need another sequencer at the end: within a session, whoever still has a message hands it
-on, and it gets the same slot again.
+Commands append to a string. Every completed append, and every prefix that a client has read, must
+remain. Most scenarios end by replacing the sequencer, because within a session any replica that
+still has a message forwards it, and it gets the same slot again.
 """
 
 from collections.abc import Callable
@@ -32,8 +32,8 @@ from tests.mutants import nopaxos as mutants
 from tests.protocols.harness import KV, Table, apart
 
 
-class Tale(Table):
-    """A table, and what clients know."""
+class AppendTable(Table):
+    """A `Table` that records what clients have appended and read."""
 
     def __init__(self, protocol: type[NOPaxos], replicas: int = 3) -> None:
         super().__init__(protocol(), replicas, 3)
@@ -49,7 +49,7 @@ class Tale(Table):
         self.deliver(Request)
         self.arrive(to)
 
-    def look(self, client: str, *, to: tuple[str, ...]) -> None:
+    def try_read(self, client: str, *, to: tuple[str, ...]) -> None:
         """The same with a read, which may be answered."""
         op = self.ask(Get("x"), client)
         self.deliver(Request)
@@ -85,96 +85,96 @@ class Tale(Table):
 ALL = ("r1", "r2", "r3")
 
 
-def leader_misses_a_message_that_others_have(tale: Tale) -> None:
-    tale.append("a", "c1", to=("r2", "r3"))
-    tale.append("b", "c2", to=ALL)
+def leader_misses_a_message_that_others_have(table: AppendTable) -> None:
+    table.append("a", "c1", to=("r2", "r3"))
+    table.append("b", "c2", to=ALL)
     for _ in range(2):  # it asks in vain, and gives the slot up
-        tale.ring("r1", "drop")
-        tale.take(SlotLookup)
-    tale.take(GapCommit)
-    tale.deliver(RequestReply)
-    tale.look("c3", to=ALL)
-    tale.lead("r2", without=("r1",))
+        table.ring("r1", "drop")
+        table.take(SlotLookup)
+    table.take(GapCommit)
+    table.deliver(RequestReply)
+    table.try_read("c3", to=ALL)
+    table.lead("r2", without=("r1",))
 
 
-def quorum_gives_up_a_message_that_one_has(tale: Tale) -> None:
-    tale.append("a", "c1", to=("r3",))
-    tale.append("b", "c2", to=("r1", "r2"))
+def quorum_gives_up_a_message_that_one_has(table: AppendTable) -> None:
+    table.append("a", "c1", to=("r3",))
+    table.append("b", "c2", to=("r1", "r2"))
     for _ in range(2):
-        tale.ring("r1", "drop")
-        tale.take(SlotLookup)
-    tale.deliver(GapCommit, to="r2")
-    tale.take(GapCommit)
-    tale.deliver(GapCommitReply)
-    tale.deliver(RequestReply)
-    tale.look("c3", to=("r1", "r2"))
-    tale.lead("r2", without=("r1",))
+        table.ring("r1", "drop")
+        table.take(SlotLookup)
+    table.deliver(GapCommit, to="r2")
+    table.take(GapCommit)
+    table.deliver(GapCommitReply)
+    table.deliver(RequestReply)
+    table.try_read("c3", to=("r1", "r2"))
+    table.lead("r2", without=("r1",))
 
 
-def minority_has_what_the_others_give_up(tale: Tale) -> None:
-    tale.append("a", "c1", to=("r1", "r2"))
-    tale.ring("r1", "sync")
-    tale.deliver(SyncPrepare, to="r2")
-    tale.take()
-    tale.lead("r3", without=("r1", "r2"))
-    tale.run(1.0, cut=apart("r1", "r2"))
-    tale.append("b", "c2", to=("r3", "r4", "r5"))
-    tale.run(1.0, cut=apart("r1", "r2"))
+def minority_has_what_the_others_give_up(table: AppendTable) -> None:
+    table.append("a", "c1", to=("r1", "r2"))
+    table.ring("r1", "sync")
+    table.deliver(SyncPrepare, to="r2")
+    table.take()
+    table.lead("r3", without=("r1", "r2"))
+    table.run(1.0, cut=apart("r1", "r2"))
+    table.append("b", "c2", to=("r3", "r4", "r5"))
+    table.run(1.0, cut=apart("r1", "r2"))
 
 
-def leader_alone_has_a_command(tale: Tale) -> None:
-    tale.append("a", "c1", to=("r1",))
-    tale.restart("s1")
-    tale.lead("r2", without=("r1",))
-    tale.append("b", "c2", to=("r2", "r3"))
-    tale.lead("r2", without=("r1",))
+def leader_alone_has_a_command(table: AppendTable) -> None:
+    table.append("a", "c1", to=("r1",))
+    table.restart("s1")
+    table.lead("r2", without=("r1",))
+    table.append("b", "c2", to=("r2", "r3"))
+    table.lead("r2", without=("r1",))
 
 
-def start_view_comes_again(tale: Tale) -> None:
-    tale.ring("r2", "leader")
-    tale.deliver(ViewChangeRequest)
-    tale.deliver(ViewChange)
-    late = tale.find(StartView, to="r3")[0]
-    tale.settle()
-    tale.append("a", "c1", to=("r2", "r3"))
-    tale.hand(late)
-    tale.take()
-    tale.restart("s1")
-    tale.append("b", "c2", to=("r1", "r3"))
-    tale.lead("r3", without=("r2",))
+def start_view_comes_again(table: AppendTable) -> None:
+    table.ring("r2", "leader")
+    table.deliver(ViewChangeRequest)
+    table.deliver(ViewChange)
+    late = table.find(StartView, to="r3")[0]
+    table.settle()
+    table.append("a", "c1", to=("r2", "r3"))
+    table.hand(late)
+    table.take()
+    table.restart("s1")
+    table.append("b", "c2", to=("r1", "r3"))
+    table.lead("r3", without=("r2",))
 
 
-def view_is_left_and_forgotten(tale: Tale) -> None:
-    tale.ring("r3", "leader")
-    old = tale.take(ViewChange)[0]
-    tale.take(ViewChangeRequest)
-    tale.wipe("r3")
+def view_is_left_and_forgotten(table: AppendTable) -> None:
+    table.ring("r3", "leader")
+    old = table.take(ViewChange)[0]
+    table.take(ViewChangeRequest)
+    table.wipe("r3")
     for kind in (Recovery, RecoveryResponse, SlotLookup, SlotLookupReply):
-        tale.deliver(kind)
-    tale.append("a", "c1", to=("r1", "r3"))
-    tale.ring("r2", "leader")
-    tale.take()
-    tale.hand(old)
-    tale.take()
-    tale.restart("s1")
-    tale.append("b", "c2", to=ALL)
+        table.deliver(kind)
+    table.append("a", "c1", to=("r1", "r3"))
+    table.ring("r2", "leader")
+    table.take()
+    table.hand(old)
+    table.take()
+    table.restart("s1")
+    table.append("b", "c2", to=ALL)
 
 
-def reply_is_sent_and_forgotten(tale: Tale) -> None:
-    tale.appended.append(("c1", tale.ask(Append("x", "a"), "c1"), "a"))
-    tale.deliver(Request)
-    tale.deliver(Stamped, to="r3")
-    tale.wipe("r3")
+def reply_is_sent_and_forgotten(table: AppendTable) -> None:
+    table.appended.append(("c1", table.ask(Append("x", "a"), "c1"), "a"))
+    table.deliver(Request)
+    table.deliver(Stamped, to="r3")
+    table.wipe("r3")
     for kind in (Recovery, RecoveryResponse, SlotLookup, SlotLookupReply):
-        tale.deliver(kind)
-    tale.arrive(to=("r1",))
-    tale.restart("s1")
-    tale.append("b", "c2", to=("r2", "r3"))
-    tale.lead("r2", without=("r1",))
+        table.deliver(kind)
+    table.arrive(to=("r1",))
+    table.restart("s1")
+    table.append("b", "c2", to=("r2", "r3"))
+    table.lead("r2", without=("r1",))
 
 
-Story = Callable[[Tale], None]
-STORIES: dict[type[NOPaxos], tuple[Story, int]] = {
+Scenario = Callable[[AppendTable], None]
+SCENARIOS: dict[type[NOPaxos], tuple[Scenario, int]] = {
     mutants.N1: (start_view_comes_again, 3),
     mutants.N3Gap: (leader_misses_a_message_that_others_have, 3),
     mutants.N3Merge: (quorum_gives_up_a_message_that_one_has, 3),
@@ -185,32 +185,36 @@ STORIES: dict[type[NOPaxos], tuple[Story, int]] = {
 }
 
 each = pytest.mark.parametrize(
-    ("mutant", "story", "replicas"),
-    [(mutant, *told) for mutant, told in STORIES.items()],
+    ("mutant", "scenario", "replicas"),
+    [(mutant, *entry) for mutant, entry in SCENARIOS.items()],
     ids=lambda value: getattr(value, "name", ""),
 )
 
 
-def tell(protocol: type[NOPaxos], story: Any, replicas: int) -> None:
-    tale = Tale(protocol, replicas)
-    story(tale)
-    tale.end()
+def run_scenario(protocol: type[NOPaxos], scenario: Any, replicas: int) -> None:
+    table = AppendTable(protocol, replicas)
+    scenario(table)
+    table.end()
 
 
 @each
-def test_the_story_breaks_the_mutant(mutant: type[NOPaxos], story: Story, replicas: int) -> None:
-    with pytest.raises(AssertionError, match=r"now: |decided"):
-        tell(mutant, story, replicas)
-
-
-@each
-def test_the_story_does_not_break_nopaxos(
-    mutant: type[NOPaxos], story: Story, replicas: int
+def test_the_scenario_breaks_the_mutant(
+    mutant: type[NOPaxos], scenario: Scenario, replicas: int
 ) -> None:
-    tell(NOPaxos, story, replicas)
+    with pytest.raises(AssertionError, match=r"now: |decided"):
+        run_scenario(mutant, scenario, replicas)
 
 
-@pytest.mark.parametrize("story", [story for story, replicas in STORIES.values() if replicas == 3])
-def test_n2_is_harmless(story: Story) -> None:
+@each
+def test_the_scenario_does_not_break_nopaxos(
+    mutant: type[NOPaxos], scenario: Scenario, replicas: int
+) -> None:
+    run_scenario(NOPaxos, scenario, replicas)
+
+
+@pytest.mark.parametrize(
+    "scenario", [scenario for scenario, replicas in SCENARIOS.values() if replicas == 3]
+)
+def test_n2_is_harmless(scenario: Scenario) -> None:
     """One no-op more at the beginning of a session: no alarm."""
-    tell(mutants.N2, story, 3)
+    run_scenario(mutants.N2, scenario, 3)

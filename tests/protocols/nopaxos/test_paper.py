@@ -1,4 +1,4 @@
-"""One test for each claim: of the paper, and of the essay at the top of the package."""
+"""One test for each claim of the paper and of the overview in the package."""
 
 from typing import Any
 
@@ -86,7 +86,7 @@ def test_the_leader_alone_commits_nothing() -> None:
     assert completed(table, op)
 
 
-@pytest.mark.parametrize("other", ["view", "slot", "stranger"])
+@pytest.mark.parametrize("other", ["view", "slot", "unknown peer"])
 def test_only_replies_for_the_same_slot_of_the_same_view_count(other: str) -> None:
     table = group()
     op = stamped(table, "b")
@@ -97,7 +97,7 @@ def test_only_replies_for_the_same_slot_of_the_same_view_count(other: str) -> No
     view = View(3, (0,)) if other == "view" else reply.view
     slot = reply.slot + (other == "slot")
     forged = RequestReply(reply.session, reply.seq, view, slot, None, 0, reply.reborn)
-    table.put("r9" if other == "stranger" else "r2", "c1", forged)
+    table.put("r9" if other == "unknown peer" else "r2", "c1", forged)
     table.deliver(RequestReply)
     assert not completed(table, op)
 
@@ -196,7 +196,7 @@ def test_a_leader_finds_a_message_that_waits_for_others_at_a_follower() -> None:
     assert [m.client for m in state(table, "r1").log][-3:] == ["c1", "c2", "c3"]
 
 
-def test_who_begins_to_lead_asks_before_it_gives_up_what_its_leader_did_not_find() -> None:
+def test_a_new_leader_looks_up_a_missing_message_before_it_uses_a_no_op() -> None:
     table = group(clients=2)
     stamped(table, "a")
     (late,) = table.take(Stamped, to="r3")
@@ -308,7 +308,7 @@ def test_every_member_may_lead() -> None:
 # --- limits ---------------------------------------------------------------------------------------
 
 
-def test_a_log_that_nobody_synchronizes_takes_no_more_and_says_so(
+def test_a_full_unsynchronized_log_replies_overloaded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(ordered, "EARLY_MAX", 1)
@@ -338,7 +338,7 @@ def test_the_message_that_all_wait_for_has_room(monkeypatch: pytest.MonkeyPatch)
     assert table.find(Overloaded, source="r1", to="c3")
 
 
-def test_a_command_that_no_message_can_carry_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_that_no_message_can_carry_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ordered, "COMMAND_BYTES_MAX", 100)
     table = group()
     op = table.ask_and_run(Put("x", "x" * 200))
@@ -355,7 +355,7 @@ def test_without_a_sequencer_clients_give_up_at_their_deadline() -> None:
     assert not isinstance(table.answers["c1", op], Definite)
 
 
-def test_parameters_that_cannot_work_are_refused() -> None:
+def test_parameters_that_cannot_work_are_rejected() -> None:
     for wrong in ({"heartbeat_s": 0.3}, {"log_entries_max": 2000}):
         with pytest.raises(BadInput, match="expected"):
             NOPaxos(**wrong).validate(3)  # type: ignore[arg-type]

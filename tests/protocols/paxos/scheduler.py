@@ -1,7 +1,8 @@
-"""A small random scheduler for one decision: it loses, doubles, reorders, crashes and wipes.
+"""A small random scheduler for Paxos that drops, duplicates and reorders, crashes and wipes.
 
-Not the simulator: no time passes. At each turn the seed picks a message on the way, an armed timer,
-a crash or a restart. A sync happens at random moments, and what waits for it is released in order.
+Unlike the simulator, it has no latency model. In each turn the seed picks a message in flight, an
+armed timer, a crash or a restart. Syncs happen at random moments, and release the held effects in
+order.
 """
 
 from collections import deque
@@ -64,7 +65,7 @@ class Cluster:
         self.image: dict[str, dict[tuple[str, str], Any]] = {m: {} for m in (*members, *names)}
         self.held: dict[str, deque[Effect]] = {m: deque() for m in (*members, *names)}
         self.timers: dict[str, set[Any]] = {}
-        self.lives: dict[str, int] = dict.fromkeys((*members, *names), 0)
+        self.incarnations: dict[str, int] = dict.fromkeys((*members, *names), 0)
         self.network: list[tuple[str, str, bytes]] = []
         self.chosen: Command | None = None
         self.proposed: dict[tuple[str, int], bytes] = {}
@@ -102,11 +103,11 @@ class Cluster:
         kind = self.kind if name in self.config.members else PaxosClient
         if start == "wiped":
             self.image[name] = {}
-        self.lives[name] += 1
+        self.incarnations[name] += 1
         self.timers[name] = set()
         image = dict(self.image[name])
         self.nodes[name] = kind(name, self.params, self.config, REGISTER, durable=image)
-        self.step(name, Start(start, self.lives[name]))
+        self.step(name, Start(start, self.incarnations[name]))
 
     def crash(self, name: str) -> None:
         """Records not synced are lost from some point on, and all that waits behind the first."""
@@ -158,7 +159,7 @@ class Cluster:
         if command != self.chosen:
             raise Broken(f"agreement: {name} decided {command}, others {self.chosen}")
         if self.proposed.get(command.id) != command.body:
-            raise Broken(f"validity: nobody proposed {command}")
+            raise Broken(f"validity: no client proposed {command}")
 
     def completed(self, op: int, outcome: Outcome) -> None:
         if op in self.outcomes:
@@ -167,37 +168,37 @@ class Cluster:
         del self.pending[op]
 
     def invoke(self, client: str, op: int, body: bytes) -> None:
-        self.proposed[f"{client}-{self.lives[client]}", op] = body
+        self.proposed[f"{client}-{self.incarnations[client]}", op] = body
         self.pending[op] = client, body
         self.before[op] = list(self.outcomes)
         self.step(client, Invoke(op, body))
 
-    # --- chance
+    # --- random scheduling
 
     def run(self, turns: int) -> None:
         """Take so many random turns."""
         for _ in range(turns):
             self.clock += 3_000_000
-            dice = self.draws.uniform(0, 1)
+            draw = self.draws.uniform(0, 1)
             up = [m for m in self.config.members if m in self.nodes]
-            if dice < 0.04 and self.crashes and len(up) > 1:
+            if draw < 0.04 and self.crashes and len(up) > 1:
                 self.crashes -= 1
                 self.crash(self.draws.choice(up))
-            elif dice < 0.12 and len(up) < len(self.config.members):
+            elif draw < 0.12 and len(up) < len(self.config.members):
                 name = self.draws.choice([m for m in self.config.members if m not in up])
                 wiped = self.wipes > 0 and self.draws.chance(0.5)
                 self.wipes -= wiped
                 self.begin(name, "wiped" if wiped else "restart")
-            elif dice < 0.12 + self.duels:
-                self.ring()
+            elif draw < 0.12 + self.duels:
+                self.fire_timer()
             elif self.draws.chance(0.1):
                 self.sync(self.draws.choice(up))
             elif self.network:
-                self.carry()
+                self.deliver_one()
             else:
-                self.ring()
+                self.fire_timer()
 
-    def ring(self) -> None:
+    def fire_timer(self) -> None:
         armed = sorted(
             ((name, timer) for name in self.nodes for timer in self.timers[name]), key=repr
         )
@@ -206,7 +207,7 @@ class Cluster:
             self.timers[name].discard(timer)
             self.step(name, Timer(timer))
 
-    def carry(self) -> None:
+    def deliver_one(self) -> None:
         at = self.draws.below(len(self.network))
         source, to, data = self.network[at]
         if not self.lossy or not self.draws.chance(0.1):  # else it stays: it will come again
@@ -227,9 +228,9 @@ class Cluster:
             for name in self.nodes:
                 self.sync(name)
             while self.network:
-                self.carry()
+                self.deliver_one()
             self.clock += 300_000_000
-            self.ring()
+            self.fire_timer()
 
 
 def write(value: int) -> bytes:
@@ -240,7 +241,7 @@ READ = REGISTER.encode(Read())
 
 
 def play(seed: int, *, turns: int = 250, **options: Any) -> Cluster:
-    """Two clients write and read through one bad day, and what they saw is checked."""
+    """Run clients that write and read under one random schedule, and check their outcomes."""
     cluster = Cluster(seed, **options)
     op = 0
     for part in range(4):

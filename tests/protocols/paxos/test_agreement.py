@@ -1,4 +1,4 @@
-"""Agreement, validity and progress through bad days; and that broken variants would be noticed."""
+"""Agreement, validity and progress under random schedules, which must also catch the mutants."""
 
 import pytest
 
@@ -12,7 +12,9 @@ from tests.scale import scaled
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 5])
-def test_one_value_is_chosen_whatever_happens_and_everybody_gets_an_answer(replicas: int) -> None:
+def test_one_value_is_chosen_whatever_happens_and_every_client_gets_an_answer(
+    replicas: int,
+) -> None:
     chosen, seeds = 0, scaled(15, 60)
     for seed in range(seeds):
         wipes = (replicas - 1) // 2 if seed % 2 else 0
@@ -23,7 +25,7 @@ def test_one_value_is_chosen_whatever_happens_and_everybody_gets_an_answer(repli
     assert chosen > 2 * seeds / 3
 
 
-def test_the_same_seed_is_the_same_day() -> None:
+def test_the_same_seed_gives_the_same_run() -> None:
     one, other = play(7, wipes=1), play(7, wipes=1)
     assert one.outcomes == other.outcomes
     assert one.network == other.network
@@ -58,7 +60,7 @@ class VotesAfterLosingItsDisk(Replica):
     ("mutant", "known_seed"),
     [(AnyPromises, 103), (AnyVotes, 20), (OwnValue, 12), (VotesAfterLosingItsDisk, 210)],
 )
-def test_random_days_find_what_is_wrong_with(mutant: type[Replica], known_seed: int) -> None:
+def test_random_schedules_catch_the_mutant(mutant: type[Replica], known_seed: int) -> None:
     def campaign() -> None:
         for seed in scaled([known_seed], range(300)):
             play(seed, kind=mutant, wipes=1)

@@ -82,13 +82,13 @@ class Driver:
         self.clock = Clock()
         self.name, self.kind = name, kind
         self.image: dict[tuple[str, str], Any] = {}
-        self.lives = 0
+        self.incarnation = 0
         self.begin("new")
 
     def begin(self, start: str) -> list[Any]:
-        self.lives += 1
+        self.incarnation += 1
         self.node = self.kind(self.name, Paxos(), CONFIG, REGISTER, durable=dict(self.image))
-        return self.step(Start(start, self.lives))
+        return self.step(Start(start, self.incarnation))
 
     def wipe(self) -> list[Any]:
         self.image = {}
@@ -171,7 +171,7 @@ def test_votes_of_different_ballots_do_not_add_up() -> None:
     assert driver.node.chosen is None
 
 
-def test_votes_and_promises_of_strangers_do_not_count() -> None:
+def test_votes_and_promises_of_unknown_peers_do_not_count() -> None:
     driver = proposer(("r9", None), ("c1", None))
     assert driver.node.proposal is None
     driver.receive("r2", Promise((1, "r1"), None))
@@ -231,7 +231,7 @@ def test_a_vote_is_a_promise_too() -> None:
 # --- 2.2: phase 2 ---------------------------------------------------------------------------------
 
 
-def test_a_proposer_is_free_only_if_nobody_in_its_majority_has_voted() -> None:
+def test_a_proposer_is_free_only_if_no_acceptor_in_its_majority_has_voted() -> None:
     """P2c, first case."""
     assert proposer(("r2", None)).node.proposal == V
 
@@ -281,7 +281,7 @@ def test_a_proposer_that_is_told_of_a_higher_ballot_abandons_its_own() -> None:
 
 
 def test_a_later_choice_is_the_earlier_one() -> None:
-    """P2: r1's ballot chose V, known to nobody else; r3, which wants W, finds it and proposes V."""
+    """P2: only r1 knows that V is chosen. r3, which wants W, finds V and proposes it."""
     r1, r2, r3 = (Driver(name) for name in MEMBERS)
     r1.receive("c1", WANT_V)
     (promise,) = r2.receive("r1", Prepare((1, "r1")))
@@ -317,7 +317,7 @@ def test_a_learner_that_missed_the_choice_learns_it_by_a_proposal() -> None:
     assert driver.receive("r3", Accepted((1, "r1")))[-1] == Answer("c2-1", 2, W)
 
 
-def test_who_knows_the_choice_answers_alone() -> None:
+def test_a_replica_that_knows_the_choice_answers_alone() -> None:
     driver = Driver()
     driver.receive("r2", Chosen(V))
     assert driver.receive("c2", WANT_W) == [Answer("c2-1", 1, V)]
@@ -347,7 +347,7 @@ def test_a_proposer_whose_messages_were_lost_tries_a_higher_ballot() -> None:
     assert sent(driver.step(Timer("ballot"))) == [Prepare((2, "r1"))]
 
 
-def test_a_replica_with_nobody_waiting_is_quiet() -> None:
+def test_a_replica_without_pending_requests_is_idle() -> None:
     driver = proposer(("r2", None))
     driver.receive("r2", Chosen(W))
     assert sent(driver.step(Timer("ballot"))) == []
@@ -431,7 +431,7 @@ def test_a_reader_that_came_during_a_ballot_waits_for_the_next() -> None:
     assert driver.receive("r2", Accepted((2, "r1")))[-1] == Answer("c1-1", 7, W)
 
 
-def test_a_full_replica_takes_no_more_wishes() -> None:
+def test_a_full_replica_takes_no_more_requests() -> None:
     driver = Driver()
     driver.node.params = Paxos(waiting_max=2)
     for seq in range(5):
@@ -493,14 +493,14 @@ def test_a_client_asks_the_replicas_in_turn_and_gives_up_at_its_deadline() -> No
     assert caller.step(Deliver("r1", Answer("c1-1", 1, V))) == []
 
 
-def test_an_answer_to_an_earlier_life_of_the_client_is_not_taken() -> None:
+def test_an_answer_to_an_earlier_incarnation_of_the_client_is_not_taken() -> None:
     caller = Caller()
     caller.step(Start("restart", 2))
     caller.step(Invoke(2, REGISTER.encode(Read())))
     assert caller.step(Deliver("r1", Answer("c1-1", 2, None))) == []
 
 
-def test_a_client_with_too_many_outstanding_commands_refuses_more() -> None:
+def test_a_client_with_too_many_outstanding_commands_rejects_more() -> None:
     caller = Caller()
     for op in range(8):
         assert not of(Complete, caller.step(Invoke(op, V.body)))
