@@ -1,11 +1,12 @@
-"""Primary-backup: one replica orders the commands, and waits until a majority holds each.
+"""Primary-backup replication: one fixed replica orders commands, and a majority stores each.
 
-The first replica is the primary. It appends a command to its log and sends it to the backups; when
-a majority holds it, it is committed: the primary executes it and answers the client. A primary that
-crashed goes on when it is back; nobody takes its place, which is what makes this small.
+The first replica is the primary. It appends a command to its log and sends it to the backups. Once
+a majority has stored the command, the primary commits it, executes it and replies to the client.
+There is no failover, which keeps the example small: if the primary crashes, the service waits for
+it to restart.
 
-A majority is more than needed for that. It is what would let a backup take over safely, and the
-first thing to add to this file.
+Without failover, a majority is more than safety requires. It is what would let a backup take over
+safely, which is the natural first extension of this file.
 """
 
 from collections.abc import Iterable
@@ -20,7 +21,7 @@ from concur.parts.parameters import LogProtocol
 
 
 class Append(Message, frozen=True):
-    """Primary -> backup: the commands after index `after`; up to `committed` they are decided."""
+    """Primary -> backup: the commands after index `after`, and the commit index."""
 
     after: int
     commands: tuple[Command, ...]
@@ -35,8 +36,8 @@ class Ack(Message, frozen=True):
 
 class Replica(Node["PrimaryBackup"]):
     log: Log[Command] = durable(Log())  # survives a crash
-    committed: int = 0  # the rest is forgotten, and found out again
-    saved: int = 0  # a snapshot holds what came up to here
+    committed: int = 0  # volatile, like the fields below: rebuilt after a crash
+    saved: int = 0  # the index of the last saved snapshot
     acked: Map[str, int] = Map()
     asked: Map[tuple[str, int], str] = Map()
 
@@ -71,7 +72,7 @@ class Replica(Node["PrimaryBackup"]):
         if m.after <= last < m.after + len(m.commands):
             room = self.params.log_entries_max - len(self.log)
             self.log = self.log.append(*m.commands[last - m.after :][:room])
-        self.send(source, Ack(self.log.last_index))  # leaves when the log is on disk, not before
+        self.send(source, Ack(self.log.last_index))  # sent only after the log is durable
         self.commit(min(m.committed, self.log.last_index))
 
     @on(Ack)
@@ -101,10 +102,10 @@ class Replica(Node["PrimaryBackup"]):
 
     @on(Timer("repeat"))
     def repeat(self) -> None:
-        """Messages get lost. Whoever has less than we have is sent the next part again."""
+        """Resend what each backup has not acknowledged, since messages can be lost."""
         self.set_timer("repeat", seconds(self.params.repeat_s))
         for backup in self.config.members[1:]:
-            after = max(self.acked.get(backup, 0), self.log.base.index)  # an Ack may be an old one
+            after = max(self.acked.get(backup, 0), self.log.base.index)  # the Ack may be stale
             commands = self.log.since(after, self.params.repeat_max)
             self.send(backup, Append(after, commands, self.committed))
 
@@ -114,7 +115,7 @@ class Replica(Node["PrimaryBackup"]):
         self.cut_log()
 
     def cut_log(self) -> None:
-        """Forget what is in a snapshot; the primary keeps what a backup may still need."""
+        """Compact the log up to the snapshot. The primary keeps what a backup may still need."""
         index = self.saved
         if self.id == self.primary:
             index = min([index, *(self.acked.get(m, 0) for m in self.config.members[1:])])
@@ -128,11 +129,11 @@ class Replica(Node["PrimaryBackup"]):
 
 class PrimaryBackupClient(Client["PrimaryBackup"]):
     def reads_bypass_log(self) -> bool:
-        return False  # a read is a command like any other
+        return False  # reads go through the log like any other command
 
 
 class PrimaryBackup(LogProtocol):
-    """A primary that orders, backups that hold."""
+    """Primary-backup replication without failover."""
 
     name = "primary-backup"
     summary = "The first replica orders commands and waits for a majority; nobody takes its place."

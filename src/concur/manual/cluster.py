@@ -1,13 +1,14 @@
-"""`Cluster`: the nodes of a protocol, driven by hand, one event at a time.
+"""A cluster whose nodes the caller drives by hand, one event at a time.
 
-The simulator lets time decide what happens next. Here the caller does: which letter is delivered,
-lost or doubled, which timer rings, who crashes. Transcripts drive a cluster by commands, walks by
-dice, and the crash checks systematically. There is no CPU, and a disk syncs at once, so that a
-crash here is a crash between two steps; the simulator covers what a slow disk adds (CORE.md, 5).
+In the simulator, time decides what happens next. Here the caller decides which message is
+delivered, dropped or duplicated, which timer fires and which host crashes. Transcripts drive a
+cluster with commands, walks drive it at random, and the crash check drives it systematically. Steps
+take no CPU time and a disk syncs at once, so every crash falls between two steps. The simulator
+covers the effects of a slow disk (docs/contract.md, rule 5).
 
-Time stands still, except that a timer cannot ring before it is due: letting one ring moves the
-clock of all to its moment. So every order of timers is possible, as if those that were due earlier
-rang late, and uptime, on which leases depend, never lies.
+The clock moves only when a timer fires: it jumps to that timer's deadline, for all nodes. Timers
+may therefore fire in any order, as if those with earlier deadlines were late, but never early. This
+keeps uptime, on which leases depend, correct.
 """
 
 from collections import Counter
@@ -53,14 +54,24 @@ from concur.runtime.durable import apply_record, loses_state, restored, start_ki
 from concur.status import RECOVERED
 
 Key = tuple[str, TimerName]
-"""A timer: the path of the node below the root that set it, and its name."""
+"""A timer's identity: the path from the root to the node that set it, and its name."""
 
 LOCAL_MAX = 10_000
-"""Messages inside a host that one event may set off; more is a loop."""
+"""The most messages within one host that a single event may cause. More indicates a loop."""
 
 
 class Violated(AssertionError):
-    """A property does not hold; `property` names it, and the text says where and why."""
+    """A property or invariant was violated.
+
+    Parameters
+    ----------
+    property : str
+        The name of the property. It is also available as an attribute.
+    reason : str
+        What was observed.
+    node : str
+        The node at which it was observed.
+    """
 
     def __init__(self, property: str, reason: str, node: str) -> None:
         super().__init__(f"{property}: {reason} (at {node})")
@@ -68,7 +79,11 @@ class Violated(AssertionError):
 
 
 class InFlight:
-    """A message on its way, numbered in the order of sending. `source` and `to` are addresses."""
+    """A message that was sent and has not been delivered or dropped.
+
+    `number` counts messages in the order of sending, `source` and `to` are addresses, and `stream`
+    is True on an ordered link.
+    """
 
     __slots__ = ("message", "number", "source", "stream", "to")
 
@@ -81,7 +96,11 @@ class InFlight:
 
 
 class NodeSlot:
-    """Where a node sits: its disk, its timers, and the inputs of its steps, which are taped."""
+    """The place of one node in a cluster, which outlives the node's crashes.
+
+    A slot holds the node (None while it is down), its disk and its timers. It also supplies the
+    inputs of each step, and records them in `tape` so that the step can be repeated.
+    """
 
     def __init__(self, cluster: "Cluster", id: str, role: Role, host: str, seed: int) -> None:
         self.cluster = cluster
@@ -147,11 +166,66 @@ class NodeSlot:
 Seat, Letter = NodeSlot, InFlight  # released names
 
 Watcher = Callable[["Cluster", NodeSlot, Event, list[Effect], Any], None]
-"""Called after each step with the state before it (`Node.snapshot`)."""
+"""A callback `watch(cluster, slot, event, effects, before)` that runs after each step.
+
+`before` is the node's `snapshot()` from before the step.
+"""
 
 
 class Cluster:
-    """All nodes of a protocol. `in_flight` are on their way; `outcomes` are by (client, op)."""
+    """All nodes of a protocol, stepped one event at a time by the caller.
+
+    Every method that steps a node raises `Violated` if the step raises an exception or breaks an
+    invariant or a property.
+
+    Parameters
+    ----------
+    protocol : Protocol, Protocol subclass or str
+        The protocol, or a name such as "raft:reads=lease".
+    replicas : int
+        The number of initial members.
+    clients : int
+        The number of clients.
+    spares : int
+        The number of replicas that are not members at first.
+    machine : Machine, optional
+        The replicated state machine.
+    seed : int
+        The seed for the nodes' `jitter` and `choose`.
+    properties : tuple of Property
+        The global properties to check. The default stands for those that the protocol declares.
+    watchers : tuple of callable
+        Each is called after every step, as `watch(cluster, slot, event, effects, before)`.
+    reach : Reach, optional
+        Counts the handlers that run.
+
+    Attributes
+    ----------
+    slots : dict of str to NodeSlot
+        The nodes by id: `slots["r1"].node` is a node, or None while it is down.
+    in_flight : list of InFlight
+        The undelivered messages, in the order of sending.
+    outcomes : dict
+        The outcome of each completed operation, by `(client, op)`.
+    blocked : set
+        The `(source, target)` pairs of hosts between which no message passes.
+    now : int
+        The current time in nanoseconds.
+    steps : int
+        The number of steps so far.
+
+    Raises
+    ------
+    BadInput
+        If the protocol is unknown, or rejects its parameters or the number of replicas.
+
+    Examples
+    --------
+    >>> cluster = Cluster("raft", replicas=3)
+    >>> cluster.start()
+    >>> cluster.run(lambda: cluster.count["leader"] > 0, for_ns=10**10, steps_max=1000)
+    True
+    """
 
     def __init__(
         self,
@@ -198,21 +272,22 @@ class Cluster:
     seats = property(attrgetter("slots"), lambda self, value: setattr(self, "slots", value))
     letters = property(attrgetter("in_flight"), lambda self, new: setattr(self, "in_flight", new))
 
-    # --- life ----------------------------------------------------------------------------------
+    # --- hosts ------------------------------------------------------------------------------------
 
     @property
     def hosts(self) -> tuple[str, ...]:
+        """The names of all hosts."""
         return tuple(dict.fromkeys(slot.host for slot in self.slots.values()))
 
     @property
     def servers(self) -> tuple[str, ...]:
-        """The hosts of everything but clients."""
+        """The hosts of all nodes except clients and operators."""
         kinds = [s for s in self.slots.values() if s.role.place != "client"]
         return tuple(dict.fromkeys(slot.host for slot in kinds))
 
     @property
     def clients(self) -> tuple[str, ...]:
-        """Those who ask for commands; an operator is none of them."""
+        """The ids of the clients, without operators."""
         slots = self.slots.values()
         return tuple(
             s.id for s in slots if s.role.place == "client" and s.role.name != OPERATOR.name
@@ -220,22 +295,27 @@ class Cluster:
 
     @property
     def operators(self) -> tuple[str, ...]:
-        """Those who ask for other members, or another leader."""
+        """The ids of the operators, which request membership changes and leadership transfers."""
         return self.config.role(OPERATOR.name)
 
     def is_up(self, host: str) -> bool:
+        """Return whether any node of `host` is running."""
         return any(s.node is not None for s in self.on(host))
 
     def on(self, host: str) -> list[NodeSlot]:
+        """Return the slots of the nodes on `host`."""
         return [slot for slot in self.slots.values() if slot.host == host]
 
     def start(self) -> None:
-        """Every node begins, as a new one."""
+        """Start every node with `Start.kind` "new"."""
         for host in self.hosts:
             self.restart(host, kind="new")
 
     def crash(self, host: str, *, wiped: bool = False) -> None:
-        """Volatile state is gone, with `wiped` the disk too. Streams break; datagrams live on."""
+        """Crash `host`: its nodes lose their volatile state, and their disks too if `wiped`.
+
+        Its streams break. Datagrams that are in flight can still be delivered.
+        """
         self.count["crashes"] += 1
         for slot in self.on(host):
             slot.node, slot.timers, slot.turn_open = None, {}, False
@@ -274,7 +354,10 @@ class Cluster:
                 self.break_stream(host, other, up=up)
 
     def break_stream(self, host: str, other: str, *, up: bool) -> None:
-        """Lose what is under way between two hosts on streams, and tell both ends."""
+        """Drop the stream messages between two hosts, and notify both ends.
+
+        They receive `LinkUp` if `up` is true, and `LinkDown` otherwise.
+        """
         ends = {host, other}
         self.in_flight = [
             packet
@@ -287,14 +370,14 @@ class Cluster:
                     for peer in self.on(there):
                         self.step(slot, LinkUp(peer.id) if up else LinkDown(peer.id))
 
-    # --- letters -------------------------------------------------------------------------------
+    # --- messages and timers ----------------------------------------------------------------------
 
     def _host(self, address: str) -> str:
         slot = self.slots.get(address.partition("/")[0])
         return slot.host if slot is not None else ""
 
     def may_deliver(self, packet: InFlight) -> bool:
-        """On a stream nothing overtakes; through a cut nothing passes."""
+        """Return False if the link is blocked, or an earlier message on the stream is pending."""
         if (self._host(packet.source), self._host(packet.to)) in self.blocked:
             return False
         return not packet.stream or packet is next(
@@ -304,7 +387,10 @@ class Cluster:
         )
 
     def deliver(self, packet: InFlight, *, end_turn: bool = True, keep: bool = False) -> None:
-        """Hand a letter to its node; with `keep` a copy stays under way."""
+        """Deliver a message, or discard it if its destination is down.
+
+        With `keep`, a copy stays in flight. `end_turn` is as for `step`.
+        """
         if not keep:
             self.in_flight.remove(packet)
         name, _, path = packet.to.partition("/")
@@ -315,20 +401,22 @@ class Cluster:
         self.step(slot, Deliver(packet.source, packet.message, path), end_turn=end_turn)
 
     def drop(self, packet: InFlight) -> None:
+        """Drop a message that is in flight."""
         self.in_flight.remove(packet)
         self.count["dropped"] += 1
 
     def invoke(self, client: str, op: int, body: bytes) -> None:
-        """A client application asks for `body`."""
+        """Submit the encoded command `body` at `client`, as its operation number `op`."""
         self.asked[client, op] = body
         self.step(self.slots[client], Invoke(op, body))
 
     def fire(self, slot: NodeSlot, key: Key) -> None:
-        """Let a timer ring, now or when it is due."""
+        """Fire the timer `key` of a node, first advancing the clock to its deadline if needed."""
         self.now = max(self.now, slot.timers.pop(key))
         self.step(slot, Timer(key[1], key[0]))
 
     def end_turn(self, slot: NodeSlot) -> None:
+        """End the node's open turn, delivering `TurnEnd` if the node needs it."""
         if slot.turn_open and slot.node is not None:
             slot.turn_open = False
             if slot.node.needs_turn_end():
@@ -338,7 +426,10 @@ class Cluster:
     # --- steps ---------------------------------------------------------------------------------
 
     def step(self, seat: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
-        """One event, what it sets off on its host, and the end of the turn unless it is put off."""
+        """Give `event` to the node in the slot `seat`, then deliver the host's local messages.
+
+        With `end_turn=False` the node's turn stays open, so that the next event joins its batch.
+        """
         self._step(seat, event)
         if seat.node is not None and seat.node.wants_turn_end:
             seat.turn_open = True
@@ -416,7 +507,7 @@ class Cluster:
         self.sent += 1
         stream = slot.role.links == "stream"
         if stream and (target is None or target.node is None):
-            return  # a connection that is broken takes nothing
+            return  # a broken connection accepts no messages
         if stream and (slot.host, target.host) in self.blocked:  # type: ignore[union-attr]
             return
         self.in_flight.append(InFlight(self.sent, source, to, message, stream))
@@ -450,10 +541,13 @@ class Cluster:
             except Broken as broken:
                 raise Violated(known.name, str(broken), slot.id) from None
 
-    # --- going on ------------------------------------------------------------------------------
+    # --- running in order -------------------------------------------------------------------------
 
     def settle(self, steps_max: int = 10_000) -> bool:
-        """Deliver everything, first in first out, letting no timer ring. False if it never ends."""
+        """Deliver messages in FIFO order until none is deliverable. No timer fires.
+
+        Returns False if `steps_max` deliveries were not enough.
+        """
         for _ in range(steps_max):
             for slot in self.slots.values():
                 self.end_turn(slot)
@@ -464,7 +558,7 @@ class Cluster:
         return False
 
     def next_timer(self) -> tuple[NodeSlot, Key] | None:
-        """The timer that is due first."""
+        """Return the slot and key of the timer with the earliest deadline, or None."""
         armed = [
             (due, slot.id, str(key), slot, key)
             for slot in self.slots.values()
@@ -476,9 +570,9 @@ class Cluster:
         return slot, key
 
     def advance(self, end: int | None = None) -> bool:
-        """The next thing in order: a letter if there is one, else the timer that is due first.
+        """Deliver the oldest deliverable message, or else fire the earliest timer.
 
-        False if there is neither, or nothing is due up to the time `end`.
+        Returns False if there is no such message and no timer is due by `end`, in nanoseconds.
         """
         for slot in self.slots.values():
             self.end_turn(slot)
@@ -493,7 +587,11 @@ class Cluster:
         return True
 
     def run(self, until: Callable[[], bool], for_ns: int, steps_max: int) -> bool:
-        """Advance until something holds. False if it does not within that time and those steps."""
+        """Call `advance` until `until()` is true.
+
+        Returns False if that takes more than `for_ns` nanoseconds or `steps_max` steps, or if
+        nothing is left to happen.
+        """
         end, last = self.now + for_ns, self.steps + steps_max
         while not until():
             if self.steps > last or not self.advance(end):

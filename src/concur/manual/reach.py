@@ -1,17 +1,13 @@
-"""Which handlers ran: what walks and transcripts together have shown of a protocol, and what not.
+"""Handler coverage: count which handlers of a protocol have run, and list those that have not.
 
 A handler is a method of a node together with one trigger: a message, a timer, an event or an effect
-of a child. A `paper=` mark is reached when a handler that carries it has run. Code that no test
-reaches may say anything; so `check_protocol(MyProtocol(), transcripts="tests/my_protocol")` fails
-and lists what was not reached.
+of a child. A `paper=` mark counts as reached once a handler that carries it has run.
+`check_protocol(MyProtocol(), transcripts="tests/my_protocol")` fails if walks and transcripts
+together miss a handler.
 
-    reach = Reach()
-    Walk(protocol, seed=1, reach=reach).run(900)
-    reach.missing(protocol)
-
-Nothing is switched on in the node's own class. A cluster that is given a `Reach` seats nodes of
-subclasses whose tables of handlers note down who was called, which costs a set lookup a call, and
-counts what a step sets off inside the node too: messages to itself, and what its children report.
+Node classes are not modified. A cluster that is given a `Reach` instantiates subclasses whose
+dispatch tables increment a counter on each call. This also counts what a step causes inside a node:
+messages to itself, and the effects of its children.
 """
 
 from collections import Counter
@@ -28,7 +24,19 @@ WORDS = {"_messages": "", "_timers": "timer ", "_events": "", "_from_child": "ch
 
 
 class Handler(msgspec.Struct, frozen=True, order=True):
-    """What one class of nodes does on one trigger; `paper` is the mark, "" if it has none."""
+    """One trigger of one node class, and the method that handles it.
+
+    Attributes
+    ----------
+    role : str
+        The name of the node class.
+    trigger : str
+        The message, event or timer, such as "Accept" or "timer election".
+    method : str
+        The name of the method.
+    paper : str
+        The handler's `paper=` mark, or "".
+    """
 
     role: str
     trigger: str
@@ -37,7 +45,7 @@ class Handler(msgspec.Struct, frozen=True, order=True):
 
     @property
     def name(self) -> str:
-        """How tests name it."""
+        """The key under which `unreachable=` lists this handler, such as "Replica on Accept"."""
         return f"{self.role} on {self.trigger}"
 
     def __str__(self) -> str:
@@ -46,12 +54,12 @@ class Handler(msgspec.Struct, frozen=True, order=True):
 
 
 def handlers_of(kind: type[Node[Any]]) -> tuple[Handler, ...]:
-    """Every handler of a class of nodes, inherited ones among them, in order of triggers."""
+    """Return every handler of a node class, including inherited ones, sorted by trigger."""
     return tuple(sorted(_by_place(kind).values()))
 
 
 def _by_place(kind: type[Node[Any]]) -> dict[tuple[str, Any], Handler]:
-    """By table and what they answer to."""
+    """Return the handlers of a node class, keyed by dispatch table and trigger."""
     found = {}
     for table in TABLES:
         for event in getattr(kind, table):
@@ -62,9 +70,9 @@ def _by_place(kind: type[Node[Any]]) -> dict[tuple[str, Any], Handler]:
 
 
 def _method(kind: type[Node[Any]], table: str, event: Any) -> tuple[str, str]:
-    """The name of the method that answers to an event, and what its tag says about the paper.
+    """Return the name of the method that handles `event`, and its `paper=` mark.
 
-    A tag stays with a name when a subclass overrides the method without tagging it anew.
+    An override without its own `@on` keeps the mark of the method that it overrides.
     """
     wanted = getattr(kind, table)[event]
     wanted = getattr(wanted, "counted_", wanted)
@@ -79,21 +87,30 @@ def _method(kind: type[Node[Any]], table: str, event: Any) -> tuple[str, str]:
 
 
 def _answers(trigger: Any, event: Any) -> bool:
-    name = getattr(trigger, "name", None)  # of a Timer, which is the only trigger with fields
+    name = getattr(trigger, "name", None)  # only a Timer trigger has fields
     if isinstance(event, str):
         return name == event or (isinstance(name, tuple) and name[0] == event)
     return trigger is event
 
 
 class Reach:
-    """Counts how often each handler ran, by the class of nodes."""
+    """Counts how often each handler of each node class has run.
+
+    Examples
+    --------
+    >>> from concur import Raft
+    >>> from concur.testing import Walk
+    >>> reach = Reach()
+    >>> Walk(Raft(), seed=1, reach=reach).run(900)
+    >>> unreached = [handler.name for handler in reach.missing(Raft())]
+    """
 
     def __init__(self) -> None:
         self.runs: Counter[tuple[type[Node[Any]], str, Any]] = Counter()
         self._counting: dict[type[Node[Any]], type[Node[Any]]] = {}
 
     def counting(self, kind: type[Node[Any]]) -> type[Node[Any]]:
-        """A subclass that does the same and is counted here, children that it makes with it."""
+        """Return a subclass of `kind` whose handlers, and its children's, are counted here."""
         original = getattr(kind, "counts_for_", kind)
         known = self._counting.get(original)
         if known is None:
@@ -133,13 +150,13 @@ class Reach:
         return counted
 
     def add(self, other: "Reach") -> None:
-        """Count what another one has counted."""
+        """Add the counts of `other` to these."""
         self.runs.update(other.runs)
 
     # --- what was reached -------------------------------------------------------------------------
 
     def times(self) -> dict[Handler, int]:
-        """How often each handler of the nodes that ran did, 0 for those that never did."""
+        """Return the number of calls of each handler of the classes that ran, including zeros."""
         kinds = dict.fromkeys(kind for kind, _, _ in self.runs)
         return {
             handler: self.runs[kind, table, event]
@@ -148,16 +165,16 @@ class Reach:
         }
 
     def handlers(self, protocol: Protocol) -> tuple[Handler, ...]:
-        """All that a protocol has: those of its roles, and of the children that they made."""
+        """Return the handlers of the protocol's roles, and of the child nodes seen so far."""
         return tuple(sorted({h for kind in self._kinds(protocol) for h in handlers_of(kind)}))
 
     def missing(self, protocol: Protocol) -> tuple[Handler, ...]:
-        """Handlers of the protocol that have not run."""
+        """Return the handlers of `protocol` that have not run."""
         ran = {handler for handler, runs in self.times().items() if runs}
         return tuple(handler for handler in self.handlers(protocol) if handler not in ran)
 
     def missing_marks(self, protocol: Protocol) -> tuple[str, ...]:
-        """`paper=` marks of the protocol none of whose handlers has run."""
+        """Return the `paper=` marks of `protocol` for which no handler has run."""
         unread = {handler.paper for handler in self.missing(protocol)}
         missing = set(self.missing(protocol))
         read = {handler.paper for handler in self.handlers(protocol) if handler not in missing}

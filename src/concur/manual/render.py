@@ -1,4 +1,7 @@
-"""Events, effects and values as a person would write them down; commands decoded by the machine."""
+"""Format events, effects and values as text, for transcripts, counterexamples and diagrams.
+
+Golden transcripts contain this text, so any change to it breaks users' files.
+"""
 
 import re
 from typing import Any
@@ -38,7 +41,7 @@ _OPENING = opening("", 0).session
 
 
 class Renderer:
-    """Renders for one machine, whose commands and results are in messages as bytes."""
+    """Formats values, using `machine` to decode the commands and results that are bytes."""
 
     def __init__(self, machine: "Machine[Any, Any]") -> None:
         self.machine = machine
@@ -81,7 +84,7 @@ class Renderer:
         return f"{self.body(command.body)} #{command.seq} of {command.session or 'nobody'}"
 
     def body(self, data: bytes) -> str:
-        """A command of the machine, a result, or plain bytes: whichever it can be read as."""
+        """Format bytes as a command if they decode as one, else as a result, else as hex."""
         try:
             command = self.machine.decode(data)
         except BadInput:
@@ -125,7 +128,7 @@ class Renderer:
     # --- effects ----------------------------------------------------------------------------------
 
     def effect(self, effect: Effect) -> list[str]:
-        """Lines for one effect; none for timers, which `timers` lists on demand."""
+        """Return the lines for one effect. Timer effects have none; `timers` lists them."""
         kind = type(effect)
         if kind is Send:
             return [f"-> {effect.to} {self.value(effect.message)}"]  # type: ignore[union-attr]

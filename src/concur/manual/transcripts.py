@@ -1,8 +1,9 @@
-"""Golden transcripts: nodes driven by hand, and everything that they say to each other, in a file.
+"""Golden transcripts: text files that drive a cluster by commands and record every step.
 
-A transcript is a text file of blocks, apart by an empty line: a command, `----`, and what came of
-it. Running it again must give the same text; `--rewrite-transcripts` (`concur.testing.plugin`)
-writes the new text instead, and the diff is for a person to explain.
+A transcript consists of blocks separated by an empty line. A block is a command, the line `----`,
+and the command's output. Replaying the file must reproduce the same text. With `pytest
+--rewrite-transcripts` (see `concur.testing.plugin`) the file is updated instead, and its author
+reviews the diff.
 
     # A lost Accept is sent again.
 
@@ -17,26 +18,9 @@ writes the new text instead, and the diff is for a person to explain.
       persists votes[1] = ...
       -> r1 Accepted(ballot=(1, r1), slot=1)
 
-Commands (SELECTOR is `all`, `FROM TO`, `from FROM` or `to TO`, then perhaps a message's name):
-
-    start PROTOCOL [replicas=3] [spares=0] [clients=1] [machine=register] [seed=0] [PARAMETER=VALUE]
-    invoke CLIENT COMMAND [ARGUMENT ...]     a client asks, in the machine's words: write "x"
-    order OPERATOR members=r1,r2,r4 [learners=r5]     an operator asks for other members,
-    order OPERATOR leader=r2                          or for another leader
-    deliver SELECTOR, drop SELECTOR          what is under way now, in order of sending
-    duplicate SELECTOR                       a second copy of each joins the queue
-    stabilize                                deliver until nothing is under way; no timer rings
-    run SECONDS                              the same, and timers ring as they fall due
-    timer NODE NAME [ARGUMENT]               a timer rings, due or not
-    crash HOST, restart HOST, wipe HOST      wipe: crash, lose the disk, start as wiped
-    show NODE [FIELD ...]                    fields, by default those that are not as in a new node
-    pending [SELECTOR], timers [NODE]        what is under way; what is armed, and when it is due
-    quiet COMMAND ...                        run a command, and print what is decided and completed
-
-Lines that begin with `#` are for the reader. Timers are set silently; a step's other effects are
-printed below it.
-
-`Transcript.reached` and `reached_by` say which handlers ran, for `concur.manual.reach`.
+Lines that begin with `#` are comments. Each step is printed with its effects, except that setting
+and cancelling timers is not shown. docs/testing.md lists the commands; each is a `_do_` method of
+`Transcript`.
 """
 
 import difflib
@@ -67,7 +51,7 @@ STEPS_MAX = 20_000
 
 
 class Block(msgspec.Struct, frozen=True):
-    """A command and the text that should come of it; `line` counts from 1."""
+    """A command, the comments above it, and its expected output. `line` counts from 1."""
 
     comments: tuple[str, ...]
     command: str
@@ -76,7 +60,10 @@ class Block(msgspec.Struct, frozen=True):
 
 
 def parse(text: str, where: str = "transcript") -> tuple[list[Block], tuple[str, ...]]:
-    """The blocks of a transcript, and the comments behind the last. Raises BadInput."""
+    """Return the blocks of a transcript, and the comments after the last block.
+
+    Raises BadInput, naming `where` and the line, if the text is malformed.
+    """
     blocks: list[Block] = []
     comments: list[str] = []
     lines = text.splitlines()
@@ -100,9 +87,9 @@ def parse(text: str, where: str = "transcript") -> tuple[list[Block], tuple[str,
 
 
 class Transcript:
-    """Carries out commands, one after the other; `do` returns what is printed.
+    """Executes transcript commands one at a time.
 
-    `reached` says which handlers ran, by the class of the protocol that was started.
+    `reached` holds the handler coverage for each protocol class that was started.
     """
 
     def __init__(self) -> None:
@@ -114,7 +101,7 @@ class Transcript:
         self._quiet = False
 
     def do(self, command: str) -> str:
-        """Raises BadInput for a command that makes no sense."""
+        """Execute one command and return its output. Raises BadInput if it is invalid."""
         verb, *words = _split(command)
         self._lines = []
         self._quiet = verb == "quiet"
@@ -195,7 +182,7 @@ class Transcript:
 
     def _do_deliver(self, *selector: str) -> None:
         for packet in self._chosen(selector):
-            if packet in self._running.in_flight:  # a crash on the way takes streams along
+            if packet in self._running.in_flight:  # an earlier delivery may have broken its stream
                 self._running.deliver(packet)
 
     def _do_drop(self, *selector: str) -> None:
@@ -282,7 +269,7 @@ class Transcript:
                 wait = (due - cluster.now) / 1e6
                 self._lines.append(f"{slot.id}: {self._timer(key)} in {wait:g} ms")
 
-    # --- below ------------------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     @property
     def _running(self) -> Cluster:
@@ -338,7 +325,11 @@ class Transcript:
 
 
 def replay(text: str, where: str = "transcript", session: Transcript | None = None) -> str:
-    """The transcript with what comes of its commands now. Raises BadInput, naming the line."""
+    """Run the commands of a transcript, and return its text with the current output.
+
+    `where` names the transcript in errors. The commands run in `session`, by default a new one.
+    Raises BadInput, naming the line, for an invalid command.
+    """
     blocks, rest = parse(text, where)
     session = session or Transcript()
     parts: list[str] = []
@@ -353,7 +344,22 @@ def replay(text: str, where: str = "transcript", session: Transcript | None = No
 
 
 def run_transcript(path: str | Path, *, rewrite: bool = False) -> None:
-    """Fail with a diff if a transcript file no longer says what happens; or write what does."""
+    """Replay a transcript file and compare the output with the file.
+
+    Parameters
+    ----------
+    path : str or Path
+        The transcript.
+    rewrite : bool
+        If the output differs, update the file instead of failing.
+
+    Raises
+    ------
+    AssertionError
+        If the output differs. The message contains a diff.
+    BadInput
+        If the file is malformed or has an invalid command.
+    """
     file = Path(path)
     text = file.read_text("utf-8")
     now = replay(text, str(path))
@@ -371,9 +377,9 @@ def run_transcript(path: str | Path, *, rewrite: bool = False) -> None:
 
 
 def transcripts_in(places: str | Path | Iterable[str | Path]) -> tuple[Path, ...]:
-    """Transcript files, and those in folders called `transcripts` at or below the places named.
+    """Return the named files, and all `transcripts/*.txt` at or below the named folders.
 
-    Raises BadInput for a place that does not exist or holds none.
+    Raises BadInput for a path that does not exist or contains no transcript.
     """
     named = [places] if isinstance(places, str | Path) else list(places)
     found: dict[Path, None] = {}
@@ -388,7 +394,7 @@ def transcripts_in(places: str | Path | Iterable[str | Path]) -> tuple[Path, ...
 
 
 def reached_by(kind: type[Protocol], files: Iterable[Path]) -> Reach:
-    """The handlers of a protocol that these transcripts run; they are replayed for it."""
+    """Replay those of `files` that start the protocol `kind`, and return their coverage."""
     total = Reach()
     for file in files:
         text = file.read_text("utf-8")
@@ -405,7 +411,7 @@ def _replayed(text: str, where: str) -> dict[type[Protocol], Reach]:
 
 
 def _started(text: str) -> list[type[Protocol]]:
-    """The protocols that a transcript starts."""
+    """Return the protocols that a transcript starts."""
     commands = (line for line, below in pairwise(text.splitlines()) if below == RULE)
     words = [command.removeprefix("quiet ").split() for command in commands]
     return [protocol(line[1]) for line in words if len(line) > 1 and line[0] == "start"]
@@ -416,7 +422,7 @@ def _listed(names: str) -> tuple[str, ...]:
 
 
 def _split(command: str) -> list[str]:
-    """Words, with quoted ones whole and still quoted."""
+    """Split a command into words. A quoted string is one word and keeps its quotes."""
     words: list[str] = []
     word, quoted = "", False
     for char in command:

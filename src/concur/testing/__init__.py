@@ -1,13 +1,15 @@
-"""Tests for anybody's protocol: checks, transcripts, and hands-on clusters. Public.
+"""Tools for testing any protocol: conformance checks, transcripts, random walks and mutants.
 
     from concur.testing import check_protocol
     check_protocol(MyProtocol)
 
-`check_protocol` and `parametrize_with_checks` say whether a protocol keeps the contract;
-`run_transcript` and the pytest plugin `concur.testing.plugin` replay golden transcripts; `Cluster`
-and `Walk` drive nodes by hand and by dice, and `Reach` says which handlers they ran. `Mutant`,
-`hunt` and `killed_by` are for protocols broken on purpose, with `concur.testing.unsafe`. Strategies
-for Hypothesis are in `concur.testing.strategies`. All of it, by example: `docs/testing.md`.
+* `check_protocol` and `parametrize_with_checks` test that a protocol follows the node contract.
+* `run_transcript` and the pytest plugin `concur.testing.plugin` replay golden transcripts.
+* `Cluster` steps nodes by hand, `Walk` steps them at random, and `Reach` counts the handlers run.
+* `Mutant`, `hunt`, `killed_by` and `concur.testing.unsafe` are for mutation testing.
+* `concur.testing.strategies` has strategies for Hypothesis.
+
+docs/testing.md has an example of each.
 """
 
 from concur.manual.cluster import Cluster, Violated

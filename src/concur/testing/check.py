@@ -1,15 +1,8 @@
-"""`check_protocol`: is this protocol fit to be run, compared and trusted? For anybody's protocol.
+"""The conformance suite: `check_protocol`, its pytest form, and the list of checks.
 
-Each check is a function whose name is the sentence that it checks. It raises an AssertionError that
-says what is wrong, where, and how to mend it, or skips itself where the protocol's tags say that it
-does not apply. In a test suite, one test for each check:
-
-    @parametrize_with_checks([MyProtocol(), MyProtocol(batch_max=1)])
-    def test_my_protocol(protocol, check):
-        check(protocol)
-
-With `transcripts=` walks and transcripts together must run every handler, with `mutants=` each of
-the protocols that are broken on purpose must be caught.
+Each check is a function named after the claim that it tests. A failing check raises an
+AssertionError that states what is wrong, where, and how to fix it. A check that does not apply,
+according to the protocol's tags, skips itself.
 """
 
 import warnings
@@ -81,7 +74,7 @@ OF_THE_DESCRIPTION: tuple[Check, ...] = (
     messages_are_declared_right,
     imports_bring_in_no_hidden_inputs,
 )
-"""What must be right before anything can run."""
+"""Checks of the protocol's description. They must pass before any node runs."""
 
 OF_STEPS: tuple[Check, ...] = (
     no_step_raises,
@@ -113,26 +106,36 @@ OF_BEHAVIOUR: tuple[Check, ...] = (
     every_machine_stays_linearizable,
     wiped_replicas_recover,
     states_and_messages_stay_bounded,
-    every_handler_is_reached,  # last: it counts what the others ran
+    every_handler_is_reached,  # last, because it counts the handlers that the others ran
 )
 
 CHECKS: tuple[Check, ...] = (*OF_THE_DESCRIPTION, *OF_STEPS, *OF_BEHAVIOUR)
 
 
 MUTANT_RUNS = 100
-"""Seeds that `check_protocol` tries on a mutant that nothing else kills, for an effort of 1."""
+"""The seeds tried, at effort 1, on a mutant that neither its own seed nor a check kills."""
 
 
 class CheckSkipped(UserWarning):
-    """A check does not apply to a protocol."""
+    """The warning that `check_protocol` issues when a check does not apply to a protocol."""
 
 
 class Report(msgspec.Struct, frozen=True):
-    """What `check_protocol` did: names of the checks that passed, and why others were skipped.
+    """The result of a successful `check_protocol`.
 
-    `unreached` are handlers that no walk and no transcript has run, `unreached_marks` the `paper=`
-    marks that are among them and nowhere else: tests of your own should reach them. `killed` says
-    for each mutant what killed it.
+    Attributes
+    ----------
+    passed : tuple of str
+        The names of the checks that passed.
+    skipped : dict of str to str
+        The reason for each check that did not apply.
+    unreached : tuple of str
+        The handlers that no walk or transcript ran, which need tests of their own. Empty if `only`
+        was given.
+    unreached_marks : tuple of str
+        The `paper=` marks that appear only on unreached handlers.
+    killed : dict of str to str
+        The seed or check that killed each mutant.
     """
 
     passed: tuple[str, ...]
@@ -151,17 +154,45 @@ def check_protocol(
     unreachable: Mapping[str, str] | None = None,
     mutants: Iterable[Mutant] = (),
 ) -> Report:
-    """Run every check; raise CheckFailed, an AssertionError, that lists all that failed.
+    """Run the conformance checks on a protocol.
 
-    `protocol` is an instance, a class, or a name such as "raft:reads=lease". `effort` scales how
-    many walks, crash points and runs are tried: with 1 Multi-Paxos takes about half a minute of one
-    core, 0.2 is for trying things out. `only` names the checks to run. What does not apply, by the
-    protocol's tags, is warned of and listed in the report. Raises BadInput for an unknown check.
+    A check that does not apply, according to the protocol's tags, issues a `CheckSkipped` warning
+    and is listed in the report. If a check of the description fails, no nodes are run.
 
-    `transcripts` names files, or folders that hold them: then walks and transcripts together must
-    run every handler, but for those that `unreachable` maps to a reason, as in {"Replica on
-    Prepare": "why"}. Each of `mutants` has to be killed, by its seed, by a check of this suite or
-    by a short campaign (`concur.testing.mutants`).
+    Parameters
+    ----------
+    protocol : Protocol, Protocol subclass or str
+        The protocol, or a name such as "raft:reads=lease".
+    effort : float
+        Scales the number of walks, crash points, states and simulated runs. Use 1 in a test suite
+        and about 0.2 during development.
+    only : iterable of str
+        The names of the checks to run. By default all of `CHECKS` run.
+    transcripts : path or iterable of paths, optional
+        Transcript files, or folders that contain them. If given, walks and transcripts together
+        must run every handler.
+    unreachable : mapping of str to str, optional
+        The handlers that are exempt from that rule, with reasons: `{"Replica on Prepare": "why"}`.
+    mutants : iterable of Mutant
+        Broken variants of the protocol. Each must be killed by its seed, by a check, or by a short
+        campaign.
+
+    Returns
+    -------
+    Report
+
+    Raises
+    ------
+    CheckFailed
+        An AssertionError that lists every failed check, or names a surviving mutant.
+    BadInput
+        If the protocol or a check is unknown, `effort` is not positive, or a path has no
+        transcript.
+
+    Examples
+    --------
+    >>> check_protocol("raft", effort=0.1, only=["nodes_agree"]).passed
+    ('nodes_agree',)
     """
     subject = Subject(
         as_protocol(protocol), effort, transcripts=transcripts, unreachable=unreachable
@@ -189,7 +220,7 @@ def check_protocol(
             else:
                 passed.append(name)
         if failures:
-            break  # a description that is wrong fails in all sorts of ways when it runs
+            break  # running an invalid description would only produce misleading failures
     if failures:
         raise CheckFailed(f"{len(failures)} of {len(CHECKS)} checks\n" + "\n".join(failures))
     reached = None if names else subject.reached()
@@ -203,9 +234,18 @@ def check_protocol(
 
 
 def killed_by(mutant: Mutant, *, effort: float = 1.0, first: bool = False) -> tuple[str, ...]:
-    """The checks of this suite that a mutant fails, without any campaign; () if it passes all.
+    """Return the names of the checks that a mutant fails, or () if it passes them all.
 
-    With `first` the search ends with the first of them.
+    The checks of the description and the mutant's campaign are not run.
+
+    Parameters
+    ----------
+    mutant : Mutant
+        The broken protocol.
+    effort : float
+        As for `check_protocol`.
+    first : bool
+        Stop at the first check that fails.
     """
     subject = Subject(mutant.protocol, effort, replicas=mutant.replicas)
     killers = []
@@ -222,7 +262,7 @@ def killed_by(mutant: Mutant, *, effort: float = 1.0, first: bool = False) -> tu
 
 
 def _killed(subject: Subject, mutant: Mutant) -> str:
-    """What killed a mutant of this protocol: its seed, a check, or a short campaign."""
+    """Return what kills a mutant: its seed, a check or a short campaign. Fail if none does."""
     seeds = (mutant.seed,) if mutant.seed is not None else ()
     for seed, property, reason in alarms(mutant, (*seeds, *mutant.unbroken_seeds)):
         subject.fail(
@@ -255,10 +295,25 @@ def parametrize_with_checks(
     transcripts: Places | None = None,
     unreachable: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Any:
-    """A pytest decorator: the test gets each `protocol` with each `check(protocol)`.
+    """Return a pytest decorator that parametrizes a test by `protocol` and `check`.
 
-    Ids are the protocol's repr and the check's name. A check that does not apply skips its test.
-    `transcripts` and `unreachable` are as for `check_protocol`, the latter by the protocol's name.
+    A test's id is the protocol's repr and the check's name. A check that does not apply skips its
+    test. The checks of one protocol share their walks if they run in the same process.
+
+    Parameters
+    ----------
+    protocols : iterable of Protocol, Protocol subclass or str
+        The protocols to check.
+    effort, transcripts
+        As for `check_protocol`.
+    unreachable : mapping, optional
+        For each protocol's name, a mapping like `unreachable` of `check_protocol`.
+
+    Examples
+    --------
+    >>> @parametrize_with_checks(["raft", "raft:reads=lease"])
+    ... def test_protocol(protocol, check):
+    ...     check(protocol)
     """
     import pytest
 
@@ -300,5 +355,5 @@ def _subject(
     places: tuple[str, ...] | None,
     excused: tuple[tuple[str, str], ...],
 ) -> Subject:
-    """One for each protocol, so that its walks are done once for all checks."""
+    """Return a cached subject, so that all checks of a protocol share its walks."""
     return Subject(protocol, effort, transcripts=places, unreachable=dict(excused))

@@ -1,7 +1,7 @@
-"""Mutants: a protocol broken on purpose, and whether the tests notice.
+"""Mutation testing: break a protocol on purpose, and confirm that the tests notice.
 
-A test suite that passes says little until it has been seen to fail. So break your protocol in one
-place, say what must break with it, and see that the conformance suite or a campaign catches it:
+Change the protocol in one place, name the property that must then fail, and let the conformance
+checks or a simulation campaign find the violation:
 
     class ForgetsItsVote(Replica):
         voted_for: str = ""  # no longer durable
@@ -12,15 +12,15 @@ place, say what must break with it, and see that the conformance suite or a camp
 
     MUTANT = Mutant(Forgetful(), breaks=("agreement",), unbroken=MyProtocol())
 
-    hunt(MUTANT)                                  # a campaign, seed after seed, until one catches
-    killed_by(MUTANT)                             # which checks of the suite fail
-    check_protocol(MyProtocol(), mutants=[MUTANT])    # fails unless something catches it
+    hunt(MUTANT)                                    # try seeds until one catches it
+    killed_by(MUTANT)                               # the checks that it fails
+    check_protocol(MyProtocol(), mutants=[MUTANT])  # fails unless something catches it
 
-`concur.testing.unsafe` breaks what nodes cannot break themselves: the order of disk and network.
+A node cannot break the ordering of disk writes and messages; `concur.testing.unsafe` does that.
 
-A campaign is *ordinary* (all faults, as `concur simulate PROTOCOL --faults all` draws them) unless
-the mutant names `faults`. A *directed* campaign must not raise alarms on what is right, so the
-unbroken protocol runs the same cases too, `unbroken_seeds` of them.
+A campaign draws from all faults, like `concur simulate PROTOCOL --faults all`, unless the mutant
+names its own `faults`. Such a *directed* campaign must not report a correct protocol, so the
+unbroken protocol runs the same cases with `unbroken_seeds`.
 """
 
 import time
@@ -36,21 +36,34 @@ from concur.simulate.case import Case, failures
 from concur.simulate.shrink import Shrunk, shrink
 
 RUNS_MAX = 1000
-"""Seeds that a hunt tries."""
+"""The default number of seeds that `hunt` tries."""
 BATCH = 10
-"""Runs between two looks at what a campaign found."""
+"""The number of runs per process between two looks at a campaign's results."""
 
 
 class Mutant(msgspec.Struct, frozen=True):
-    """A broken protocol, and the campaign that is to catch it.
+    """A deliberately broken protocol, and the campaign that should catch it.
 
-    `breaks`: what must be seen to be violated, any of them; empty accepts anything. `seed`: the
-    first with which the campaign catches it, None if none is known. `unbroken`: the protocol that
-    it was made from, with the same parameters; None if there is none to compare with.
-
-    The campaign runs cases of `faults`, a kind list such as "amnesia=3,partition=2" or "all", of
-    `seconds` of virtual time, with `spares` replicas that are no members at first. The unbroken
-    protocol must pass the same cases with `seed` and with `unbroken_seeds`.
+    Parameters
+    ----------
+    protocol : Protocol, Protocol subclass or str
+        The broken protocol.
+    replicas : int
+        The number of initial members.
+    breaks : tuple of str
+        A violation of any of these properties counts as a catch. If empty, every violation counts.
+    seed : int, optional
+        The first seed with which the campaign catches it, if known.
+    unbroken : Protocol, Protocol subclass or str, optional
+        The original protocol, with the same parameters.
+    faults : str
+        The faults of each run: "all", or a list such as "amnesia=3,partition=2".
+    spares : int
+        The number of replicas that are not members at first.
+    seconds : float
+        The virtual duration of each run.
+    unbroken_seeds : tuple of int
+        The seeds, in addition to `seed`, with which the unbroken protocol must pass the campaign.
     """
 
     protocol: Protocol
@@ -74,11 +87,11 @@ class Mutant(msgspec.Struct, frozen=True):
 
     @property
     def directed(self) -> bool:
-        """Whether it is hunted with faults of its own choice."""
+        """Whether its campaign uses specific faults rather than all."""
         return self.faults != "all"
 
     def parameters(self) -> dict[str, Any]:
-        """The fields of `Case` that it chooses, beyond protocol and seed."""
+        """Return the arguments of `Case` other than the protocol and the seed."""
         chosen: dict[str, Any] = {"replicas": self.replicas, "faults": self.faults}
         chosen["seconds"] = self.seconds
         if self.spares:
@@ -86,21 +99,33 @@ class Mutant(msgspec.Struct, frozen=True):
         return chosen
 
     def case(self, seed: int) -> Case:
-        """One run of its campaign."""
+        """Return the run of the campaign with this `seed`."""
         return Case(protocol=self.protocol, seed=seed, **self.parameters())
 
     def unbroken_case(self, seed: int) -> Case:
-        """The same run of the protocol that it was made from."""
+        """Return the run with this `seed` for the unbroken protocol."""
         assert self.unbroken is not None, f"{self.name} names no unbroken protocol"
         return Case(protocol=self.unbroken, seed=seed, **self.parameters())
 
     def counts(self, property: str) -> bool:
-        """Whether this is one of the properties that it should break."""
+        """Return whether a violation of `property` counts as catching the mutant."""
         return not self.breaks or property in self.breaks
 
 
 class Catch(msgspec.Struct, frozen=True):
-    """Which seed caught a mutant, after how many runs, and how it showed."""
+    """The result of a successful `hunt`.
+
+    Attributes
+    ----------
+    seed : int
+        The seed that caught the mutant.
+    runs : int
+        The number of seeds up to and including that one.
+    property, reason : str
+        The violated property, and what was observed.
+    seconds : float
+        The wall time of the hunt.
+    """
 
     seed: int
     runs: int
@@ -117,10 +142,30 @@ def hunt(
     jobs: int = 1,
     progress: Callable[[int], None] | None = None,
 ) -> Catch | None:
-    """Run seeds from `first` on until one catches the mutant; None if none of `runs_max` does.
+    """Simulate a mutant with consecutive seeds until a run violates a property in its `breaks`.
 
-    Only what the mutant `breaks` counts as a catch. `jobs` processes share the work; `progress` is
-    called with the number of runs so far. Raises BadInput for a case that cannot be.
+    Parameters
+    ----------
+    mutant : Mutant
+        The broken protocol and its campaign.
+    runs_max : int
+        The most seeds to try.
+    first : int
+        The first seed.
+    jobs : int
+        The number of processes.
+    progress : callable, optional
+        Called after each unsuccessful batch with the number of runs so far.
+
+    Returns
+    -------
+    Catch or None
+        None if no seed catches the mutant.
+
+    Raises
+    ------
+    BadInput
+        If the mutant describes an invalid run.
     """
     begun = time.perf_counter()
     batch = BATCH * max(jobs, 1)
@@ -142,14 +187,14 @@ def hunt(
 
 
 def caught_with(mutant: Mutant, seed: int) -> tuple[tuple[str, str], ...]:
-    """What one run of its campaign shows to be broken, of what it should break."""
+    """Run one seed, and return the (property, reason) pairs that count as catching the mutant."""
     return tuple(found for found in failures(mutant.case(seed).run()) if mutant.counts(found[0]))
 
 
 def alarms(mutant: Mutant, seeds: Iterable[int]) -> tuple[tuple[int, str, str], ...]:
-    """What the same campaign holds against the unbroken protocol: (seed, property, reason).
+    """Run the campaign on the unbroken protocol, and return each (seed, property, reason) found.
 
-    () if there is no unbroken protocol, or nothing is wrong with it.
+    Returns () if the mutant names no unbroken protocol.
     """
     if mutant.unbroken is None:
         return ()
@@ -161,5 +206,5 @@ def alarms(mutant: Mutant, seeds: Iterable[int]) -> tuple[tuple[int, str, str], 
 
 
 def smallest(mutant: Mutant, catch: Catch) -> Shrunk:
-    """The smallest schedule of faults found that still shows it."""
+    """Shrink the fault schedule of the run that caught the mutant."""
     return shrink(mutant.case(catch.seed))

@@ -1,10 +1,10 @@
-"""A pytest plugin: every `.txt` file in a folder called `transcripts` is a test.
+"""A pytest plugin that collects every `.txt` file in a folder named `transcripts` as a test.
 
-Concur's own conftest.py switches it on, and so can yours, in the top folder of your tests:
+Enable it in the top-level `conftest.py` of your tests:
 
     pytest_plugins = ["concur.testing.plugin"]
 
-`pytest --rewrite-transcripts` writes them anew instead of comparing; read the diff.
+`pytest --rewrite-transcripts` updates the files instead of comparing with them. Review the diff.
 """
 
 from collections.abc import Iterator
@@ -37,7 +37,7 @@ class TranscriptFile(pytest.File):
 
 
 class TranscriptItem(pytest.Item):
-    """The story that the file's name tells."""
+    """The test that replays one transcript, named after its file."""
 
     def runtest(self) -> None:
         run_transcript(self.path, rewrite=bool(self.config.getoption("--rewrite-transcripts")))

@@ -1,4 +1,4 @@
-"""Strategies for Hypothesis: schedules of faults, quorum systems, and parameters of protocols.
+"""Hypothesis strategies for fault schedules, quorum systems and protocol parameters.
 
     from hypothesis import given, settings
     from concur.simulate.case import Case, failures
@@ -10,8 +10,9 @@
         case = Case(protocol=MyProtocol(), clients=3, faults=faults, seconds=4.0)
         assert failures(case.run()) == ()
 
-Examples shrink towards what people can follow: no faults, few, early, short ones, of the kinds that
-come first in the catalogue; few members; parameters at their defaults. Needs the extra `testing`.
+Schedules shrink towards few, early, short faults of the kinds that come first in the catalogue.
+Quorum systems shrink towards few members, and parameters towards their defaults. This module needs
+the `testing` extra.
 """
 
 from collections.abc import Collection
@@ -38,11 +39,11 @@ except ImportError:  # pragma: no cover - the tests have it
 
 FAULTS_MAX = 6
 BEGIN, LAST = 0.5, 0.75
-"""Faults begin in the first half of a run and are over after three quarters of it."""
+"""Faults begin in the first half of a run, and end within its first three quarters."""
 FACTORS = (1.0, 0.5, 2.0, 0.1, 10.0)
-"""Numbers are tried at these multiples of their defaults."""
+"""Numeric parameters are tried at these multiples of their defaults."""
 CHANGED_MAX = 4
-"""Parameters that differ from their defaults at a time."""
+"""The most parameters that differ from their defaults in one example."""
 WEIGHTS_MAX = 5
 
 
@@ -59,11 +60,25 @@ def schedules(
     kinds: Collection[str] = (),
     faults_max: int = FAULTS_MAX,
 ) -> SearchStrategy[Schedule]:
-    """Schedules of up to `faults_max` faults for a run of so many seconds, all of them healed.
+    """Return a strategy for fault schedules in which every fault heals before the run ends.
 
-    `kinds` are names from the catalogue (`concur.faults.kinds`), by default every kind that the
-    protocol's tags say it bears. Raises BadInput for a kind that does not exist, or that this
-    protocol cannot have.
+    Parameters
+    ----------
+    protocol : Protocol, Protocol subclass or str
+        The protocol that will run.
+    replicas, clients, spares : int
+        The size of the cluster.
+    seconds : float
+        The virtual duration of the run.
+    kinds : collection of str
+        Names from `concur.faults.kinds`. By default, every kind that the protocol's tags allow.
+    faults_max : int
+        The most faults in a schedule.
+
+    Raises
+    ------
+    BadInput
+        If a kind is unknown or does not apply to this protocol.
     """
     cast = _cast(as_protocol(protocol), replicas, clients, spares)
     for name in kinds:
@@ -82,16 +97,16 @@ def schedules(
     return _schedules(faults, cast, round(LAST * seconds * 1000))
 
 
-@st.composite  # so that an example is printed as the value that it is
+@st.composite  # so that Hypothesis prints the Schedule itself
 def _schedules(
     draw: st.DrawFn,
     faults: SearchStrategy[list[tuple[str, int, int, int]]],
     cast: Topology,
     end: int,
 ) -> Schedule:
-    """Times are in milliseconds; whom a fault hits, and how hard, follows from a seed.
+    """Build a schedule from (kind, start in ms, duration in ms, seed) tuples.
 
-    All is healed as soon as the last fault is over.
+    The seed determines a fault's target and severity. Healing begins when the last fault ends.
     """
     made = []
     for name, at, lasts, seed in sorted(draw(faults), key=lambda fault: fault[1]):
@@ -102,7 +117,7 @@ def _schedules(
 
 
 class _Scene:
-    """Who would be there in a simulated world."""
+    """The part of a simulated world that `topology_of` reads."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.protocol = cluster.protocol
@@ -127,10 +142,21 @@ def _cast(protocol: Protocol, replicas: int, clients: int, spares: int) -> Topol
 
 
 def quorum_systems(*, members_max: int = 7, kinds: Collection[str] = ()) -> SearchStrategy[Quorums]:
-    """Quorum systems of r1, r2 ..., of every kind or of those named.
+    """Return a strategy for quorum systems over the members r1, r2 and so on.
 
-    Kinds are majority, flexible, fast, grid, weighted, and joint, which is made of two of the
-    others. Raises BadInput for another kind.
+    Parameters
+    ----------
+    members_max : int
+        The most members.
+    kinds : collection of str
+        Some of "majority", "flexible", "fast", "grid", "weighted" and "joint", which combines two
+        of
+        the others. By default, all.
+
+    Raises
+    ------
+    BadInput
+        If a kind is unknown.
     """
     known = {
         "majority": _sizes(members_max).map(lambda n: majority(_members(n))),
@@ -154,7 +180,7 @@ def quorum_systems(*, members_max: int = 7, kinds: Collection[str] = ()) -> Sear
 
 
 def votes(system: Quorums) -> SearchStrategy[tuple[str, ...]]:
-    """Any votes of its members, some of outsiders among them, each once."""
+    """Return a strategy for tuples of distinct voters: members of `system`, and two outsiders."""
     voters = (*system.members, "x1", "x2")
     return st.lists(st.sampled_from(voters), unique=True).map(tuple)
 
@@ -205,10 +231,19 @@ def _weighted(weights: list[int]) -> SearchStrategy[Quorums]:
 def descriptions(
     kind: Protocol | type[Protocol] | str, *, replicas: int = 3, **fixed: Any
 ) -> SearchStrategy[Protocol]:
-    """Descriptions of a protocol that so many replicas can run, a few parameters off their default.
+    """Return a strategy for valid protocol instances with a few non-default parameters.
 
-    Values follow from the declared constraints. `fixed` parameters stay as given, as do those that
-    a name such as "raft:reads=lease" or an instance sets to other than their defaults.
+    The values are derived from each parameter's declared constraint.
+
+    Parameters
+    ----------
+    kind : Protocol, Protocol subclass or str
+        The protocol. Non-default parameters of an instance, or of a name such as
+        "raft:reads=lease", are kept fixed.
+    replicas : int
+        The number of replicas for which the instances must be valid.
+    **fixed
+        Parameters to keep at the given values.
     """
     if not isinstance(kind, type):
         given = as_protocol(kind)
@@ -226,7 +261,7 @@ def descriptions(
 
 
 def _values(declared: Parameter, replicas: int) -> list[Any]:
-    """Values to try, the default first; none if the constraint says too little."""
+    """Return candidate values that satisfy the constraint, beginning with the default."""
     default = declared.default
     if declared.one_of:
         tried = [default, *declared.one_of]

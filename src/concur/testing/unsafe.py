@@ -1,12 +1,13 @@
-"""What breaks "durable before visible" on purpose (CORE.md, 5 and 6): for mutants only.
+"""Decorators for mutants that break "durable before visible" (docs/contract.md, rules 5 and 6).
 
-Protocols cannot get that rule wrong, so a mutant that does needs help from the driver. Each of
-these decorators marks a node class, and drivers model what happens without the rule:
+Drivers enforce that rule, so a protocol cannot break it by itself. Each decorator marks a node
+class, and drivers then model what would happen without the rule:
 
     @send_before_durable
     class Hasty(Replica): ...
 
-Shipped protocols must not import this module; a tidy test says so.
+Each returns the class `role` that it was given, and raises TypeError if that is not a `Node`
+subclass. Shipped protocols must not import this module, which a test enforces.
 """
 
 from typing import Any, TypeVar
@@ -17,18 +18,21 @@ N = TypeVar("N", bound=type[Node[Any]])
 
 
 def send_before_durable(role: N) -> N:
-    """What a step says leaves at once; its records reach the disk later, or never."""
+    """Send a step's messages at once. Its records reach the disk later, or never."""
     return _marked(role, "send_before_durable")
 
 
 def persist_separately(role: N) -> N:
-    """Each changed field is a record of its own: a crash may keep one of a step and no other."""
+    """Write each changed field as a separate record, so that a crash can keep part of a step."""
     return _marked(role, "persist_separately")
 
 
 def release_out_of_order(role: N) -> N:
-    """A step waits for its own records and not for those of earlier steps: what persists nothing
-    leaves at once, even if it repeats what an earlier step said and the disk does not hold yet."""
+    """Make a step wait only for its own records, not for those of earlier steps.
+
+    A step that persists nothing then sends at once, even if it repeats an earlier reply whose
+    record is not yet durable.
+    """
     return _marked(role, "release_out_of_order")
 
 

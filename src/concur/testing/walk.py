@@ -1,10 +1,11 @@
-"""A random walk: dice decide what a cluster does next, far from what time would let happen.
+"""Random walks: drive a cluster through event orders that real timing would rarely produce.
 
-A walk delivers letters in any order, loses and doubles them, lets timers ring, asks for commands,
-crashes and restarts nodes, as far as the protocol's tags claim that it bears it. Where members can
-be changed there are spares, and in half of the walks an operator orders other members and other
-leaders. Now and then a replica is asked for a snapshot. Then the walk heals everything, lets time
-pass in order, and asks for one more command of each client. It is a function of its seed.
+A walk delivers, drops, duplicates and reorders messages, fires timers, submits commands, and
+crashes and restarts nodes. It injects only the faults that the protocol's tags claim to tolerate,
+and occasionally asks a replica for a snapshot. If the protocol supports membership changes, the
+cluster has spares, and in half of the walks an operator requests new members and leaders. At the
+end the walk heals all faults, runs events in order, and submits one more command per client. The
+seed determines the whole walk.
 """
 
 from typing import Any
@@ -26,23 +27,53 @@ from concur.runtime.durable import loses_state
 from concur.workloads import default_workload
 
 NEAR = 12
-"""A letter is drawn from the oldest so many, mostly: far reordering is rare and still happens."""
+"""Most messages are picked from this many oldest ones, so that distant reordering is rare."""
 OUTSTANDING_MAX = 400
-"""Letters under way; more are delivered before anything new is sent off."""
+"""With more messages than this in flight, the walk only delivers."""
 FINISH_NS = 120 * SECOND
 FINISH_STEPS = 60_000
 CHECK_S_MAX = 10.0
 SPARES = 2
-"""Replicas that are no members at first, where members can be changed."""
+"""The number of spare replicas, if the protocol supports membership changes."""
 ORDERS_MAX = 3
 SNAPSHOT_CHANCE = 1 / 200
-"""Of a step, that some replica is asked for a snapshot before it, where replicas take any."""
+"""The probability, before each choice, of asking a replica for a snapshot."""
 VOTERS_MIN = 3
-"""Orders leave at least so many members, unless there were fewer."""
+"""Membership changes keep at least this many voters, unless the cluster began with fewer."""
 
 
 class Walk:
-    """One walk of `steps` choices, and what came of it."""
+    """One random walk of a protocol's nodes, with the history that its clients observed.
+
+    Parameters
+    ----------
+    protocol : Protocol, Protocol subclass or str
+        The protocol, or a name such as "raft:reads=lease".
+    seed : int
+        The seed of all random choices.
+    replicas, clients : int
+        The numbers of initial members and of clients.
+    machine_name : str
+        The state machine, whose default workload the clients run. A consistency model that is
+        defined only for reads and writes always gets "kv".
+    watchers, reach
+        As for `Cluster`.
+
+    Attributes
+    ----------
+    cluster : Cluster
+        The nodes, which can be inspected at any point.
+    history : History
+        The clients' operations, timed by step numbers.
+
+    Examples
+    --------
+    >>> walk = Walk("raft", seed=1)
+    >>> walk.run(400)
+    >>> walk.finish()
+    >>> walk.judge().valid
+    True
+    """
 
     def __init__(
         self,
@@ -74,7 +105,7 @@ class Walk:
         self.cluster.on_complete = self._completed
         self.tags = protocol.tags
         self.dice = Stream(seed, "walk")
-        self._snapshots = Stream(seed, "snapshots")  # so that they leave the other dice alone
+        self._snapshots = Stream(seed, "snapshots")  # separate, so that other draws are unaffected
         self.history = History(machine_name)
         self.down: dict[str, bool] = {}
         names = self.cluster.clients
@@ -97,7 +128,10 @@ class Walk:
     # --- the walk -------------------------------------------------------------------------------
 
     def run(self, steps: int, *, faults: bool = True) -> None:
-        """Raises Violated where a property breaks."""
+        """Start the cluster and make `steps` random choices. With `faults=False` no host crashes.
+
+        Raises Violated if a step raises an exception or breaks a property.
+        """
         cluster, dice = self.cluster, self.dice
         cluster.start()
         for _ in range(steps):
@@ -112,7 +146,7 @@ class Walk:
                 self._fire()
             elif draw < 860:
                 if draw < 740 and self._ordering and (not self._ordered or dice.chance(0.1)):
-                    self._order()  # seldom before the last one has been answered
+                    self._order()  # rarely while an earlier one is pending
                 else:
                     self.ask()
             elif draw < 920 and "loss" in self.tags.tolerates:
@@ -148,7 +182,7 @@ class Walk:
         if packet is None:
             self._fire()
             return
-        turn = self.dice.chance(0.6)  # else what comes next shares its turn
+        turn = self.dice.chance(0.6)  # otherwise the next event joins this turn
         self.cluster.deliver(packet, end_turn=turn, keep=keep and not packet.stream)
 
     def _drop(self) -> None:
@@ -157,7 +191,7 @@ class Walk:
             self.cluster.drop(packet)
 
     def _fire(self) -> None:
-        """Mostly the timer that is due first; sometimes any."""
+        """Fire the earliest timer, or sometimes a random one."""
         cluster = self.cluster
         if self.dice.chance(0.7):
             timer = cluster.next_timer()
@@ -186,7 +220,7 @@ class Walk:
         cluster.crash(host, wiped=wiped)
 
     def _take_snapshot(self) -> None:
-        """As the process of a replica does when somebody asks it to."""
+        """Ask a random replica for a snapshot, as a server does on an operator's request."""
         slot = self.cluster.slots[self._snapshots.choice(self.cluster.config.universe)]
         if slot.node is not None and slot.node.has_handler(TakeSnapshot):
             self.cluster.step(slot, Deliver(slot.id, TakeSnapshot()))
@@ -198,15 +232,16 @@ class Walk:
             self.cluster.restart(host, kind="wiped" if wiped else "restart")
 
     def waiting(self) -> bool:
-        """Whether some client, or an operator, waits for an answer."""
+        """Return whether any client or operator is waiting for a reply."""
         return bool(self._open or self._ordered)
 
     # --- healing --------------------------------------------------------------------------------
 
     def finish(self, *, refusals: bool = False) -> None:
-        """Heal, let time pass, and see that every client gets an answer to one more command.
+        """Heal all faults, complete pending operations, and run one more command per client.
 
-        With `refusals` a definite refusal is an answer too: limits may have been reached.
+        With `refusals`, a definite rejection also counts as a reply, because a limit may have been
+        reached. Raises Violated if an operation does not complete or a property is broken.
         """
         while self.down:
             self._restart()
@@ -217,7 +252,7 @@ class Walk:
             raise Violated("every_operation_ends", f"{self._open[client][1]} has no answer", client)
         if self._ordered:
             raise Violated("every_operation_ends", "an order has no answer", cluster.operators[0])
-        cluster.run(lambda: False, 5 * SECOND, FINISH_STEPS)  # a calm while, for recoveries
+        cluster.run(lambda: False, 5 * SECOND, FINISH_STEPS)  # an idle period, for recoveries
         if self._ordering:
             self._restore_members()
         last = {client: self.ask(client) for client in cluster.clients}
@@ -226,7 +261,7 @@ class Walk:
             outcome = cluster.outcomes.get((client, op))
             refusable = (
                 refusals or not self.tags.runs_machine
-            )  # most lose where single values are decided
+            )  # in single-value consensus, most proposals lose
             if type(outcome) is not Ok and not (refusable and type(outcome) is Definite):
                 said = "no answer" if outcome is None else f"{type(outcome).__name__}"
                 why = getattr(outcome, "error", "") or "none came"
@@ -239,7 +274,10 @@ class Walk:
     # --- clients --------------------------------------------------------------------------------
 
     def ask(self, client: str = "") -> int:
-        """Let a client ask for its next command; 0 if it still waits for an answer."""
+        """Submit the next command of `client`, by default a random one, and return its number.
+
+        Returns 0, and submits nothing, if the client is still waiting for a reply.
+        """
         cluster = self.cluster
         client = client or self.dice.choice(cluster.clients)
         if client in self._open:
@@ -259,7 +297,7 @@ class Walk:
         return op
 
     def _order(self) -> None:
-        """Let an operator order other voters and learners, or another leader."""
+        """Have an operator request random voters and learners, or a random leader."""
         cluster, dice = self.cluster, self.dice
         everyone = dice.shuffled(cluster.config.universe)
         if dice.chance(0.3):
@@ -277,7 +315,7 @@ class Walk:
         return self._ops
 
     def _restore_members(self) -> None:
-        """Order the members of the beginning, as an operator would who does not give up at once."""
+        """Request the initial membership, with retries. Raise Violated if every attempt fails."""
         cluster = self.cluster
         operator = cluster.operators[0]
         for _ in range(ORDERS_MAX):
@@ -318,7 +356,7 @@ class Walk:
             self._next_process += 1
 
     def _look(self, slot: NodeSlot, effect: Effect) -> None:
-        """Validity: only what clients asked for is decided."""
+        """Check validity: every decided command is empty or was submitted by a client."""
         if type(effect) is Decide:
             command: Command = effect.command
             asked = command.body in self._bodies or not command.body
@@ -326,7 +364,11 @@ class Walk:
                 raise Violated("only_what_clients_asked_is_decided", f"{command}", slot.id)
 
     def judge(self) -> Verdict:
-        """Whether what clients saw is linearizable; for protocols that run a log."""
+        """Check the history against the protocol's declared consistency model.
+
+        This applies to protocols that run a state machine. Real-time deadlines of a model are
+        ignored.
+        """
         return check_declared(
             self.history, self.machine, self.tags.consistency, CHECK_S_MAX, timed=False
         )

@@ -1,9 +1,10 @@
-"""Crashes at every point where one can make a difference: after each record that is persisted.
+"""Check crash recovery by crashing each server after each record that it persists.
 
-A crash equals a crash between two steps plus the loss of what the last step was sending (CORE.md,
-5). So a small run is repeated with one crash after each record of each replica: with the messages
-of that step sent or lost, and with the replica back at once or after the others have gone on. Where
-a step lets something go ahead of its record (`Node.release`), there is a crash between the two.
+Any crash is equivalent to a crash between two steps plus the loss of the last step's messages
+(docs/contract.md, rule 5). The check therefore repeats a short run with one crash per record. The
+messages of that step are either sent or lost, and the server restarts either at once or after the
+others have moved on. If a step releases messages before its record (`Node.release`), the check also
+crashes between the two.
 """
 
 from collections.abc import Iterator
@@ -16,14 +17,17 @@ from concur.testing.walk import FINISH_STEPS, Walk
 
 COMMANDS = 3
 RECORDS_MAX = 12
-"""Crash points of one replica, for an effort of 1."""
+"""The most crash points per server, at effort 1."""
 AWAY_STEPS = 80
-"""How long a replica stays away, if it does not come back at once."""
+"""The number of steps for which a server stays down, unless it restarts at once."""
 
 
 class Crash:
-    """One crash: of `host` after its record number `after`; `said` if its messages got out. With
-    `ahead` it comes just before the record is written, and what was released got out."""
+    """One crash point: `host` crashes after writing its record number `after`.
+
+    `said` is whether the messages of that step were sent, and `away` is the downtime in steps. With
+    `ahead`, the host crashes just before it writes the record, and only released messages are sent.
+    """
 
     def __init__(
         self, host: str, after: int, said: bool, away: int, *, ahead: bool = False
@@ -31,9 +35,9 @@ class Crash:
         self.host, self.after, self.said, self.away = host, after, said, away
         self.ahead = ahead
         self.due = self.done = False
-        self.in_flight = 0  # the last ones of the host, which do not get out
+        self.in_flight = 0  # how many of the host's latest messages the crash loses
         self.image: dict[tuple[str, str], Any] = {}
-        """What is on its disk without the record, once the crash is due."""
+        """The host's disk without the record, once the crash is due."""
 
     def __str__(self) -> str:
         said = "sent" if self.said else "lost"
@@ -64,7 +68,7 @@ class Crash:
 
 
 def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
-    """Whatever prefix of the records survives, the properties hold and commands complete."""
+    """After a crash at any record, the properties hold and commands complete."""
     tags = subject.protocol.tags
     subject.needs(tags.durable, "its tags say that it keeps nothing on disk")
     for crash in _points(subject):
@@ -89,7 +93,7 @@ def _walk(subject: Subject) -> Walk:
 
 
 def _record_at(effects: list[Effect]) -> int:
-    """Where among the effects of a step its record is, -1 if it has none."""
+    """Return the index of the Persist among a step's effects, or -1."""
     return next((at for at, effect in enumerate(effects) if type(effect) is Persist), -1)
 
 
@@ -144,7 +148,7 @@ def _run(walk: Walk, crash: Crash | None) -> None:
         if not cluster.advance():
             if back_at < 0:
                 break
-            back_at = cluster.steps  # nothing goes on without it
+            back_at = cluster.steps  # no progress is possible without the crashed host
     if walk.waiting():
         raise Violated(
             "every_operation_ends", "a command has no answer, and nothing is under way", "c1"

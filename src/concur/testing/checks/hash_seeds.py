@@ -1,8 +1,8 @@
-"""The same runs in two processes with different PYTHONHASHSEED must agree, step by step.
+"""Check determinism by comparing the same runs in two processes with different PYTHONHASHSEED.
 
-What differs between two processes and never within one: the order of a plain set, `hash()` and
-`id()` of things, the environment, the clock. So two fresh processes do the same walks and the same
-simulated run and report a digest of every step; the first difference is then shown in full.
+Some hidden inputs differ only between processes: the order of a built-in set, `hash()`, `id()`, the
+environment and the clock. Two fresh processes therefore perform the same walks and the same
+simulated run, and report a digest of every step. The first step that differs is shown in full.
 """
 
 import contextlib
@@ -38,12 +38,12 @@ class Job(msgspec.Struct, frozen=True):
     replicas: int
     walks: int
     show: tuple[int, int] = (-1, -1)
-    """Which run, and which step of it, to report in words."""
+    """The run and the step to report as text."""
 
 
 class Report(msgspec.Struct, frozen=True):
     digests: list[bytes]
-    """One for each run, all its steps' digests in a row."""
+    """For each run, the concatenated digests of its steps."""
     shown: str = ""
     failure: str = ""
 
@@ -133,11 +133,11 @@ def _report(subject: Subject, child: "subprocess.Popen[bytes]") -> Report:
     return report
 
 
-# --- in the child ---------------------------------------------------------------------------------
+# --- in the child process -------------------------------------------------------------------------
 
 
 class Digests:
-    """Takes down a digest of every step; a watcher of clusters and a recorder of simulations."""
+    """Records a digest of every step, as a cluster's watcher or as a simulation's recorder."""
 
     def __init__(self, show: int) -> None:
         self.data = bytearray()
@@ -166,7 +166,7 @@ class Digests:
 
 
 def main() -> None:
-    """Reads a Job on stdin and writes a Report on stdout."""
+    """Read a Job from stdin, and write a Report to stdout."""
     job = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Job)
     sys.path[:] = job.path
     try:
@@ -183,7 +183,7 @@ def _work(job: Job) -> Report:
         digests = Digests(job.show[1] if job.show[0] == number else -1)
         if number < job.walks:
             walk = Walk(protocol, number, replicas=job.replicas, watchers=(digests.watch,))
-            with contextlib.suppress(Violated):  # another check says so
+            with contextlib.suppress(Violated):  # other checks report violations
                 walk.run(WALK_STEPS)
         else:
             simulation = Simulation(protocol, replicas=job.replicas, clients=3)

@@ -1,7 +1,7 @@
-"""A check by the model checker: every order of events, within bounds that grow until it is enough.
+"""Check safety with the model checker, within a series of small bounds.
 
-Walks and runs try some orders; `concur.verify` tries all of them, as long as few enough things
-happen. So there are several bounds, each larger than the last, and so many states for each.
+Walks and simulations sample event orders. `concur.verify` explores all of them, provided that few
+events are allowed. This check tries increasing bounds, with a budget of states for each.
 """
 
 from typing import Any
@@ -14,7 +14,7 @@ from concur.verify.engine.interning import TooMany
 from concur.verify.nodes.clocks import NEEDS
 
 STATES = 10_000
-"""Of each bounds, for an effort of 1: a tenth of a second."""
+"""The budget of states for each entry of BOUNDS, at effort 1."""
 
 BOUNDS: tuple[dict[str, Any], ...] = (
     {"clients": 1, "commands": 1, "timeouts_max": 0},
@@ -24,7 +24,7 @@ BOUNDS: tuple[dict[str, Any], ...] = (
     {"clients": 1, "commands": 0, "timeouts_max": 2, "faults": "crash=1"},
     {"clients": 2, "commands": 2, "timeouts_max": 2, "faults": "crash=1"},
 )
-"""What is explored: all of the first, and of the others as much as so many states are."""
+"""The first entry must be explored exhaustively, and the others as far as the budget allows."""
 
 
 def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
@@ -36,9 +36,9 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
                 scenario,
                 strategy="breadth-first",
                 budget=Budget(states=subject.times(STATES)),
-                reductions="none",  # so few states are seen sooner than reduced
+                reductions="none",  # with so few states, reductions cost more than they save
             )
-        except BadInput as refused:  # what the checker cannot check: clocks, leases
+        except BadInput as refused:  # the protocol needs something that the checker cannot model
             raise Inapplicable(str(refused)) from None
         except Impure as error:
             subject.fail(str(error), "a step may depend on state, event and inputs alone")
@@ -54,12 +54,11 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
 
 
 def _bounds(subject: Subject) -> tuple[dict[str, Any], ...]:
-    """The bounds, and at last a lost disk and a doubled message where the tags say that it bears
-    them."""
+    """Return BOUNDS, adapted to the clocks, lost disks and duplication in the protocol's tags."""
     tags = subject.protocol.tags
     if any(need in NEEDS for need in tags.needs):
-        # Each reading of a clock is a branch, so ties and skew are explored, and all of it is more
-        # than so few states unless nobody asks for anything.
+        # Each clock reading is a branch, so that ties and skew are explored. The budget then
+        # suffices for an exhaustive search only if there are no commands.
         calm = {"clients": 1, "commands": 0, "timeouts_max": 0}
         return tuple({**bounds, "clock_max": 1} for bounds in (calm, *BOUNDS))
     more = ["wipe=1"] if tags.recovers_wiped else []

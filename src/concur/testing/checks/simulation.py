@@ -1,4 +1,4 @@
-"""Checks by simulated runs: faults over time, every machine, lost disks, and what stays bounded."""
+"""Checks that use the simulator: network faults, all machines, lost disks and bounded state."""
 
 from typing import Any
 
@@ -27,27 +27,27 @@ NETWORKS: dict[str, Fault] = {
 }
 GROWTH_S = 4.0
 GROWTH_MIN = 600
-"""Items that a field may hold without being asked whether it grows."""
+"""A field with at most this many items is not checked for growth."""
 SINGLE = "it decides single values and runs no machine; the random walks cover it"
 
 
 def loss_is_tolerated(subject: Subject) -> None:
-    """Commands complete, and correctly, while one message in ten is lost."""
+    """Commands complete correctly while 10% of messages are lost."""
     _tolerates(subject, "loss", "repeat from a timer what may have been lost")
 
 
 def duplication_is_tolerated(subject: Subject) -> None:
-    """Commands take effect once, while three messages in ten come twice."""
+    """Commands take effect once while 30% of messages are duplicated."""
     _tolerates(subject, "duplication", "count voters, not votes; execute through self.execute")
 
 
 def reordering_is_tolerated(subject: Subject) -> None:
-    """Commands complete, and correctly, while three messages in ten are overtaken by others."""
+    """Commands complete correctly while 30% of messages are delayed behind later ones."""
     _tolerates(subject, "reordering", "compare ballots, views and slots; hold back what is early")
 
 
 def every_machine_stays_linearizable(subject: Subject) -> None:
-    """Under random faults, what clients of each of the machines saw has an order."""
+    """Under random faults, each machine's history satisfies the declared consistency model."""
     subject.needs(subject.protocol.tags.runs_machine, SINGLE)
     for machine in subject.machines():
         for seed in range(subject.times(2)):
@@ -55,7 +55,7 @@ def every_machine_stays_linearizable(subject: Subject) -> None:
 
 
 def wiped_replicas_recover(subject: Subject) -> None:
-    """A replica loses its disk and recovers; then another one crashes, and the work goes on."""
+    """A replica recovers from a lost disk, so that commands complete while another one is down."""
     tags = subject.protocol.tags
     subject.needs(tags.runs_machine, SINGLE)
     subject.needs(tags.recovers_wiped, "its tags say that a wiped replica cannot come back")
@@ -94,7 +94,7 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
 
 
 def states_and_messages_stay_bounded(subject: Subject) -> None:
-    """No field and no message grows with the number of commands."""
+    """No collection in a node's fields grows with the number of commands."""
     subject.needs(subject.protocol.tags.runs_machine, SINGLE)
     (counter,) = subject.machines("counter")
     sizes = _Sizes(GROWTH_S / 2)
@@ -119,7 +119,7 @@ def states_and_messages_stay_bounded(subject: Subject) -> None:
 
 
 class _Sizes:
-    """A recorder that only measures: the largest size of each field, before and after a moment."""
+    """A recorder that samples the largest size of each field in each half of a run."""
 
     def __init__(self, half_s: float) -> None:
         self.half_ns = round(half_s * 1e9)
@@ -149,7 +149,7 @@ class _Sizes:
         pass
 
 
-# --- below ---------------------------------------------------------------------------------------
+# --- helpers --------------------------------------------------------------------------------------
 
 
 def _calm(machine: "Machine[Any, Any]") -> Workload:

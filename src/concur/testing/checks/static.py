@@ -1,4 +1,7 @@
-"""Checks of a protocol's description: parameters, constraints, roles, imports. Nothing runs."""
+"""Checks of a protocol's description: its parameters, tags, roles, messages and imports.
+
+These checks run no nodes.
+"""
 
 import ast
 import inspect
@@ -28,18 +31,18 @@ HIDDEN_INPUTS = {
     "sqlite3", "ssl", "subprocess", "tempfile", "threading", "time", "uuid", "weakref", "zoneinfo",
     "numpy", "requests", "httpx", "aiohttp", "pickle", "shelve", "marshal", "ctypes",
 }  # fmt: skip
-"""Modules that read clocks, dice, disks, sockets or the process around them."""
+"""Modules that read clocks, randomness, disks, sockets or the state of the process."""
 DRIVERS = {
     "chance", "cli", "faults", "histories", "plot", "score", "search", "serve", "simulate",
     "testing", "verify", "watch", "workloads",
 }  # fmt: skip
-"""Parts of Concur that run protocols; a protocol knows none of them."""
+"""The parts of Concur that run protocols. A protocol must not import them."""
 UNHEARD_NAMES = {"open", "input", "print", "id", "hash", "globals", "eval", "exec", "__import__"}
-"""Built-ins whose result, or effect, is no function of a node's state."""
+"""Built-ins whose result or effect is not a function of a node's state."""
 
 
 def parameters_are_stored_as_given(subject: Subject) -> None:
-    """`__init__` computes and checks nothing: it keeps exactly the objects that it is given."""
+    """The constructor stores its arguments unchanged, and neither computes nor validates."""
     kind = type(subject.protocol)
     for name in kind.parameters:
         nonsense = object()
@@ -65,7 +68,7 @@ def parameters_are_stored_as_given(subject: Subject) -> None:
 
 
 def parameters_round_trip(subject: Subject) -> None:
-    """get_params and set_params, clone, equality, repr and pickle keep every parameter."""
+    """get_params, set_params, clone, equality, repr and pickle preserve every parameter."""
     protocol, kind = subject.protocol, type(subject.protocol)
     params = protocol.get_params(deep=False)
     if list(params) != list(kind.parameters):
@@ -94,7 +97,7 @@ def parameters_round_trip(subject: Subject) -> None:
 
 
 def parameters_declare_their_constraints(subject: Subject) -> None:
-    """Each says what it does, has bounds if it is a number, and defaults that are accepted."""
+    """Each parameter is documented, has a valid default, and has bounds if it is numeric."""
     for name, declared in type(subject.protocol).parameters.items():
         if not declared.doc:
             subject.fail(f"parameter {name} says nothing", f"{name} = parameter(..., doc='what')")
@@ -113,7 +116,7 @@ def parameters_declare_their_constraints(subject: Subject) -> None:
 
 
 def wrong_parameters_are_refused(subject: Subject) -> None:
-    """validate() names the parameter, in one line, for each value outside its constraint."""
+    """validate() rejects each value outside a constraint, in one line that names the parameter."""
     kind, replicas = type(subject.protocol), subject.replicas
     for name, declared in kind.parameters.items():
         for wrong in _wrong_values(declared):
@@ -140,7 +143,7 @@ def wrong_parameters_are_refused(subject: Subject) -> None:
 
 
 def description_says_what_it_is(subject: Subject) -> None:
-    """A name for the command line, a one-line summary, and tags of the right types."""
+    """The protocol has a command-line name, a one-line summary, and well-typed tags."""
     kind = type(subject.protocol)
     if not kind.name or kind.name != kind.name.lower() or " " in kind.name:
         subject.fail(f"its name is {kind.name!r}", 'name = "my-protocol"')
@@ -156,7 +159,7 @@ def description_says_what_it_is(subject: Subject) -> None:
 
 
 def roles_are_well_formed(subject: Subject) -> None:
-    """roles() names node classes, distinct prefixes, and places, costs and links that exist."""
+    """roles() returns node classes with distinct prefixes and valid places, costs and links."""
     protocol = subject.protocol
     roles = protocol.roles()
     if not isinstance(roles, tuple) or not roles or protocol.roles() != roles:
@@ -180,7 +183,7 @@ def roles_are_well_formed(subject: Subject) -> None:
 
 
 def _operators_fit(subject: Subject, roles: tuple[Role, ...]) -> None:
-    """Where members can be changed somebody asks for it, and replicas listen."""
+    """Check that a protocol with membership changes has an operator, and a handler for it."""
     changes = subject.protocol.tags.membership
     if changes != any(role.name == OPERATOR.name for role in roles):
         subject.fail(
@@ -203,7 +206,7 @@ def _role_is_well_formed(subject: Subject, role: Role, roles: tuple[Role, ...]) 
     if not role.prefix.isalpha() or not role.prefix.islower():
         subject.fail(f"{where}: prefix {role.prefix!r}", "one or a few lower-case letters")
     good = role.count in ("replicas", "clients") or (
-        type(role.count) is int and role.count > 0  # a bool is no count
+        type(role.count) is int and role.count > 0  # `type`, to exclude bool
     )
     if not good:
         subject.fail(f"{where}: count {role.count!r}", '"replicas", "clients" or a number above 0')
@@ -224,7 +227,7 @@ def _role_is_well_formed(subject: Subject, role: Role, roles: tuple[Role, ...]) 
 
 
 def messages_are_declared_right(subject: Subject) -> None:
-    """Message names differ, and their fields are annotated as values."""
+    """Message names are distinct, and their fields are annotated with value types."""
     try:
         kinds = subject.protocol.messages()
         Codec(kinds)
@@ -243,13 +246,13 @@ def messages_are_declared_right(subject: Subject) -> None:
 
 
 def imports_bring_in_no_hidden_inputs(subject: Subject) -> None:
-    """No clock, dice, disk or socket in the modules of the protocol and its nodes."""
+    """The modules of the protocol and its nodes use no clock, randomness, disk or socket."""
     for module, source in _sources(subject.protocol):
         for line, what, fix in _offences(module, source):
             subject.fail(f"{module}, line {line}: {what}", fix)
 
 
-# --- below ---------------------------------------------------------------------------------------
+# --- helpers --------------------------------------------------------------------------------------
 
 
 def _holds_numbers(kind: Any) -> bool:
@@ -259,7 +262,7 @@ def _holds_numbers(kind: Any) -> bool:
 
 
 def _wrong_values(declared: Parameter) -> Iterator[Any]:
-    """Values just outside the constraint, in the shape of the default; and one of another type."""
+    """Yield values just outside the constraint, shaped like the default, then a wrong type."""
 
     def shaped(number: float) -> Any:
         if isinstance(declared.default, tuple):
@@ -283,7 +286,7 @@ def _wrong_values(declared: Parameter) -> Iterator[Any]:
 
 
 def _sources(protocol: Protocol) -> Iterator[tuple[str, str]]:
-    """The modules that the protocol's own classes come from; not those of Concur's core."""
+    """Yield the name and source of each module that defines the protocol, except Concur's core."""
     classes: list[type] = [type(protocol)]
     classes += [role.node for role in protocol.roles()]
     classes += [kind for kind in protocol.messages() if issubclass(kind, Message)]
@@ -298,7 +301,7 @@ def _sources(protocol: Protocol) -> Iterator[tuple[str, str]]:
             try:
                 yield name, inspect.getsource(sys.modules[name])
             except (OSError, TypeError):
-                continue  # typed in a session: there is no file to read
+                continue  # defined interactively, so there is no source file
 
 
 def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:

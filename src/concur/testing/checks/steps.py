@@ -1,7 +1,7 @@
-"""What is looked at after each step of a walk: the rules of CORE.md that one step can break.
+"""Inspect each step of a walk for violations of the rules in docs/contract.md.
 
-Each watcher writes down the first thing that it finds, as text that says what, where, and how to
-fix it; `Laboratory.findings` has them by the name of the check that reports them.
+The checker keeps the first finding for each rule, keyed by the name of the check that reports it. A
+finding states what is wrong, where, and how to fix it.
 """
 
 from functools import cached_property
@@ -18,11 +18,11 @@ from concur.node import Config, Node
 from concur.values import Map, Set
 
 MESSAGE_BYTES_MAX = 64 << 20
-"""What the codec accepts; a walk's messages stay far below."""
+"""The largest message that the codec accepts. A walk's messages are far smaller."""
 
 
 class Replayed:
-    """Inputs of a step, read from the tape of another."""
+    """Supplies a step with the inputs that were recorded during an earlier step."""
 
     def __init__(self, tape: list[Any]) -> None:
         self._tape = list(tape)
@@ -53,7 +53,7 @@ class Replayed:
 
 
 class Laboratory:
-    """Watches the steps of clusters. `every` looks at one step in so many, for the dear checks."""
+    """A cluster watcher that checks values, messages, journal records and determinism."""
 
     def __init__(self, machine: "Machine[Any, Any]", every: int = 1) -> None:
         self.machine = machine
@@ -61,7 +61,7 @@ class Laboratory:
         self.steps = 0
         self.findings: dict[str, str] = {}
         self.seen: dict[type[Message], Message] = {}
-        """The first message of each kind that was sent."""
+        """The first message of each type that was sent."""
         self._held: dict[Any, tuple[tuple[Any, ...], bytes]] = {}
         self._journal: dict[Any, dict[tuple[str, str], Any]] = {}
 
@@ -82,13 +82,13 @@ class Laboratory:
             self._repeat(slot, node, event, effects, before, where)
             self._edits(cluster, slot, node, where)
 
-    # --- what a node holds (2, 3) --------------------------------------------------------------
+    # --- values in fields (rules 2, 3) ------------------------------------------------------------
 
     def _values(self, node: Node[Any], where: str) -> None:
         for one in node.with_descendants():
             for field in one.fields_:
                 if field in ("machine_state", "sessions"):
-                    continue  # the machine's and the core's, which have checks of their own
+                    continue  # owned by the machine and the core, which are tested separately
                 try:
                     check_value(getattr(one, field), f"{type(one).__name__}.{field}")
                 except TypeError as wrong:
@@ -108,7 +108,7 @@ class Laboratory:
                 )
 
     def _edits(self, cluster: Cluster, slot: NodeSlot, node: Node[Any], where: str) -> None:
-        """Values that were held after the step before, looked at again."""
+        """Check that the values held after the node's previous step still encode the same."""
         key = (id(cluster), slot.id)
         held = self._held.get(key)
         if held is not None:
@@ -124,7 +124,7 @@ class Laboratory:
         values = node.snapshot()[0]
         self._held[key] = (values, _encoded(values))
 
-    # --- one step again (1, 12) ----------------------------------------------------------------
+    # --- determinism (rules 1, 12) ----------------------------------------------------------------
 
     def _repeat(
         self,
@@ -178,10 +178,12 @@ class Laboratory:
             ]
             self.found(check, f"{where}: done twice it left {wrong_fields} different", advice)
 
-    # --- the journal (4) -----------------------------------------------------------------------
+    # --- the journal (rule 4) ---------------------------------------------------------------------
 
     def _journal_of(self, slot: NodeSlot, node: Node[Any], where: str) -> None:
-        """The cluster patches the seat's image with every record; it must be the fields' values."""
+        """Check that the persisted records, replayed into `slot.image`, equal the durable
+        fields.
+        """
         image = slot.image
         for key, value in node.persisted().items():
             saved = image.get(key, _MISSING)
@@ -198,7 +200,7 @@ class Laboratory:
                     "place",
                 )
 
-    # --- messages (2, 17) ----------------------------------------------------------------------
+    # --- messages (rules 2, 17) -------------------------------------------------------------------
 
     def _messages(
         self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], where: str
@@ -260,7 +262,7 @@ _MISSING: Any = object()
 
 
 def same(a: Any, b: Any) -> bool:
-    """Equality in types too, all the way down."""
+    """Return whether two values are equal and have the same types at every depth."""
     if type(a) is not type(b):
         return False
     if isinstance(a, msgspec.Struct):
@@ -293,7 +295,7 @@ def _short(value: Any, most: int = 160) -> str:
 
 
 def _cached(kind: type) -> set[str]:
-    """Names of cached properties: what follows from parameters and configuration alone."""
+    """Return the names of cached properties, which derive from parameters and configuration."""
     return {
         name
         for base in kind.__mro__

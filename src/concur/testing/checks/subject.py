@@ -1,4 +1,4 @@
-"""What every check is given: the protocol, how much to try, and walks that are done only once."""
+"""The argument of every check: the protocol under test, the effort, and shared random walks."""
 
 import unittest
 from collections.abc import Callable, Iterable, Mapping
@@ -17,38 +17,48 @@ from concur.testing.checks.steps import Laboratory
 from concur.testing.walk import Walk
 
 WALKS = 40
-"""Random walks for an effort of 1."""
+"""The number of random walks at effort 1."""
 WATCHED = 8
-"""How many of them are looked at step by step."""
+"""How many of those walks also have every step inspected."""
 WALK_STEPS = 900
 TIGHT_EVERY = 4
-"""One walk in so many is done under tight limits."""
+"""Every n-th walk runs with small limits (`Subject.tight`)."""
 TIGHT = 4
 TIGHT_BYTES = 64
 TIGHT_DELAY_S = 0.001
 TIGHT_CLIENTS = 6
-"""More clients than fit into a queue of TIGHT."""
+"""More clients than fit into a queue of length TIGHT."""
 CLIENTS = 2
 TIGHTER = (1, 2, 4, 16, 64)
-"""Limits become so many times TIGHT, the first that the protocol accepts."""
+"""Each limit is set to the first of these multiples of TIGHT that the protocol accepts."""
 REPLICAS_TRIED = (3, 1, 2, 4, 5)
 
 
 class CheckFailed(AssertionError):
-    """A protocol breaks a rule. The message says which, what was seen, and how to fix it."""
+    """A protocol failed a check. The message names the rule, the observation and a fix."""
 
 
 class Inapplicable(unittest.SkipTest):
-    """A check says nothing about this protocol; the message says why. Test runners skip it."""
+    """A check does not apply to a protocol, for the reason given. Test runners skip it."""
 
 
 Places = str | Path | Iterable[str | Path]
 
 
 class Subject:
-    """A protocol under test. `effort` scales how much is tried: 1 takes about 20 seconds.
+    """A protocol under test. Each function in `CHECKS` takes one as its only argument.
 
-    `transcripts` are the protocol's own; `unreachable` maps handlers to why nothing reaches them.
+    Parameters
+    ----------
+    protocol, effort, transcripts, unreachable
+        As for `check_protocol`.
+    replicas : int
+        The number of replicas to run. With 0, the first of 3, 1, 2, 4 and 5 that is accepted.
+
+    Raises
+    ------
+    BadInput
+        If the protocol is unknown, `effort` is not positive, or a path has no transcript.
     """
 
     def __init__(
@@ -78,7 +88,7 @@ class Subject:
 
     @property
     def replicas(self) -> int:
-        """How many replicas to run: 3, or what the protocol accepts instead."""
+        """The number of replicas to run: 3, or another number if the protocol rejects 3."""
         if not self._replicas:
             wrong = ""
             for count in REPLICAS_TRIED:
@@ -106,23 +116,24 @@ class Subject:
         return [machine(preferred)] if preferred else list(all_machines())
 
     def times(self, count: int) -> int:
-        """`count`, scaled by the effort; at least 1."""
+        """Return `count` scaled by the effort, and at least 1."""
         return max(1, round(count * self.effort))
 
     def fail(self, what: str, fix: str = "") -> NoReturn:
+        """Raise CheckFailed, stating `what` is wrong and suggesting `fix`."""
         raise CheckFailed(f"{self.name}: {what}" + (f"\n  -> {fix}" if fix else ""))
 
     def needs(self, condition: bool, why_not: str) -> None:
-        """Raise Inapplicable, which skips the check, unless `condition`."""
+        """Skip the check with the reason `why_not`, by raising Inapplicable, unless `condition`."""
         if not condition:
             raise Inapplicable(why_not)
 
     @property
     def tight(self) -> Protocol:
-        """The protocol with its limits near: parameters named ..._max and ..._every are small.
+        """A copy of the protocol with small values for the parameters `*_max` and `*_every`.
 
-        Then a short walk fills queues, cuts logs and sends snapshots in pieces. A ..._delay_s that
-        is off is on.
+        A short walk then fills queues, compacts logs and sends snapshots in several chunks. Any
+        `*_delay_s` that is zero is enabled.
         """
         if self._tight is None:
             self._tight = tightened(self.protocol, self.replicas)
@@ -131,7 +142,7 @@ class Subject:
     # --- walks ---------------------------------------------------------------------------------
 
     def laboratory(self) -> Laboratory:
-        """What was seen on random walks; the same ones for all checks that ask."""
+        """Return the step checker with its findings, running the shared walks on first use."""
         if self._laboratory is None:
             self._walk()
         assert self._laboratory is not None
@@ -139,12 +150,12 @@ class Subject:
 
     @property
     def reach(self) -> Reach:
-        """Which handlers ran on the walks, and on the other clusters that checks drove so far."""
+        """The handler coverage of the walks, and of the other clusters that checks have run."""
         self.laboratory()
         return self._reach
 
     def reached(self) -> Reach:
-        """The same, and what the protocol's own transcripts ran."""
+        """Return `reach` plus the coverage of the protocol's transcripts."""
         total = Reach()
         total.add(self.reach)
         if self.transcripts is not None:
@@ -152,13 +163,15 @@ class Subject:
         return total
 
     def finding(self, check: str) -> None:
-        """Fail with what the walks' watchers wrote down for `check`."""
+        """Fail if the step checker recorded a finding for `check`."""
         found = self.laboratory().findings.get(check)
         if found:
             self.fail(found)
 
     def broken(self, chosen: Callable[[str], bool]) -> str:
-        """Why the first property broke whose name is `chosen`, with the walk; "" if none did."""
+        """Describe the first violation of a property whose name satisfies `chosen`, or return
+        "".
+        """
         self.laboratory()
         return next((why for name, why in self._broken.items() if chosen(name)), "")
 
@@ -195,7 +208,7 @@ class Subject:
 
 
 def replay_line(walk: Walk, steps: int, *, refusals: bool = False) -> str:
-    """One line of Python that walks the same walk again, for whoever can import the protocol."""
+    """Return one line of Python that repeats `walk`, provided the protocol can be imported."""
     protocol = walk.cluster.protocol
     kind = type(protocol)
     return (
@@ -208,7 +221,7 @@ def replay_line(walk: Walk, steps: int, *, refusals: bool = False) -> str:
 
 
 def tightened(protocol: Protocol, replicas: int) -> Protocol:
-    """A copy whose limits are as low as it accepts, one parameter after the other."""
+    """Return a copy with each limit in turn lowered as far as the protocol accepts."""
     tight = protocol.clone()
     for name, declared in type(protocol).parameters.items():
         value = getattr(protocol, name)

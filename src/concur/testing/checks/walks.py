@@ -1,5 +1,4 @@
-"""Checks of what random walks have shown: the rules for steps, the properties of a protocol, and
-that nothing of it goes unseen."""
+"""Checks that report on the shared random walks: step rules, properties and handler coverage."""
 
 from concur.testing.checks.subject import Subject
 
@@ -16,7 +15,7 @@ RAISES = ("no_step_raises",)
 
 
 def no_step_raises(subject: Subject) -> None:
-    """A step that raises stops its node: none may, whatever arrives in whatever order."""
+    """No step raises an exception, whatever the order of events. An exception stops the node."""
     _hold(
         subject,
         RAISES,
@@ -31,32 +30,32 @@ def fields_hold_only_values(subject: Subject) -> None:
 
 
 def values_are_never_edited_in_place(subject: Subject) -> None:
-    """What a node held before a step is unchanged after it, deeply."""
+    """The values that a node held before a step are unchanged after it, at every depth."""
     subject.finding("values_are_never_edited_in_place")
 
 
 def states_survive_snapshot_and_restore(subject: Subject) -> None:
-    """snapshot, restore, snapshot give equal, hashable states."""
+    """Restoring a snapshot gives an equal state, and states are hashable."""
     subject.finding("states_survive_snapshot_and_restore")
 
 
 def steps_depend_on_state_event_and_inputs_alone(subject: Subject) -> None:
-    """The same step, done again by a restored twin, has the same effects and the same outcome."""
+    """Repeating a step on a restored copy of the node gives the same effects and the same state."""
     subject.finding("steps_depend_on_state_event_and_inputs_alone")
 
 
 def records_add_up_to_the_durable_fields(subject: Subject) -> None:
-    """The deltas persisted so far, applied in order, give what the durable fields hold."""
+    """Applying the persisted deltas in order gives the values of the durable fields."""
     subject.finding("records_add_up_to_the_durable_fields")
 
 
 def messages_survive_the_codec(subject: Subject) -> None:
-    """Each message that is sent comes back from the wire equal, in types too."""
+    """Each message that is sent decodes to an equal message with the same types."""
     subject.finding("messages_survive_the_codec")
 
 
 def every_message_is_handled(subject: Subject) -> None:
-    """No node is sent a message that it has no handler for."""
+    """No node receives a message for which it has no handler."""
     subject.finding("every_message_is_handled")
 
 
@@ -89,22 +88,22 @@ def every_handler_is_reached(subject: Subject) -> None:
 
 
 def nodes_agree(subject: Subject) -> None:
-    """Agreement: no slot is decided in two ways; and one leader for each ballot, term or view."""
+    """Agreement: each slot has one decision, and each ballot, term or view has one leader."""
     _hold(subject, AGREEMENT, "look at what two quorums have in common, and who remembers it")
 
 
 def only_what_clients_asked_is_decided(subject: Subject) -> None:
-    """Validity."""
+    """Validity: every decided command is empty or was submitted by a client."""
     _hold(subject, VALIDITY, "decide commands as they came, and concur.messages.NOOP")
 
 
 def every_operation_ends_exactly_once(subject: Subject) -> None:
-    """Integrity: each Invoke is completed, once."""
+    """Integrity: no operation completes twice, or without having been invoked."""
     _hold(subject, INTEGRITY, "forget an operation when you complete it")
 
 
 def invariants_hold_in_every_state(subject: Subject) -> None:
-    """The nodes' own invariants, limits of queues among them."""
+    """The nodes' invariants, such as queue limits, and the protocol's own properties hold."""
     known = {*LIVE, *AGREEMENT, *VALIDITY, *INTEGRITY, *CONSISTENCY, *RAISES}
     broken = subject.broken(lambda name: name not in known)
     if broken:
@@ -112,7 +111,7 @@ def invariants_hold_in_every_state(subject: Subject) -> None:
 
 
 def histories_of_walks_are_linearizable(subject: Subject) -> None:
-    """What clients saw has an order, at most once for each command, although they retry."""
+    """Histories satisfy the declared consistency model, even though clients retry commands."""
     subject.needs(
         subject.protocol.tags.runs_machine, "it decides single values and runs no machine"
     )
@@ -125,7 +124,7 @@ def histories_of_walks_are_linearizable(subject: Subject) -> None:
 
 
 def commands_complete_after_healing(subject: Subject) -> None:
-    """When all nodes are up and nothing is lost any more, every command is answered."""
+    """Once all nodes are up and no more messages are lost, every command completes."""
     _hold(
         subject,
         LIVE,

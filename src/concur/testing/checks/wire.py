@@ -1,9 +1,9 @@
-"""Checks of what comes off a wire from elsewhere: other versions, broken bytes, strange messages.
+"""Checks of untrusted input: messages of other versions, corrupt bytes and unknown senders.
 
-The contract is in `concur.messages`: fields are added at the end, with defaults; what the codec
-does not know, it refuses with BadInput before any step; a node survives what it does not handle,
-and what somebody says who is none of the nodes that it works with. Each message is tried as walks
-have seen it and with values made up from its annotations.
+`concur.messages` defines the rules. New fields go at the end and have defaults. The codec rejects
+anything that it does not know with BadInput, before any step. A node must survive messages that it
+does not handle, and any message from a sender outside its configuration. Each message type is
+tested with an instance seen on a walk, and with values generated from its annotations.
 """
 
 import sys
@@ -37,35 +37,35 @@ from concur.testing.walk import Walk
 from concur.values import Map, Set, encode_collection
 
 MADE_UP = 4
-"""Made-up messages of each kind."""
+"""The number of generated messages of each type."""
 FLIPS = 60
-"""Encodings with one bit flipped, for each message."""
+"""The number of single-bit corruptions of each message."""
 CUTS_MAX = 200
-"""Encodings cut short, for each message."""
+"""Roughly the most truncations of each message."""
 DEPTH_MAX = 3
 ADDED = "added_by_a_later_version"
 STRANGER = "x9"
-"""Who is no node of any protocol here."""
+"""A sender that is not a node of any protocol."""
 ODD = 4
-"""Odd messages of each kind that a stranger says at a time."""
+"""The number of mutated messages of each type in one round of fuzzing."""
 STRANGERS_WALKS = 6
 STRANGERS_STEPS = 250
 STRANGERS_EVERY = 10
-"""After one step in so many, strangers speak."""
+"""On average, a round of fuzzing follows every n-th step."""
 STEP_LINES_MAX = 200_000
-"""Lines of Python that a step may take; one that takes more has let a stranger say how many."""
+"""The most lines of Python in one step. More indicates a loop bounded by untrusted input."""
 
 
 class FromTheFuture(Message, frozen=True):
-    """A message that no protocol of today knows."""
+    """A message type that no protocol knows."""
 
     number: int
 
 
 def messages_of_other_versions_are_understood(subject: Subject) -> None:
-    """Fields that a later version adds at the end are ignored; those that are lacking, default.
+    """Fields added by a later version are ignored, and missing fields take their defaults.
 
-    In messages, and in the Structs inside them.
+    This applies to messages and to the Structs nested in them.
     """
     codec = Codec(subject.protocol.messages())
     for kind in codec.kinds.values():
@@ -93,7 +93,7 @@ def messages_of_other_versions_are_understood(subject: Subject) -> None:
 
 
 def malformed_messages_are_refused(subject: Subject) -> None:
-    """Cut or flipped bytes, and kinds that nobody knows, are BadInput or another valid message."""
+    """Corrupt bytes raise BadInput or decode to a valid message. Unknown types are rejected."""
     codec = Codec(subject.protocol.messages())
     for kind in codec.kinds.values():
         for number, message in enumerate(_samples(subject, kind)):
@@ -109,11 +109,11 @@ def malformed_messages_are_refused(subject: Subject) -> None:
 
 
 def strange_messages_stop_no_node(subject: Subject) -> None:
-    """Nobody has to be one of us to send a message: whatever strangers say, nodes go on.
+    """No message from an unknown sender makes a node raise, loop or break an invariant.
 
-    A message that a role does not handle changes nothing. One that it handles comes as somebody
-    else has just sent it, with some of its values replaced by odd ones, and made up altogether; to
-    nodes in the states of random walks, without and with others before it.
+    A message without a handler must leave the node unchanged. Handled types are sent as copies of
+    recent messages, as copies with one value mutated, and as generated messages. They arrive in
+    sequences, at nodes in the states that random walks reach.
     """
     for replicas in dict.fromkeys((subject.replicas, _fewest(subject))):
         for seed in range(subject.times(STRANGERS_WALKS)):
@@ -122,11 +122,11 @@ def strange_messages_stop_no_node(subject: Subject) -> None:
             try:
                 walk.run(STRANGERS_STEPS)
             except Violated:
-                return  # without strangers, too: that is for other checks
+                return  # the walk fails without fuzzing, which other checks report
 
 
 class _Strangers:
-    """Says things to twins of the nodes of a walk, which goes on as if nothing had happened."""
+    """A watcher that sends fuzzed messages to copies of nodes, leaving the walk undisturbed."""
 
     def __init__(self, subject: Subject, seed: int) -> None:
         self.subject = subject
@@ -157,7 +157,7 @@ class _Strangers:
         return twin
 
     def _messages(self) -> list[Message]:
-        """Of each kind some, in any order; only what the codec lets through."""
+        """Return a few messages of each type, shuffled. Known types have passed the codec."""
         found: list[Message] = [FromTheFuture(1)]
         for kind in self.codec.kinds.values():
             like = self.heard.get(kind)
@@ -166,13 +166,13 @@ class _Strangers:
                 try:
                     odd = made_up(kind, self.dice) if like is None else self._odd(like)
                     many.append(self.codec.decode(encode(odd)))
-                except Exception:  # its __post_init__ or the codec refuses it
+                except Exception:  # rejected by its __post_init__ or by the codec
                     continue
             found += many
         return self.dice.shuffled(found)
 
     def _odd(self, value: Any) -> Any:
-        """Like `value`, but for one field, here or further inside."""
+        """Return a copy of `value` with one field replaced, at a random depth."""
         if isinstance(value, tuple) and value and self.dice.chance(0.7):
             at = self.dice.below(len(value))
             return (*value[:at], self._odd(value[at]), *value[at + 1 :])
@@ -221,18 +221,18 @@ class _Strangers:
 
 
 class _Endless(Exception):
-    """A step goes on and on: it counts up to a number that it was told."""
+    """A step exceeded its line budget."""
 
 
 class _Patience:
-    """Ends what runs inside after so many lines of Python: a bound that no clock has a say in."""
+    """Aborts the enclosed code after a number of Python lines, a bound that needs no clock."""
 
     def __init__(self, lines_max: int) -> None:
         self.left = lines_max
 
     def __enter__(self) -> None:
         self.before = sys.gettrace()
-        if self.before is None:  # else a debugger, or whoever measures coverage, is at work
+        if self.before is None:  # do not displace a debugger or a coverage tool
             sys.settrace(self._count)
 
     def __exit__(self, *error: object) -> None:
@@ -246,15 +246,15 @@ class _Patience:
         return self._count
 
 
-# --- below ---------------------------------------------------------------------------------------
+# --- helpers --------------------------------------------------------------------------------------
 
 
 Vary = Callable[[msgspec.Struct, list[Any]], list[Any]]
-"""What becomes of the fields of a Struct, given those of the Structs inside."""
+"""Takes a Struct and the wire form of its fields, and returns the fields to send."""
 
 
 def _on_the_wire(value: Any, vary: Vary) -> Any:
-    """What `value` looks like to the encoder, with the fields of each Struct varied."""
+    """Return the wire form of `value`, with `vary` applied to the fields of each Struct."""
     if isinstance(value, Set | Map | Log):
         return _on_the_wire(encode_collection(value), vary)
     if isinstance(value, tuple | list):
@@ -282,12 +282,12 @@ def _without_defaults(struct: msgspec.Struct, fields: list[Any]) -> list[Any]:
 
 
 def _needed(kind: type[msgspec.Struct]) -> int:
-    """How many fields of a Struct have no default; they are the first ones."""
+    """Return the number of fields without a default, which come first in a Struct."""
     return sum(1 for field in msgspec.structs.fields(kind) if field.required)
 
 
 def _at_defaults(subject: Subject, value: Any) -> Any:
-    """`value` as it is where nothing is said about fields that have a default, at any depth."""
+    """Return `value` with every optional field reset to its default, at any depth."""
     if isinstance(value, tuple):
         return tuple(_at_defaults(subject, item) for item in value)
     if isinstance(value, Log):
@@ -311,7 +311,7 @@ def _at_defaults(subject: Subject, value: Any) -> Any:
 
 
 def _later(annotation: Any, made: dict[Any, Any]) -> Any:
-    """The same type, in which every Struct has a field more."""
+    """Return the type as a later version might define it, with one more field in every Struct."""
     if annotation in made:
         return made[annotation]
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
@@ -323,7 +323,7 @@ def _later(annotation: Any, made: dict[Any, Any]) -> Any:
         return origin[tuple(one if one is ... else _later(one, made) for one in arguments)]
     if not (isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)):
         return annotation
-    made[annotation] = annotation  # one that contains itself stays as it is inside
+    made[annotation] = annotation  # a recursive Struct keeps its old type inside itself
     hints = typing.get_type_hints(annotation, include_extras=True)
     fields: list[Any] = []
     for field in msgspec.structs.fields(annotation):
@@ -353,7 +353,7 @@ def _always(value: Any) -> Callable[[], Any]:
 
 
 def _nothing_was_added(value: Any) -> bool:
-    """Whether the field that later versions added is everywhere at its default."""
+    """Return whether the added field has its default value at every depth."""
     if isinstance(value, tuple | Set | Log):
         return all(map(_nothing_was_added, value))
     if isinstance(value, Map):
@@ -365,7 +365,7 @@ def _nothing_was_added(value: Any) -> bool:
 
 
 def _fewest(subject: Subject) -> int:
-    """The least number of replicas: a group of one decides at once what a stranger asks for."""
+    """Return the fewest replicas accepted. A single replica decides any request immediately."""
     for count in sorted(REPLICAS_TRIED):
         try:
             subject.protocol.validate(count)
@@ -417,22 +417,25 @@ def _refused_or_valid(subject: Subject, codec: Codec, kind: type[Message], data:
         subject.fail(f"{where} is read as {message!r}, which comes back as {again!r}")
 
 
-# --- making messages up ---------------------------------------------------------------------------
+# --- generating messages --------------------------------------------------------------------------
 
 
 def _samples(subject: Subject, kind: type[Message]) -> list[Message]:
-    """A message of this kind that was seen on a walk, if any was, and some that are made up."""
+    """Return generated messages of this type, and one from a walk if any was sent."""
     found = [message for message in (subject.laboratory().seen.get(kind),) if message is not None]
     for number in range(MADE_UP):
         try:
             found.append(made_up(kind, Stream(number, "made up", kind.__name__)))
-        except Exception:  # its __post_init__ wants something special
+        except Exception:  # rejected by its __post_init__
             continue
     return found
 
 
 def made_up(annotation: Any, dice: Stream, depth: int = 0) -> Any:
-    """Some value that fits an annotation, small and odd. Raises TypeError for one of no value."""
+    """Generate a small value of the annotated type, favouring edge cases.
+
+    Raises TypeError if the annotation is not a value type.
+    """
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin is typing.Annotated:
         found = made_up(arguments[0], dice, depth)
@@ -488,7 +491,7 @@ def _scalar(annotation: Any, dice: Stream) -> Any:
 
 
 def _structs(annotation: Any, known: tuple[Any, ...] = ()) -> Iterator[type[msgspec.Struct]]:
-    """The Structs that an annotation names, at any depth."""
+    """Yield the Structs in an annotation, at any depth."""
     kind = typing.get_origin(annotation) or annotation
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and kind not in known:
         yield kind
