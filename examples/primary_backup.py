@@ -39,7 +39,7 @@ class Replica(Node["PrimaryBackup"]):
     committed: int = 0  # volatile, like the fields below: rebuilt after a crash
     saved: int = 0  # the index of the last saved snapshot
     acked: Map[str, int] = Map()
-    asked: Map[tuple[str, int], str] = Map()
+    waiting: Map[tuple[str, int], str] = Map()
 
     @property
     def primary(self) -> str:
@@ -54,7 +54,7 @@ class Replica(Node["PrimaryBackup"]):
             self.set_timer("repeat", seconds(self.params.repeat_s))
 
     @on(Request)
-    def order(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         if self.id != self.primary:
             self.send(source, NotLeader(*m.command.id, self.primary))
         elif len(self.log) >= self.params.log_entries_max:
@@ -62,12 +62,12 @@ class Replica(Node["PrimaryBackup"]):
         else:
             after = self.log.last_index
             self.log = self.log.append(m.command)
-            self.asked = self.asked.put(m.command.id, source)
+            self.waiting = self.waiting.put(m.command.id, source)
             self.multicast("replica", Append(after, (m.command,), self.committed))
-            self.count_acks()
+            self.advance_commit()
 
     @on(Append)
-    def back_up(self, source: str, m: Append) -> None:
+    def handle_append(self, source: str, m: Append) -> None:
         last = self.log.last_index
         if m.after <= last < m.after + len(m.commands):
             room = self.params.log_entries_max - len(self.log)
@@ -76,13 +76,13 @@ class Replica(Node["PrimaryBackup"]):
         self.commit(min(m.committed, self.log.last_index))
 
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         if m.last > self.acked.get(source, -1):
             self.acked = self.acked.put(source, m.last)
-            self.count_acks()
-            self.cut_log()
+            self.advance_commit()
+            self.compact_log()
 
-    def count_acks(self) -> None:
+    def advance_commit(self) -> None:
         others = [self.acked.get(m, 0) for m in self.config.members if m != self.id]
         held = sorted([self.log.last_index, *others], reverse=True)
         self.commit(held[len(held) // 2])  # the index that a majority has reached
@@ -93,15 +93,15 @@ class Replica(Node["PrimaryBackup"]):
             command = self.log[self.committed]
             self.decide(self.committed, command)
             result = self.execute(command)
-            client = self.asked.get(command.id)
+            client = self.waiting.get(command.id)
             if client is not None:
-                self.asked = self.asked.remove(command.id)
+                self.waiting = self.waiting.remove(command.id)
                 self.send(client, Reply(*command.id, result))
             if self.committed % self.params.snapshot_every == 0:
                 self.save_snapshot(self.capture((self.committed, ""), self.config.members))
 
     @on(Timer("repeat"))
-    def repeat(self) -> None:
+    def on_repeat_timer(self) -> None:
         """Resend what each backup has not acknowledged, since messages can be lost."""
         self.set_timer("repeat", seconds(self.params.repeat_s))
         for backup in self.config.members[1:]:
@@ -110,11 +110,11 @@ class Replica(Node["PrimaryBackup"]):
             self.send(backup, Append(after, commands, self.committed))
 
     @on(SnapshotSaved)
-    def snapshot_is_saved(self, index: int) -> None:
+    def on_snapshot_saved(self, index: int) -> None:
         self.saved = index
-        self.cut_log()
+        self.compact_log()
 
-    def cut_log(self) -> None:
+    def compact_log(self) -> None:
         """Compact the log up to the snapshot. The primary keeps what a backup may still need."""
         index = self.saved
         if self.id == self.primary:

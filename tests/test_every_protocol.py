@@ -11,7 +11,7 @@ from concur.protocols import all_protocols
 from concur.testing import parametrize_with_checks
 from concur.testing.check import Check
 
-STORIES = Path(__file__).parent / "protocols"
+TRANSCRIPTS = Path(__file__).parent / "protocols"
 ALONE = "a single server has nobody to send a snapshot to, or to fetch one from"
 INSIDE = "it comes inside a ViewChangeReply, with the guesses"
 UNLED = "nobody says it: clients need not know who leads"
@@ -64,6 +64,6 @@ UNREACHABLE = {
 }
 
 
-@parametrize_with_checks(all_protocols(), transcripts=STORIES, unreachable=UNREACHABLE)
+@parametrize_with_checks(all_protocols(), transcripts=TRANSCRIPTS, unreachable=UNREACHABLE)
 def test_protocol_keeps_the_contract(protocol: Protocol, check: Check) -> None:
     check(protocol)  # type: ignore[arg-type]

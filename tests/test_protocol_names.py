@@ -48,7 +48,7 @@ def checked(given):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(checks, "CHECKS", (check_nothing,))
-        patch.setattr(checks, "OF_THE_DESCRIPTION", (check_nothing,))
+        patch.setattr(checks, "STATIC_CHECKS", (check_nothing,))
         check_protocol(given, only=["check_nothing"])
     return seen[0]
 

@@ -47,7 +47,7 @@ class ForgetsAParameter(With):
 
 
 class Unbounded(With):
-    patience: int = parameter(default=3, doc="how often")
+    attempts: int = parameter(default=3, doc="how often")
 
 
 class AcceptsAnything(With):
@@ -80,10 +80,10 @@ class SendsAnything(With):
 
 class RaisesOnOldAcks(Replica):
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         if m.last < self.acked.get(source, 0):
             raise ValueError("an old Ack")
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
 
 class Raises(With):
@@ -92,9 +92,9 @@ class Raises(With):
 
 class KeepsADict(Replica):
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         self.last_ack = {source: m.last}
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
 
 class HoldsADict(With):
@@ -123,9 +123,9 @@ class Scribbles(Replica):
         super().start(event)
 
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         self.notes.pages.append(m.last)
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
 
 class EditsInPlace(With):
@@ -139,10 +139,10 @@ class CountsElsewhere(Replica):
     total: int = 0
 
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         COUNTED[0] += 1
         self.total = COUNTED[0]
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
 
 class HiddenState(With):
@@ -151,10 +151,10 @@ class HiddenState(With):
 
 class IteratesASet(Replica):
     @on(Append)
-    def back_up(self, source: str, m: Append) -> None:
+    def handle_append(self, source: str, m: Append) -> None:
         names = {"one", "two", "three", "four", "five", "six", "seven"}
         self.observe("first", next(iter(names)))
-        super().back_up(source, m)
+        super().handle_append(source, m)
 
 
 class HashOrder(With):
@@ -167,8 +167,8 @@ class Tagged(Message, frozen=True):
 
 class SendsAnInt(Replica):
     @on(Append)
-    def back_up(self, source: str, m: Append) -> None:
-        super().back_up(source, m)
+    def handle_append(self, source: str, m: Append) -> None:
+        super().handle_append(source, m)
         self.send(source, Tagged(7))  # type: ignore[arg-type]
 
     @on(Tagged)
@@ -180,19 +180,19 @@ class WrongType(With):
     replica = SendsAnInt
 
 
-class Unasked(Message, frozen=True):
+class Unexpected(Message, frozen=True):
     pass
 
 
-class SaysTheUnasked(Replica):
+class SendsUnhandled(Replica):
     @on(Append)
-    def back_up(self, source: str, m: Append) -> None:
-        super().back_up(source, m)
-        self.send(source, Unasked())
+    def handle_append(self, source: str, m: Append) -> None:
+        super().handle_append(source, m)
+        self.send(source, Unexpected())
 
 
 class Unhandled(With):
-    replica = SaysTheUnasked
+    replica = SendsUnhandled
 
 
 class Rigid(Message, frozen=True, forbid_unknown_fields=True):
@@ -237,7 +237,7 @@ class HandlesByForce(Replica):
         self._messages[type(message)](self, source, message)
 
 
-class StoppedByStrangers(With):
+class StoppedByUnknownSenders(With):
     replica = HandlesByForce
 
 
@@ -259,7 +259,7 @@ class Unreached(With):
 
 class DecidesAlone(Replica):
     @on(Request)
-    def order(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         slot = self.executed + 1
         self.decide(slot, m.command)
         self.send(source, Reply(*m.command.id, self.execute(m.command)))
@@ -283,9 +283,9 @@ class Invents(With):
 
 class CompletesTwice(PrimaryBackupClient):
     @on(Reply)
-    def take_answer(self, source: str, m: Reply) -> None:
+    def handle_reply(self, source: str, m: Reply) -> None:
         known = self._find(m.session, m.seq)
-        super().take_answer(source, m)
+        super().handle_reply(source, m)
         if known is not None and known.op > 0:
             self.complete(known.op, Ok(m.result or b""))
 
@@ -306,13 +306,13 @@ class BreaksItsInvariant(With):
 
 class ReadsLocally(Replica):
     @on(Request)
-    def order(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         command = m.command
         backup = command.body and self.id != self.primary
         if backup and self.machine.read_only(self.machine.decode(command.body)):
             self.send(source, Reply(*command.id, self.query(command.body)))
             return
-        super().order(source, m)
+        super().handle_request(source, m)
 
 
 class StaleReads(With):
@@ -320,7 +320,7 @@ class StaleReads(With):
 
 
 class NeverRepeats(Replica):
-    def repeat(self) -> None:
+    def on_repeat_timer(self) -> None:
         pass
 
 
@@ -333,9 +333,9 @@ class ForgetsItsLog(Replica):
     ordered: int = durable(0)
 
     @on(Request)
-    def order(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         self.ordered += 1
-        super().order(source, m)
+        super().handle_request(source, m)
 
 
 class VolatileLog(With):
@@ -343,7 +343,7 @@ class VolatileLog(With):
 
 
 class CutsNothing(Replica):
-    def cut_log(self) -> None:
+    def compact_log(self) -> None:
         pass
 
 
@@ -375,7 +375,7 @@ BAD: dict[str, Protocol] = {
     "every_message_is_handled": Unhandled(),
     "messages_of_other_versions_are_understood": CannotGrow(),
     "malformed_messages_are_refused": FailsToDecode(),
-    "strange_messages_stop_no_node": StoppedByStrangers(),
+    "strange_messages_stop_no_node": StoppedByUnknownSenders(),
     "every_handler_is_reached": Unreached(),
     "nodes_agree": Disagrees(),
     "only_what_clients_asked_is_decided": Invents(),

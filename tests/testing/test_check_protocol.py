@@ -13,10 +13,10 @@ from concur.testing.check import Check, parametrize_with_checks
 from examples.primary_backup import PrimaryBackup
 from tests.testing.bad_protocols import BAD
 
-STORIES = Path(__file__).parent / "transcripts"
+TRANSCRIPTS = Path(__file__).parent / "transcripts"
 
 
-@parametrize_with_checks([PrimaryBackup], effort=0.3, transcripts=STORIES)
+@parametrize_with_checks([PrimaryBackup], effort=0.3, transcripts=TRANSCRIPTS)
 def test_the_example_of_the_docs_keeps_the_contract(protocol: Protocol, check: Check) -> None:
     check(protocol)  # type: ignore[arg-type]
 
@@ -24,7 +24,7 @@ def test_the_example_of_the_docs_keeps_the_contract(protocol: Protocol, check: C
 @pytest.mark.parametrize("name", sorted(BAD))
 def test_each_check_finds_the_protocol_that_breaks_it(name: str) -> None:
     with pytest.raises(CheckFailed) as failed:
-        check_protocol(BAD[name], effort=0.3, only=[name], transcripts=STORIES)
+        check_protocol(BAD[name], effort=0.3, only=[name], transcripts=TRANSCRIPTS)
     text = str(failed.value)
     assert name in text
     assert len(text) < 3000

@@ -16,7 +16,7 @@ from examples.primary_backup import Replica as Backup
 from tests.small.virtual_log import VirtualLog
 from tests.testing.bad_protocols import Unreached
 
-STORIES = Path(__file__).parent / "transcripts"
+TRANSCRIPTS = Path(__file__).parent / "transcripts"
 ONLY = ("every_handler_is_reached",)
 
 
@@ -59,10 +59,10 @@ def test_counting_changes_nothing() -> None:
     counted, plain = (Walk(MultiPaxos(), 5, reach=reach) for reach in (Reach(), None))
     for walk in (counted, plain):
         walk.run(300)
-    for id, seat in plain.cluster.slots.items():
+    for id, slot in plain.cluster.slots.items():
         other = counted.cluster.slots[id].node
-        assert (seat.node is None) == (other is None)
-        assert seat.node is None or seat.node.state() == other.state()  # type: ignore[union-attr]
+        assert (slot.node is None) == (other is None)
+        assert slot.node is None or slot.node.state() == other.state()  # type: ignore[union-attr]
     assert counted.cluster.steps == plain.cluster.steps
 
 
@@ -86,7 +86,7 @@ def test_what_happens_inside_a_node_counts_too() -> None:
 
 
 def test_transcripts_count_for_the_protocol_that_they_start() -> None:
-    files = transcripts_in(STORIES)
+    files = transcripts_in(TRANSCRIPTS)
     ran = {h.name for h, times in reached_by(PrimaryBackup, files).times().items() if times}
     assert {"Replica on timer repeat", "Replica on Append"} <= ran
     assert reached_by(MultiPaxos, files).times() == {}
@@ -99,7 +99,7 @@ def test_places_without_transcripts_are_refused(tmp_path: Path) -> None:
 
 def test_a_handler_that_nothing_reaches_is_listed_with_its_mark() -> None:
     with pytest.raises(CheckFailed) as failed:
-        check_protocol(Unreached(), effort=0.1, only=ONLY, transcripts=STORIES)
+        check_protocol(Unreached(), effort=0.1, only=ONLY, transcripts=TRANSCRIPTS)
     text = str(failed.value)
     assert "Replica on NeverHappens" not in text
     assert "WaitsForIt on NeverHappens (be_amazed, paper 'section 9')" in text
@@ -111,12 +111,14 @@ def test_a_reason_excuses_it_for_as_long_as_it_is_needed() -> None:
     walks = Subject(Unreached(), 0.2)
     reasons = {handler.name: "a test of the excuse" for handler in walks.reach.missing(Unreached())}
     passed = check_protocol(
-        Unreached(), effort=0.2, only=ONLY, transcripts=STORIES, unreachable=reasons
+        Unreached(), effort=0.2, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
     )
     assert passed.passed == ONLY
     reasons["WaitsForIt on Append"] = "it is reached all the time"
     with pytest.raises(CheckFailed, match=r"WaitsForIt on Append: said to be unreachable"):
-        check_protocol(Unreached(), effort=0.2, only=ONLY, transcripts=STORIES, unreachable=reasons)
+        check_protocol(
+            Unreached(), effort=0.2, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
+        )
 
 
 def test_limits_are_near_on_tight_walks() -> None:

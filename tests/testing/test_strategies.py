@@ -18,23 +18,23 @@ from concur.testing import Walk, strategies
 from concur.workloads import default_workload
 
 SECONDS = 3.0
-CALM = settings(
+REPEATABLE = settings(
     derandomize=True, deadline=None, database=None, suppress_health_check=list(HealthCheck)
 )
-QUICK = settings(CALM, phases=[Phase.generate])
+QUICK = settings(REPEATABLE, phases=[Phase.generate])
 LOAD = msgspec.structs.replace(default_workload("kv"), think_s=0.02)
 SCHEDULES = strategies.schedules(MultiPaxos(), clients=2, seconds=SECONDS)
 
 
 @given(faults=SCHEDULES)
-@settings(CALM, max_examples=40)
+@settings(REPEATABLE, max_examples=40)
 def test_no_schedule_breaks_multi_paxos(faults: Schedule) -> None:
     case = Case(protocol=MultiPaxos(), clients=2, faults=faults, seconds=SECONDS, workload=LOAD)
     assert failures(case.run()) == ()
 
 
 @given(faults=SCHEDULES)
-@settings(CALM, max_examples=100)
+@settings(REPEATABLE, max_examples=100)
 def test_schedules_are_healed_within_the_run(faults: Schedule) -> None:
     assert len(faults.faults) <= strategies.FAULTS_MAX
     for fault in faults.faults:
@@ -51,7 +51,7 @@ def test_schedules_have_every_kind_that_the_protocol_bears() -> None:
 
 
 def test_schedules_shrink_to_one_short_early_fault() -> None:
-    found = find(SCHEDULES, lambda schedule: len(schedule.faults) >= 1, settings=CALM)
+    found = find(SCHEDULES, lambda schedule: len(schedule.faults) >= 1, settings=REPEATABLE)
     (fault,) = found.faults
     assert (fault.at_s, fault.for_s) == (0.0, 0.001)
     assert str(fault).startswith("crash of")
@@ -66,7 +66,7 @@ def test_a_kind_that_cannot_be_is_refused(kinds: list[str], hint: str) -> None:
 
 
 @given(system=strategies.quorum_systems(members_max=5))
-@settings(CALM, max_examples=150)
+@settings(REPEATABLE, max_examples=150)
 def test_a_new_leader_meets_every_quorum_that_chose(system: Quorums) -> None:
     subsets = [
         frozenset(some)
@@ -81,7 +81,7 @@ def test_a_new_leader_meets_every_quorum_that_chose(system: Quorums) -> None:
 
 
 @given(data=st.data())
-@settings(CALM, max_examples=50)
+@settings(REPEATABLE, max_examples=50)
 def test_more_votes_never_make_less_of_a_quorum(data: st.DataObject) -> None:
     system = data.draw(strategies.quorum_systems())
     some, more = data.draw(strategies.votes(system)), data.draw(strategies.votes(system))
@@ -93,24 +93,26 @@ def test_quorum_systems_are_of_the_kinds_asked_for() -> None:
     assert find(
         strategies.quorum_systems(kinds=["fast"]),
         lambda s: bool(s.is_fast(s.members)),
-        settings=CALM,
+        settings=REPEATABLE,
     ).members == ("r1",)
     with pytest.raises(BadInput, match="expected some of majority"):
         strategies.quorum_systems(kinds=["minority"])
 
 
 @given(protocol=strategies.descriptions(MultiPaxos))
-@settings(CALM, max_examples=30)
+@settings(REPEATABLE, max_examples=30)
 def test_no_parameters_break_multi_paxos(protocol: MultiPaxos) -> None:
     walk = Walk(protocol, 1)
     walk.run(150)
 
 
 def test_descriptions_shrink_to_the_defaults() -> None:
-    made = find(strategies.descriptions(MultiPaxos), lambda p: p.batch_max != 64, settings=CALM)
+    made = find(
+        strategies.descriptions(MultiPaxos), lambda p: p.batch_max != 64, settings=REPEATABLE
+    )
     assert made == MultiPaxos(batch_max=made.batch_max)
 
 
 def test_fixed_parameters_stay() -> None:
     made = strategies.descriptions(MultiPaxos, reads="log")
-    assert find(made, lambda p: p.snapshot_every != 1000, settings=CALM).reads == "log"
+    assert find(made, lambda p: p.snapshot_every != 1000, settings=REPEATABLE).reads == "log"

@@ -10,35 +10,39 @@ from concur.manual.transcripts import Transcript, parse, replay, run_transcript
 START = "quiet start unreplicated replicas=1 clients=1 machine=register"
 
 
-def say(*commands: str) -> str:
+def output_of(*commands: str) -> str:
     session = Transcript()
     return [session.do(command) for command in (START, *commands)][-1]
 
 
 def test_a_command_is_shown_in_the_words_of_the_machine() -> None:
-    assert "write hello" in say("invoke c1 write hello", "stabilize")
+    assert "write hello" in output_of("invoke c1 write hello", "stabilize")
 
 
 def test_quiet_shows_only_what_is_decided_and_completed() -> None:
-    lines = say("invoke c1 write 1", "quiet stabilize").splitlines()
+    lines = output_of("invoke c1 write 1", "quiet stabilize").splitlines()
     assert lines
     assert all(" decides " in line or " completes " in line for line in lines)
 
 
 def test_a_restart_keeps_what_is_durable_and_a_wipe_does_not() -> None:
     done = ("invoke c1 write 1", "stabilize", "restart r1", "show r1 machine_state")
-    assert say(*done) == "machine_state = 1"
-    assert "machine_state" not in say("invoke c1 write 1", "stabilize", "wipe r1", "show r1")
+    assert output_of(*done) == "machine_state = 1"
+    assert "machine_state" not in output_of("invoke c1 write 1", "stabilize", "wipe r1", "show r1")
 
 
 def test_letters_can_be_lost_and_doubled() -> None:
-    assert say("invoke c1 write 1", "drop c1 r1").startswith("lost: c1 -> r1 Request")
-    assert say("invoke c1 write 1", "drop all", "pending") == ""
-    assert say("invoke c1 write 1", "duplicate all Request", "pending").count("under way") == 2
+    assert output_of("invoke c1 write 1", "drop c1 r1").startswith("lost: c1 -> r1 Request")
+    assert output_of("invoke c1 write 1", "drop all", "pending") == ""
+    assert (
+        output_of("invoke c1 write 1", "duplicate all Request", "pending").count("under way") == 2
+    )
 
 
 def test_a_timer_rings_when_it_is_told_to() -> None:
-    assert say("invoke c1 write 1", "drop all", "timer c1 retry -1").startswith("c1: timer retry")
+    assert output_of("invoke c1 write 1", "drop all", "timer c1 retry -1").startswith(
+        "c1: timer retry"
+    )
 
 
 @pytest.mark.parametrize(
@@ -60,7 +64,7 @@ def test_a_timer_rings_when_it_is_told_to() -> None:
 )
 def test_a_wrong_command_gets_one_clear_line(command: str, hint: str) -> None:
     with pytest.raises(BadInput, match=hint) as refused:
-        say(command)
+        output_of(command)
     assert "\n" not in str(refused.value)
 
 

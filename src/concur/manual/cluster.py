@@ -342,8 +342,8 @@ class Cluster:
                 has_records=bool(slot.image),
                 has_snapshot=bool(slot.saved),
             )
-            its_kind = implied if kind == "restart" else kind
-            self.step(slot, Start(its_kind, slot.incarnation, slot.saved.get("")))
+            start = implied if kind == "restart" else kind
+            self.step(slot, Start(start, slot.incarnation, slot.saved.get("")))
         if kind != "new":
             self.count["restarts"] += 1
             self._break_streams(host, up=True)
@@ -421,7 +421,7 @@ class Cluster:
             slot.turn_open = False
             if slot.node.needs_turn_end():
                 self._step(slot, TurnEnd())
-            self._settle_locally()
+            self._deliver_local()
 
     # --- steps ---------------------------------------------------------------------------------
 
@@ -433,11 +433,11 @@ class Cluster:
         self._step(seat, event)
         if seat.node is not None and seat.node.wants_turn_end:
             seat.turn_open = True
-        self._settle_locally()
+        self._deliver_local()
         if end_turn:
             self.end_turn(seat)
 
-    def _settle_locally(self) -> None:
+    def _deliver_local(self) -> None:
         if self._busy:
             return
         self._busy = True
@@ -477,10 +477,10 @@ class Cluster:
         if self.on_effect is not None:
             self.on_effect(slot, effect)
         if isinstance(effect, Send):
-            self._post(slot, effect.path, effect.to, effect.message)
+            self._send(slot, effect.path, effect.to, effect.message)
         elif isinstance(effect, Multicast):
             for to in recipients(self.config, slot.id, effect):
-                self._post(slot, effect.path, to, effect.message)
+                self._send(slot, effect.path, to, effect.message)
         elif isinstance(effect, Persist):
             apply_record(slot.image, slot.saved, effect)
             slot.records += 1
@@ -497,7 +497,7 @@ class Cluster:
         else:
             self._observe(slot, effect)
 
-    def _post(self, slot: NodeSlot, path: str, to: str, message: Message) -> None:
+    def _send(self, slot: NodeSlot, path: str, to: str, message: Message) -> None:
         name, _, below = to.partition("/")
         source = address(slot.id, path)
         target = self.slots.get(name)
@@ -533,13 +533,13 @@ class Cluster:
             self.count[effect.name] += 1
             if effect.name == RECOVERED:
                 self.lost.discard(slot.host)
-        for i, known in enumerate(self._properties):
-            if type(effect) not in known.watches:
+        for i, prop in enumerate(self._properties):
+            if type(effect) not in prop.watches:
                 continue
             try:
-                self._folds[i] = known.after(self._folds[i], slot.id, effect)  # type: ignore[arg-type]
+                self._folds[i] = prop.after(self._folds[i], slot.id, effect)  # type: ignore[arg-type]
             except Broken as broken:
-                raise Violated(known.name, str(broken), slot.id) from None
+                raise Violated(prop.name, str(broken), slot.id) from None
 
     # --- running in order -------------------------------------------------------------------------
 

@@ -20,7 +20,7 @@ from concur.base import Protocol
 from concur.node import Node
 
 TABLES = ("_messages", "_timers", "_events", "_from_child")
-WORDS = {"_messages": "", "_timers": "timer ", "_events": "", "_from_child": "child's "}
+PREFIXES = {"_messages": "", "_timers": "timer ", "_events": "", "_from_child": "child's "}
 
 
 class Handler(msgspec.Struct, frozen=True, order=True):
@@ -55,17 +55,17 @@ class Handler(msgspec.Struct, frozen=True, order=True):
 
 def handlers_of(kind: type[Node[Any]]) -> tuple[Handler, ...]:
     """Return every handler of a node class, including inherited ones, sorted by trigger."""
-    return tuple(sorted(_by_place(kind).values()))
+    return tuple(sorted(_by_trigger(kind).values()))
 
 
-def _by_place(kind: type[Node[Any]]) -> dict[tuple[str, Any], Handler]:
+def _by_trigger(kind: type[Node[Any]]) -> dict[tuple[str, Any], Handler]:
     """Return the handlers of a node class, keyed by dispatch table and trigger."""
     found = {}
     for table in TABLES:
         for event in getattr(kind, table):
             name, paper = _method(kind, table, event)
             shown = event if isinstance(event, str) else event.__name__
-            found[table, event] = Handler(kind.__name__, f"{WORDS[table]}{shown}", name, paper)
+            found[table, event] = Handler(kind.__name__, f"{PREFIXES[table]}{shown}", name, paper)
     return found
 
 
@@ -81,12 +81,12 @@ def _method(kind: type[Node[Any]], table: str, event: Any) -> tuple[str, str]:
             continue
         for base in kind.__mro__:
             for trigger in getattr(base.__dict__.get(name), "triggers_", ()):
-                if _answers(trigger.event, event):
+                if _matches(trigger.event, event):
                     return name, trigger.paper
     return getattr(wanted, "__name__", "?"), ""
 
 
-def _answers(trigger: Any, event: Any) -> bool:
+def _matches(trigger: Any, event: Any) -> bool:
     name = getattr(trigger, "name", None)  # only a Timer trigger has fields
     if isinstance(event, str):
         return name == event or (isinstance(name, tuple) and name[0] == event)
@@ -131,11 +131,13 @@ class Reach:
             "counts_for_": kind,
             "child": child,
         }
-        made: type[Node[Any]] = type(kind.__name__, (kind,), body)
+        subclass: type[Node[Any]] = type(kind.__name__, (kind,), body)
         for table in TABLES:
             handlers = getattr(kind, table)
-            setattr(made, table, {e: self._counted(kind, table, e, handlers[e]) for e in handlers})
-        return made
+            setattr(
+                subclass, table, {e: self._counted(kind, table, e, handlers[e]) for e in handlers}
+            )
+        return subclass
 
     def _counted(
         self, kind: type[Node[Any]], table: str, event: Any, handler: Callable[..., None]
@@ -161,7 +163,7 @@ class Reach:
         return {
             handler: self.runs[kind, table, event]
             for kind in kinds
-            for (table, event), handler in _by_place(kind).items()
+            for (table, event), handler in _by_trigger(kind).items()
         }
 
     def handlers(self, protocol: Protocol) -> tuple[Handler, ...]:
@@ -175,10 +177,10 @@ class Reach:
 
     def missing_marks(self, protocol: Protocol) -> tuple[str, ...]:
         """Return the `paper=` marks of `protocol` for which no handler has run."""
-        unread = {handler.paper for handler in self.missing(protocol)}
+        unreached = {handler.paper for handler in self.missing(protocol)}
         missing = set(self.missing(protocol))
-        read = {handler.paper for handler in self.handlers(protocol) if handler not in missing}
-        return tuple(sorted(unread - read - {""}))
+        reached = {handler.paper for handler in self.handlers(protocol) if handler not in missing}
+        return tuple(sorted(unreached - reached - {""}))
 
     def _kinds(self, protocol: Protocol) -> Iterable[type[Node[Any]]]:
         roles = [role.node for role in protocol.roles()]

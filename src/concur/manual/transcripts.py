@@ -156,7 +156,7 @@ class Transcript:
         self.cluster.start()
 
     def _do_invoke(self, client: str, name: str, *arguments: str) -> None:
-        self._seat(client)
+        self._slot(client)
         body = encode([name, *(parse_value(word, name) for word in arguments)])
         self._ops += 1
         cluster = self._running
@@ -164,7 +164,7 @@ class Transcript:
         cluster.invoke(client, self._ops, body)
 
     def _do_order(self, operator: str, *settings: str) -> None:
-        self._seat(operator)
+        self._slot(operator)
         if operator not in self._running.operators:
             known = ", ".join(self._running.operators) or "none: nobody changes members here"
             raise BadInput(f"order {operator}: expected an operator, {known}")
@@ -175,29 +175,29 @@ class Transcript:
                 raise BadInput(f"order {operator}: {setting}, expected members=, learners= or "
                                "leader=")  # fmt: skip
             given[key] = value
-        members, learners = (_listed(given[key]) for key in ("members", "learners"))
+        members, learners = (_names(given[key]) for key in ("members", "learners"))
         body = order_body(members, learners, given["leader"])
         self._ops += 1
         self._running.invoke(operator, self._ops, body)
 
     def _do_deliver(self, *selector: str) -> None:
-        for packet in self._chosen(selector):
+        for packet in self._select(selector):
             if packet in self._running.in_flight:  # an earlier delivery may have broken its stream
                 self._running.deliver(packet)
 
     def _do_drop(self, *selector: str) -> None:
-        for packet in self._chosen(selector):
+        for packet in self._select(selector):
             self._running.drop(packet)
-            self._print_letter("lost", packet)
+            self._print_message("lost", packet)
 
     def _do_duplicate(self, *selector: str) -> None:
         cluster = self._running
-        for packet in self._chosen(selector):
+        for packet in self._select(selector):
             cluster.sent += 1
             cluster.in_flight.append(
                 InFlight(cluster.sent, packet.source, packet.to, packet.message, packet.stream)
             )
-            self._print_letter("doubled", packet)
+            self._print_message("doubled", packet)
 
     def _do_stabilize(self) -> None:
         if not self._running.settle(STEPS_MAX):
@@ -214,7 +214,7 @@ class Transcript:
         cluster.now = max(cluster.now, end)
 
     def _do_timer(self, node: str, *name: str) -> None:
-        slot = self._seat(node)
+        slot = self._slot(node)
         for key in slot.timers:
             if self._renderer.timer(*key).replace(":", "").split() == list(name):
                 self._running.fire(slot, key)
@@ -223,25 +223,25 @@ class Transcript:
         raise BadInput(f"timer {node} {' '.join(name)}: not armed; armed are: {armed}")
 
     def _do_crash(self, host: str) -> None:
-        self._seat(host)
+        self._slot(host)
         self._running.crash(host)
         self._lines.append(f"{host} crashes")
 
     def _do_restart(self, host: str) -> None:
-        self._seat(host)
+        self._slot(host)
         if self._running.is_up(host):
             self._do_crash(host)
         self._running.restart(host)
 
     def _do_wipe(self, host: str) -> None:
-        self._seat(host)
+        self._slot(host)
         self._running.crash(host, wiped=True)
         self._lines.append(f"{host} crashes and loses its disk")
         self._running.restart(host, kind="wiped")
 
     def _do_show(self, address: str, *fields: str) -> None:
         name, _, path = address.partition("/")
-        root = self._seat(name).node
+        root = self._slot(name).node
         node = root.descendant_at(path) if root is not None else None
         if node is None:
             self._lines.append(f"{address} is down")
@@ -258,12 +258,12 @@ class Transcript:
                 self._lines.append(f"{field}{kept} = {self._renderer.value(value)}")
 
     def _do_pending(self, *selector: str) -> None:
-        for packet in self._chosen(selector or ("all",)):
-            self._print_letter("under way", packet)
+        for packet in self._select(selector or ("all",)):
+            self._print_message("under way", packet)
 
     def _do_timers(self, node: str = "") -> None:
         cluster = self._running
-        slots = [self._seat(node)] if node else list(cluster.slots.values())
+        slots = [self._slot(node)] if node else list(cluster.slots.values())
         for slot in slots:
             for key, due in sorted(slot.timers.items(), key=lambda item: (item[1], str(item[0]))):
                 wait = (due - cluster.now) / 1e6
@@ -276,7 +276,7 @@ class Transcript:
         assert self.cluster is not None
         return self.cluster
 
-    def _seat(self, name: str) -> NodeSlot:
+    def _slot(self, name: str) -> NodeSlot:
         slots = self._running.slots
         if name not in slots:
             raise BadInput(f"no node {name!r}, expected one of {', '.join(slots)}")
@@ -285,11 +285,11 @@ class Transcript:
     def _timer(self, key: Key) -> str:
         return self._renderer.timer(*key)
 
-    def _print_letter(self, how: str, packet: InFlight) -> None:
+    def _print_message(self, how: str, packet: InFlight) -> None:
         text = self._renderer.value(packet.message)
         self._lines.append(f"{how}: {packet.source} -> {packet.to} {text}")
 
-    def _chosen(self, selector: tuple[str, ...]) -> list[InFlight]:
+    def _select(self, selector: tuple[str, ...]) -> list[InFlight]:
         kind = selector[-1] if selector and selector[-1][:1].isupper() else ""
         rest = selector[:-1] if kind else selector
         source = to = ""
@@ -316,8 +316,8 @@ class Transcript:
     ) -> None:
         lines = [line for effect in effects for line in self._renderer.effect(effect)]
         if self._quiet:
-            told = [e for e in effects if isinstance(e, Decide | Complete)]
-            lines = [line for effect in told for line in self._renderer.effect(effect)]
+            shown = [e for e in effects if isinstance(e, Decide | Complete)]
+            lines = [line for effect in shown for line in self._renderer.effect(effect)]
             self._lines += [f"{slot.id} {line}" for line in lines]
         elif lines or type(event) is not TurnEnd:
             self._lines.append(self._renderer.event(slot.id, event))
@@ -417,7 +417,7 @@ def _started(text: str) -> list[type[Protocol]]:
     return [protocol(line[1]) for line in words if len(line) > 1 and line[0] == "start"]
 
 
-def _listed(names: str) -> tuple[str, ...]:
+def _names(names: str) -> tuple[str, ...]:
     return tuple(name for name in names.split(",") if name)
 
 

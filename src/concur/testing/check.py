@@ -64,7 +64,7 @@ from concur.testing.mutants import Mutant, alarms, caught_with, hunt
 
 Check = Callable[[Subject], None]
 
-OF_THE_DESCRIPTION: tuple[Check, ...] = (
+STATIC_CHECKS: tuple[Check, ...] = (
     parameters_are_stored_as_given,
     parameters_round_trip,
     parameters_declare_their_constraints,
@@ -76,7 +76,7 @@ OF_THE_DESCRIPTION: tuple[Check, ...] = (
 )
 """Checks of the protocol's description. They must pass before any node runs."""
 
-OF_STEPS: tuple[Check, ...] = (
+STEP_CHECKS: tuple[Check, ...] = (
     no_step_raises,
     fields_hold_only_values,
     values_are_never_edited_in_place,
@@ -91,7 +91,7 @@ OF_STEPS: tuple[Check, ...] = (
     strange_messages_stop_no_node,
 )
 
-OF_BEHAVIOUR: tuple[Check, ...] = (
+BEHAVIOUR_CHECKS: tuple[Check, ...] = (
     nodes_agree,
     only_what_clients_asked_is_decided,
     every_operation_ends_exactly_once,
@@ -109,7 +109,7 @@ OF_BEHAVIOUR: tuple[Check, ...] = (
     every_handler_is_reached,  # last, because it counts the handlers that the others ran
 )
 
-CHECKS: tuple[Check, ...] = (*OF_THE_DESCRIPTION, *OF_STEPS, *OF_BEHAVIOUR)
+CHECKS: tuple[Check, ...] = (*STATIC_CHECKS, *STEP_CHECKS, *BEHAVIOUR_CHECKS)
 
 
 MUTANT_RUNS = 100
@@ -205,7 +205,7 @@ def check_protocol(
     passed: list[str] = []
     skipped: dict[str, str] = {}
     failures: list[str] = []
-    for group in (OF_THE_DESCRIPTION, (*OF_STEPS, *OF_BEHAVIOUR)):
+    for group in (STATIC_CHECKS, (*STEP_CHECKS, *BEHAVIOUR_CHECKS)):
         for check in group:
             name = check.__name__
             if names and name not in names:
@@ -249,7 +249,7 @@ def killed_by(mutant: Mutant, *, effort: float = 1.0, first: bool = False) -> tu
     """
     subject = Subject(mutant.protocol, effort, replicas=mutant.replicas)
     killers = []
-    for check in (*OF_BEHAVIOUR, *OF_STEPS):
+    for check in (*BEHAVIOUR_CHECKS, *STEP_CHECKS):
         try:
             check(subject)
         except Inapplicable:

@@ -80,13 +80,13 @@ def schedules(
     BadInput
         If a kind is unknown or does not apply to this protocol.
     """
-    cast = _cast(as_protocol(protocol), replicas, clients, spares)
+    topology = _topology(as_protocol(protocol), replicas, clients, spares)
     for name in kinds:
         if name not in KINDS:
             raise BadInput(f"fault kind {name!r}: unknown, expected some of {', '.join(KINDS)}")
-        if KINDS[name].obstacle(cast):
-            raise BadInput(f"fault kind {name!r}: {KINDS[name].obstacle(cast)}")
-    possible = [name for name in KINDS if not KINDS[name].obstacle(cast)]
+        if KINDS[name].obstacle(topology):
+            raise BadInput(f"fault kind {name!r}: {KINDS[name].obstacle(topology)}")
+    possible = [name for name in KINDS if not KINDS[name].obstacle(topology)]
     chosen = [name for name in possible if name in kinds or not kinds]
     faults = st.lists(st.tuples(
         st.sampled_from(chosen),
@@ -94,14 +94,14 @@ def schedules(
         st.integers(1, round(LAST * seconds * 1000)),
         st.integers(0, 999),
     ), max_size=faults_max)  # fmt: skip
-    return _schedules(faults, cast, round(LAST * seconds * 1000))
+    return _schedules(faults, topology, round(LAST * seconds * 1000))
 
 
 @st.composite  # so that Hypothesis prints the Schedule itself
 def _schedules(
     draw: st.DrawFn,
     faults: SearchStrategy[list[tuple[str, int, int, int]]],
-    cast: Topology,
+    topology: Topology,
     end: int,
 ) -> Schedule:
     """Build a schedule from (kind, start in ms, duration in ms, seed) tuples.
@@ -111,12 +111,12 @@ def _schedules(
     made = []
     for name, at, lasts, seed in sorted(draw(faults), key=lambda fault: fault[1]):
         window = Window(at / 1000, min(lasts, end - at) / 1000)
-        made.append(KINDS[name].draw(Stream(seed, "strategy", name), cast, window))
+        made.append(KINDS[name].draw(Stream(seed, "strategy", name), topology, window))
     heal = max((round(fault.at_s + fault.for_s, 3) for fault in made), default=0.0)
     return Schedule(tuple(made), heal)
 
 
-class _Scene:
+class _World:
     """The part of a simulated world that `topology_of` reads."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -129,13 +129,13 @@ class _Scene:
         return (*self.replica_hosts, *self._clients)
 
 
-def _cast(protocol: Protocol, replicas: int, clients: int, spares: int) -> Topology:
+def _topology(protocol: Protocol, replicas: int, clients: int, spares: int) -> Topology:
     cluster = Cluster(protocol, replicas=replicas, clients=clients, spares=spares)
-    cast = topology_of(_Scene(cluster), protocol.tags)
+    topology = topology_of(_World(cluster), protocol.tags)
     if spares:
-        fewest = protocol.crash_tolerance(cast.voters_min)
-        cast = msgspec.structs.replace(cast, tolerance=min(cast.tolerance, fewest))
-    return cast
+        fewest = protocol.crash_tolerance(topology.voters_min)
+        topology = msgspec.structs.replace(topology, tolerance=min(topology.tolerance, fewest))
+    return topology
 
 
 # --- quorums --------------------------------------------------------------------------------------

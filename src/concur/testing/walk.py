@@ -35,7 +35,7 @@ FINISH_STEPS = 60_000
 CHECK_S_MAX = 10.0
 SPARES = 2
 """The number of spare replicas, if the protocol supports membership changes."""
-ORDERS_MAX = 3
+RESTORE_ATTEMPTS = 3
 SNAPSHOT_CHANCE = 1 / 200
 """The probability, before each choice, of asking a replica for a snapshot."""
 VOTERS_MIN = 3
@@ -101,18 +101,18 @@ class Walk:
             watchers=watchers,
             reach=reach,
         )
-        self.cluster.on_effect = self._look
-        self.cluster.on_complete = self._completed
+        self.cluster.on_effect = self._check_validity
+        self.cluster.on_complete = self._on_complete
         self.tags = protocol.tags
-        self.dice = Stream(seed, "walk")
+        self.rng = self.dice = Stream(seed, "walk")  # `dice` is the released name
         self._snapshots = Stream(seed, "snapshots")  # separate, so that other draws are unaffected
         self.history = History(machine_name)
         self.down: dict[str, bool] = {}
         names = self.cluster.clients
         load = default_workload(machine_name)
         self._scripts = {c: load.client(i, len(names), seed) for i, c in enumerate(names)}
-        self._open: dict[str, tuple[int, Any, int]] = {}
-        self._answered: dict[str, bytes | None] = {}
+        self._pending: dict[str, tuple[int, Any, int]] = {}
+        self._last_result: dict[str, bytes | None] = {}
         self._ops = 0
         self._processes: dict[str, int] = {c: i for i, c in enumerate(names)}
         self._next_process = len(names)
@@ -122,8 +122,8 @@ class Walk:
             self._voters = (min(replicas, max(VOTERS_MIN, replicas - 1)), replicas + 1)
         fewest, most = self._voters
         self._tolerance = min(map(protocol.crash_tolerance, range(fewest, most + 1)))
-        self._ordering = bool(self.cluster.operators) and self.dice.chance(0.5)
-        self._ordered: set[int] = set()
+        self._reconfigures = bool(self.cluster.operators) and self.rng.chance(0.5)
+        self._pending_admin: set[int] = set()
 
     # --- the walk -------------------------------------------------------------------------------
 
@@ -132,12 +132,12 @@ class Walk:
 
         Raises Violated if a step raises an exception or breaks a property.
         """
-        cluster, dice = self.cluster, self.dice
+        cluster, rng = self.cluster, self.rng
         cluster.start()
         for _ in range(steps):
             if self._snapshots.chance(SNAPSHOT_CHANCE):
                 self._take_snapshot()
-            draw = dice.below(1000)
+            draw = rng.below(1000)
             if len(cluster.in_flight) > OUTSTANDING_MAX:
                 draw %= 600
             if draw < 600:
@@ -145,8 +145,12 @@ class Walk:
             elif draw < 720:
                 self._fire()
             elif draw < 860:
-                if draw < 740 and self._ordering and (not self._ordered or dice.chance(0.1)):
-                    self._order()  # rarely while an earlier one is pending
+                if (
+                    draw < 740
+                    and self._reconfigures
+                    and (not self._pending_admin or rng.chance(0.1))
+                ):
+                    self._random_admin_command()  # rarely while an earlier one is pending
                 else:
                     self.ask()
             elif draw < 920 and "loss" in self.tags.tolerates:
@@ -158,7 +162,7 @@ class Walk:
             elif draw < 1000:
                 self._restart()
 
-    def _letters(self) -> list[InFlight]:
+    def _deliverable(self) -> list[InFlight]:
         found = []
         for packet in self.cluster.in_flight:
             if self.cluster.may_deliver(packet):
@@ -168,21 +172,21 @@ class Walk:
         return found
 
     def _pick(self) -> InFlight | None:
-        in_flight = self._letters()
-        if not in_flight:
+        packets = self._deliverable()
+        if not packets:
             return None
         if "reordering" not in self.tags.tolerates:
-            seen = {(one.source, one.to): one for one in reversed(in_flight)}
-            in_flight = list(seen.values())
-        near = in_flight[:NEAR] if self.dice.chance(0.9) else in_flight
-        return self.dice.choice(near)
+            seen = {(one.source, one.to): one for one in reversed(packets)}
+            packets = list(seen.values())
+        near = packets[:NEAR] if self.rng.chance(0.9) else packets
+        return self.rng.choice(near)
 
     def _deliver(self, *, keep: bool = False) -> None:
         packet = self._pick()
         if packet is None:
             self._fire()
             return
-        turn = self.dice.chance(0.6)  # otherwise the next event joins this turn
+        turn = self.rng.chance(0.6)  # otherwise the next event joins this turn
         self.cluster.deliver(packet, end_turn=turn, keep=keep and not packet.stream)
 
     def _drop(self) -> None:
@@ -193,18 +197,18 @@ class Walk:
     def _fire(self) -> None:
         """Fire the earliest timer, or sometimes a random one."""
         cluster = self.cluster
-        if self.dice.chance(0.7):
+        if self.rng.chance(0.7):
             timer = cluster.next_timer()
         else:
             armed = [(s, key) for s in cluster.slots.values() for key in s.timers]
-            timer = self.dice.choice(armed) if armed else None
+            timer = self.rng.choice(armed) if armed else None
         if timer is not None:
             cluster.fire(*timer)
 
     def _crash(self) -> None:
-        cluster, dice = self.cluster, self.dice
-        host = dice.choice(cluster.servers)
-        wiped = dice.chance(0.3)
+        cluster, rng = self.cluster, self.rng
+        host = rng.choice(cluster.servers)
+        wiped = rng.chance(0.3)
         if host in self.down or not cluster.is_up(host):
             return
         member = host in cluster.config.universe
@@ -227,13 +231,13 @@ class Walk:
 
     def _restart(self) -> None:
         if self.down:
-            host = self.dice.choice(sorted(self.down))
+            host = self.rng.choice(sorted(self.down))
             wiped = self.down.pop(host)
             self.cluster.restart(host, kind="wiped" if wiped else "restart")
 
     def waiting(self) -> bool:
         """Return whether any client or operator is waiting for a reply."""
-        return bool(self._open or self._ordered)
+        return bool(self._pending or self._pending_admin)
 
     # --- healing --------------------------------------------------------------------------------
 
@@ -247,27 +251,29 @@ class Walk:
             self._restart()
         cluster = self.cluster
         cluster.run(lambda: not self.waiting(), FINISH_NS, FINISH_STEPS)
-        if self._open:
-            client = min(self._open)
-            raise Violated("every_operation_ends", f"{self._open[client][1]} has no answer", client)
-        if self._ordered:
+        if self._pending:
+            client = min(self._pending)
+            raise Violated(
+                "every_operation_ends", f"{self._pending[client][1]} has no answer", client
+            )
+        if self._pending_admin:
             raise Violated("every_operation_ends", "an order has no answer", cluster.operators[0])
         cluster.run(lambda: False, 5 * SECOND, FINISH_STEPS)  # an idle period, for recoveries
-        if self._ordering:
+        if self._reconfigures:
             self._restore_members()
         last = {client: self.ask(client) for client in cluster.clients}
-        cluster.run(lambda: not self._open, FINISH_NS, FINISH_STEPS)
+        cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
         for client, op in last.items():
             outcome = cluster.outcomes.get((client, op))
-            refusable = (
+            may_reject = (
                 refusals or not self.tags.runs_machine
             )  # in single-value consensus, most proposals lose
-            if type(outcome) is not Ok and not (refusable and type(outcome) is Definite):
-                said = "no answer" if outcome is None else f"{type(outcome).__name__}"
+            if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
+                got = "no answer" if outcome is None else f"{type(outcome).__name__}"
                 why = getattr(outcome, "error", "") or "none came"
                 raise Violated(
                     "commands_complete_after_healing",
-                    f"a command asked when everything had been healed got {said}: {why}",
+                    f"a command asked when everything had been healed got {got}: {why}",
                     client,
                 )
 
@@ -279,10 +285,10 @@ class Walk:
         Returns 0, and submits nothing, if the client is still waiting for a reply.
         """
         cluster = self.cluster
-        client = client or self.dice.choice(cluster.clients)
-        if client in self._open:
+        client = client or self.rng.choice(cluster.clients)
+        if client in self._pending:
             return 0
-        due = self._scripts[client].next_command(0, self._answered.get(client))
+        due = self._scripts[client].next_command(0, self._last_result.get(client))
         assert due is not None, "a default workload never ends"
         command = due[1]
         self._ops += 1
@@ -291,26 +297,26 @@ class Walk:
         process = self._processes[client]
         recorded = self.history.invoke(process, f, key, value, cluster.steps)
         body = self.machine.encode(command)
-        self._open[client] = (recorded, command, op)
+        self._pending[client] = (recorded, command, op)
         self._bodies.add(body)
         cluster.invoke(client, op, body)
         return op
 
-    def _order(self) -> None:
+    def _random_admin_command(self) -> None:
         """Have an operator request random voters and learners, or a random leader."""
-        cluster, dice = self.cluster, self.dice
-        everyone = dice.shuffled(cluster.config.universe)
-        if dice.chance(0.3):
+        cluster, rng = self.cluster, self.rng
+        everyone = rng.shuffled(cluster.config.universe)
+        if rng.chance(0.3):
             body = order_body(leader=everyone[0])
         else:
-            voters = dice.between(*self._voters)
-            learners = everyone[voters : voters + dice.below(2)]
+            voters = rng.between(*self._voters)
+            learners = everyone[voters : voters + rng.below(2)]
             body = order_body(tuple(everyone[:voters]), tuple(learners))
-        self._give(dice.choice(cluster.operators), body)
+        self._submit_admin(rng.choice(cluster.operators), body)
 
-    def _give(self, operator: str, body: bytes) -> int:
+    def _submit_admin(self, operator: str, body: bytes) -> int:
         self._ops += 1
-        self._ordered.add(self._ops)
+        self._pending_admin.add(self._ops)
         self.cluster.invoke(operator, self._ops, body)
         return self._ops
 
@@ -318,29 +324,29 @@ class Walk:
         """Request the initial membership, with retries. Raise Violated if every attempt fails."""
         cluster = self.cluster
         operator = cluster.operators[0]
-        for _ in range(ORDERS_MAX):
-            op = self._give(operator, order_body(cluster.config.members))
-            cluster.run(lambda: not self._ordered, FINISH_NS, FINISH_STEPS)
+        for _ in range(RESTORE_ATTEMPTS):
+            op = self._submit_admin(operator, order_body(cluster.config.members))
+            cluster.run(lambda: not self._pending_admin, FINISH_NS, FINISH_STEPS)
             outcome = cluster.outcomes.get((operator, op))
             if type(outcome) is Ok:
                 return
         why = getattr(outcome, "error", "no answer")
         raise Violated(
             "orders_complete_after_healing",
-            f"the members of the beginning were ordered {ORDERS_MAX} times when everything had "
-            f"been healed, and got: {why}",
+            f"the members of the beginning were ordered {RESTORE_ATTEMPTS} times when everything "
+            f"had been healed, and got: {why}",
             operator,
         )
 
-    def _completed(self, client: str, op: int, outcome: Outcome) -> None:
+    def _on_complete(self, client: str, op: int, outcome: Outcome) -> None:
         if client in self.cluster.operators:
-            self._ordered.discard(op)
+            self._pending_admin.discard(op)
             return
-        recorded, command, _ = self._open.pop(client)
+        recorded, command, _ = self._pending.pop(client)
         now = self.cluster.steps
-        self._answered[client] = None
+        self._last_result[client] = None
         if type(outcome) is Ok:
-            self._answered[client] = outcome.result
+            self._last_result[client] = outcome.result
             if not self.tags.runs_machine:
                 self.history.complete(recorded, "ok", None, now)
                 return
@@ -355,12 +361,12 @@ class Walk:
             self._processes[client] = self._next_process
             self._next_process += 1
 
-    def _look(self, slot: NodeSlot, effect: Effect) -> None:
+    def _check_validity(self, slot: NodeSlot, effect: Effect) -> None:
         """Check validity: every decided command is empty or was submitted by a client."""
         if type(effect) is Decide:
             command: Command = effect.command
-            asked = command.body in self._bodies or not command.body
-            if not asked:
+            submitted = command.body in self._bodies or not command.body
+            if not submitted:
                 raise Violated("only_what_clients_asked_is_decided", f"{command}", slot.id)
 
     def judge(self) -> Verdict:

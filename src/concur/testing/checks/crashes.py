@@ -18,30 +18,30 @@ from concur.testing.walk import FINISH_STEPS, Walk
 COMMANDS = 3
 RECORDS_MAX = 12
 """The most crash points per server, at effort 1."""
-AWAY_STEPS = 80
+DOWNTIME_STEPS = 80
 """The number of steps for which a server stays down, unless it restarts at once."""
 
 
 class Crash:
     """One crash point: `host` crashes after writing its record number `after`.
 
-    `said` is whether the messages of that step were sent, and `away` is the downtime in steps. With
-    `ahead`, the host crashes just before it writes the record, and only released messages are sent.
+    `sent` is whether the messages of that step were sent, and `downtime` is in steps. With `ahead`,
+    the host crashes just before it writes the record, and only released messages are sent.
     """
 
     def __init__(
-        self, host: str, after: int, said: bool, away: int, *, ahead: bool = False
+        self, host: str, after: int, sent: bool, downtime: int, *, ahead: bool = False
     ) -> None:
-        self.host, self.after, self.said, self.away = host, after, said, away
+        self.host, self.after, self.sent, self.downtime = host, after, sent, downtime
         self.ahead = ahead
         self.due = self.done = False
-        self.in_flight = 0  # how many of the host's latest messages the crash loses
+        self.unsent = 0  # how many of the host's latest messages the crash loses
         self.image: dict[tuple[str, str], Any] = {}
         """The host's disk without the record, once the crash is due."""
 
     def __str__(self) -> str:
-        said = "sent" if self.said else "lost"
-        back = f"{self.away} steps later" if self.away else "at once"
+        sent = "sent" if self.sent else "lost"
+        back = f"{self.downtime} steps later" if self.downtime else "at once"
         if self.ahead:
             return (
                 f"crash of {self.host} before its record {self.after} is written, what it released "
@@ -49,7 +49,7 @@ class Crash:
             )
         return (
             f"crash of {self.host} after its record {self.after}, the messages of that step "
-            f"{said}, back {back}"
+            f"{sent}, back {back}"
         )
 
     def watch(
@@ -60,9 +60,9 @@ class Crash:
         record = _record_at(effects)
         if slot.records == self.after and record >= 0:
             self.due = True
-            lost = effects[record:] if self.ahead else () if self.said else effects
-            sent = sum(one.source.partition("/")[0] == self.host for one in cluster.in_flight)
-            self.in_flight = min(sent, sum(hasattr(effect, "message") for effect in lost))
+            lost = effects[record:] if self.ahead else () if self.sent else effects
+            pending = sum(one.source.partition("/")[0] == self.host for one in cluster.in_flight)
+            self.unsent = min(pending, sum(hasattr(effect, "message") for effect in lost))
         else:
             self.image = dict(slot.image)
 
@@ -77,9 +77,9 @@ def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
         try:
             _run(walk, crash)
             walk.finish()
-            wrong = walk.judge() if tags.runs_machine else None
-            if wrong is not None and wrong.valid is False:
-                raise Violated("histories_are_linearizable", wrong.reason, crash.host)
+            verdict = walk.judge() if tags.runs_machine else None
+            if verdict is not None and verdict.valid is False:
+                raise Violated("histories_are_linearizable", verdict.reason, crash.host)
         except Violated as broken:
             subject.fail(
                 f"{broken}\n  in a run of {COMMANDS} commands with a {crash}",
@@ -112,43 +112,43 @@ def _points(subject: Subject) -> Iterator[Crash]:
     for host in walk.cluster.servers:
         records = sum(slot.records for slot in walk.cluster.on(host) if slot.id == host)
         for after in range(1, min(records, subject.times(RECORDS_MAX)) + 1):
-            for said in (True, False):
-                for away in (0, AWAY_STEPS):
-                    yield Crash(host, after, said, away)
-            for away in (0, AWAY_STEPS) if (host, after) in ahead else ():
-                yield Crash(host, after, True, away, ahead=True)
+            for sent in (True, False):
+                for downtime in (0, DOWNTIME_STEPS):
+                    yield Crash(host, after, sent, downtime)
+            for downtime in (0, DOWNTIME_STEPS) if (host, after) in ahead else ():
+                yield Crash(host, after, True, downtime, ahead=True)
 
 
 def _run(walk: Walk, crash: Crash | None) -> None:
     cluster = walk.cluster
     cluster.start()
-    asked = 0
-    back_at = -1
+    submitted = 0
+    restart_at = -1
     for _ in range(FINISH_STEPS):
         if crash is not None and crash.due and not crash.done:
             crash.done = True
-            if crash.in_flight:
+            if crash.unsent:
                 own = [x for x in cluster.in_flight if x.source.partition("/")[0] == crash.host]
-                for packet in own[-crash.in_flight :]:
+                for packet in own[-crash.unsent :]:
                     cluster.drop(packet)
             cluster.crash(crash.host)
             if crash.ahead:
                 cluster.slots[crash.host].image = crash.image
-            back_at = cluster.steps + crash.away
-        if 0 <= back_at <= cluster.steps:
-            back_at = -1
+            restart_at = cluster.steps + crash.downtime
+        if 0 <= restart_at <= cluster.steps:
+            restart_at = -1
             assert crash is not None
             cluster.restart(crash.host)
         if not walk.waiting():
-            if asked == COMMANDS and back_at < 0:
+            if submitted == COMMANDS and restart_at < 0:
                 return
-            if asked < COMMANDS:
-                asked += 1
+            if submitted < COMMANDS:
+                submitted += 1
                 walk.ask(cluster.clients[0])
         if not cluster.advance():
-            if back_at < 0:
+            if restart_at < 0:
                 break
-            back_at = cluster.steps  # no progress is possible without the crashed host
+            restart_at = cluster.steps  # no progress is possible without the crashed host
     if walk.waiting():
         raise Violated(
             "every_operation_ends", "a command has no answer, and nothing is under way", "c1"

@@ -144,22 +144,22 @@ class Digests:
         self.show = show
         self.shown = ""
 
-    def take(self, node: str, event: Event, effects: list[Effect]) -> None:
+    def record(self, node: str, event: Event, effects: list[Effect]) -> None:
         text = f"{node} {event!r} -> {effects!r}"
         if len(self.data) == self.show * DIGEST_BYTES:
             self.shown = text[:1000]
         self.data += hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest()
 
     def watch(
-        self, cluster: Any, seat: Any, event: Event, effects: list[Effect], before: Any
+        self, cluster: Any, slot: Any, event: Event, effects: list[Effect], before: Any
     ) -> None:
-        self.take(seat.id, event, effects)
+        self.record(slot.id, event, effects)
 
     def begin(self, *_: Any) -> None:
         pass
 
     def step(self, world: Any, place: Any, event: Event, effects: list[Effect]) -> None:
-        self.take(place.id, event, effects)
+        self.record(place.id, event, effects)
 
     def end(self, *_: Any) -> None:
         pass

@@ -38,8 +38,8 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
                 budget=Budget(states=subject.times(STATES)),
                 reductions="none",  # with so few states, reductions cost more than they save
             )
-        except BadInput as refused:  # the protocol needs something that the checker cannot model
-            raise Inapplicable(str(refused)) from None
+        except BadInput as reason:  # the protocol needs something that the checker cannot model
+            raise Inapplicable(str(reason)) from None
         except Impure as error:
             subject.fail(str(error), "a step may depend on state, event and inputs alone")
         except TooMany:
@@ -49,7 +49,7 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
         if at == 0:
             subject.needs(
                 found.exhausted,
-                f"even {_words(bounds)} come to more than {subject.times(STATES):,} states",
+                f"even {_describe(bounds)} come to more than {subject.times(STATES):,} states",
             )
 
 
@@ -59,8 +59,8 @@ def _bounds(subject: Subject) -> tuple[dict[str, Any], ...]:
     if any(need in NEEDS for need in tags.needs):
         # Each clock reading is a branch, so that ties and skew are explored. The budget then
         # suffices for an exhaustive search only if there are no commands.
-        calm = {"clients": 1, "commands": 0, "timeouts_max": 0}
-        return tuple({**bounds, "clock_max": 1} for bounds in (calm, *BOUNDS))
+        idle = {"clients": 1, "commands": 0, "timeouts_max": 0}
+        return tuple({**bounds, "clock_max": 1} for bounds in (idle, *BOUNDS))
     more = ["wipe=1"] if tags.recovers_wiped else []
     more += ["duplicate=1"] if "duplication" in tags.tolerates else []
     if not more:
@@ -82,11 +82,11 @@ def _fail(
     events = "".join(f"\n  {n:{width}}  {event}" for n, event in enumerate(found.trace, 1))
     subject.fail(
         f"{found.property} does not hold: {found.reason}\n  after these events, with "
-        f"{scenario.replicas} replicas and {_words(bounds)}:{events}\n  this shows it again:\n  "
+        f"{scenario.replicas} replicas and {_describe(bounds)}:{events}\n  this shows it again:\n  "
         f"{line}",
         "no story is shorter; find the event after which a node says or believes too much",
     )
 
 
-def _words(bounds: dict[str, Any]) -> str:
+def _describe(bounds: dict[str, Any]) -> str:
     return ", ".join(f"{name.removesuffix('_max')} {value}" for name, value in bounds.items())

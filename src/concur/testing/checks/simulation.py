@@ -67,7 +67,7 @@ def wiped_replicas_recover(subject: Subject) -> None:
 
 def _wipe_and_crash(subject: Subject, seed: int) -> None:
     machine = subject.machines()[0]
-    members = _simulation(subject, machine, seed)
+    simulation = _simulation(subject, machine, seed)
     first = subject.protocol.roles()[0].prefix
     lost = f"{first}{subject.replicas}"
     other = f"{first}{1 + seed % max(subject.replicas - 1, 1)}"
@@ -75,9 +75,9 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
         Wipe(at_s=1.0, for_s=0.5, host=lost),
         Crash(at_s=6.0, for_s=6.0, host=other),
     )
-    run = members.run(_calm(machine), faults=Schedule(faults, 12.5), seconds=14.0)
+    run = simulation.run(_workload(machine), faults=Schedule(faults, 12.5), seconds=14.0)
     where = f"{lost} loses its disk at 1 s, {other} is down from 6 to 12 s, seed {seed}"
-    _judge(subject, run, where)
+    _check_run(subject, run, where)
     if not run.coverage_.get("wiped"):
         subject.fail(f"no disk was lost ({where})", "check crash_tolerance() of the protocol")
     meanwhile = [
@@ -152,7 +152,7 @@ class _Sizes:
 # --- helpers --------------------------------------------------------------------------------------
 
 
-def _calm(machine: "Machine[Any, Any]") -> Workload:
+def _workload(machine: "Machine[Any, Any]") -> Workload:
     return msgspec.structs.replace(default_workload(machine), think_s=THINK_S)
 
 
@@ -168,17 +168,17 @@ def _simulation(subject: Subject, machine: "Machine[Any, Any]", seed: int) -> Si
 
 
 def _run(subject: Subject, machine: "Machine[Any, Any]", *, seed: int, faults: str) -> Simulation:
-    run = _simulation(subject, machine, seed).run(_calm(machine), faults=faults, seconds=RUN_S)
+    run = _simulation(subject, machine, seed).run(_workload(machine), faults=faults, seconds=RUN_S)
     where = (
         f"Simulation(protocol, replicas={subject.replicas}, clients={CLIENTS}, "
         f'machine="{machine.name}", seed={seed}).run({default_workload(machine).name} with a '
         f'think time of {THINK_S} s, faults="{faults}", seconds={RUN_S})'
     )
-    _judge(subject, run, where)
+    _check_run(subject, run, where)
     return run
 
 
-def _judge(subject: Subject, run: Simulation, where: str, fix: str = "") -> None:
+def _check_run(subject: Subject, run: Simulation, where: str, fix: str = "") -> None:
     for broken in run.violations_:
         subject.fail(
             f"{broken.property} does not hold: {broken.reason} (at {broken.node}, "
@@ -201,7 +201,7 @@ def _tolerates(subject: Subject, what: str, fix: str) -> None:
     for seed in range(subject.times(1)):
         simulation = _simulation(subject, machine, seed)
         schedule = Schedule((fault,), LASTS_S)
-        run = simulation.run(_calm(machine), faults=schedule, seconds=LASTS_S + 2.0)
-        _judge(subject, run, f"a network with {what}: {fault}; seed {seed}", fix)
+        run = simulation.run(_workload(machine), faults=schedule, seconds=LASTS_S + 2.0)
+        _check_run(subject, run, f"a network with {what}: {fault}; seed {seed}", fix)
         if run.coverage_.get("operations: ok", 0) < CLIENTS * LASTS_S:
             subject.fail(f"hardly a command completes in a network with {what}, seed {seed}", fix)

@@ -37,7 +37,7 @@ DRIVERS = {
     "testing", "verify", "watch", "workloads",
 }  # fmt: skip
 """The parts of Concur that run protocols. A protocol must not import them."""
-UNHEARD_NAMES = {"open", "input", "print", "id", "hash", "globals", "eval", "exec", "__import__"}
+IMPURE_BUILTINS = {"open", "input", "print", "id", "hash", "globals", "eval", "exec", "__import__"}
 """Built-ins whose result or effect is not a function of a node's state."""
 
 
@@ -45,16 +45,16 @@ def parameters_are_stored_as_given(subject: Subject) -> None:
     """The constructor stores its arguments unchanged, and neither computes nor validates."""
     kind = type(subject.protocol)
     for name in kind.parameters:
-        nonsense = object()
+        sentinel = object()
         try:
-            made = kind(**{name: nonsense})
+            made = kind(**{name: sentinel})
         except Exception as error:
             subject.fail(
                 f"{kind.__name__}({name}=<nonsense>) raised {type(error).__name__}: {error}",
                 "do not define __init__; declare the constraint in parameter(...), or check "
                 "combinations in problems(). Drivers call validate() before they run anything.",
             )
-        if getattr(made, name) is not nonsense:
+        if getattr(made, name) is not sentinel:
             subject.fail(
                 f"{kind.__name__}({name}=value).{name} is not the value that was given",
                 "do not define __init__; compute what follows from parameters where it is used",
@@ -73,24 +73,24 @@ def parameters_round_trip(subject: Subject) -> None:
     params = protocol.get_params(deep=False)
     if list(params) != list(kind.parameters):
         subject.fail(f"get_params() gives {list(params)}, declared are {list(kind.parameters)}")
-    for how, twin in (
+    for how, copy in (
         ("clone()", protocol.clone()),
         ("type(p)(**p.get_params(deep=False))", kind(**params)),
         ("kind().set_params(**params)", kind().set_params(**params)),
     ):
-        if twin is protocol or twin != protocol or hash(twin) != hash(protocol):
+        if copy is protocol or copy != protocol or hash(copy) != hash(protocol):
             subject.fail(
-                f"{how} gives {twin!r}, which is not equal to {protocol!r} and another object",
+                f"{how} gives {copy!r}, which is not equal to {protocol!r} and another object",
                 "do not override clone, get_params, __eq__ or __hash__; let values be immutable",
             )
     try:
-        thawed = pickle.loads(pickle.dumps(protocol))
+        unpickled = pickle.loads(pickle.dumps(protocol))
     except Exception as error:
         subject.fail(
             f"it cannot be pickled: {error}",
             "define it, and the types of its parameters, at the top level of a module",
         )
-    if thawed != protocol:
+    if unpickled != protocol:
         subject.fail("a pickled copy is not equal", "let values of parameters define equality")
     if "object at 0x" in repr(protocol):
         subject.fail(f"its repr is {protocol!r}", "give the types of its parameters a repr")
@@ -123,8 +123,8 @@ def wrong_parameters_are_refused(subject: Subject) -> None:
             changed = subject.protocol.clone().set_params(**{name: wrong})
             try:
                 changed.validate(replicas)
-            except BadInput as refused:
-                text = str(refused)
+            except BadInput as rejection:
+                text = str(rejection)
                 if name not in text or "\n" in text:
                     subject.fail(
                         f"{name}={wrong!r} is refused with {text!r}",
@@ -306,7 +306,7 @@ def _sources(protocol: Protocol) -> Iterator[tuple[str, str]]:
 
 def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:
     tree = ast.parse(source)
-    through = (
+    advice = (
         "take it as an input: now, uptime, jitter and choose of the node, a timer, an event, or a "
         "parameter of the protocol"
     )
@@ -321,14 +321,14 @@ def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:
         for name in names:
             parts = name.split(".")
             if parts[0] in HIDDEN_INPUTS:
-                yield line, f"imports {name}", through
+                yield line, f"imports {name}", advice
             if parts[0] == "concur" and len(parts) > 1 and parts[1] in DRIVERS and not testing:
                 yield line, f"imports {name}", "a protocol knows no driver"
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             called = node.func.id
-            if called in UNHEARD_NAMES:
+            if called in IMPURE_BUILTINS:
                 yield (
                     node.lineno,
                     f"calls {called}()",
-                    f"use observe(...) to report, and values to compare; {through}",
+                    f"use observe(...) to report, and values to compare; {advice}",
                 )

@@ -52,7 +52,7 @@ class Replayed:
         return self._next()
 
 
-class Laboratory:
+class StepChecker:
     """A cluster watcher that checks values, messages, journal records and determinism."""
 
     def __init__(self, machine: "Machine[Any, Any]", every: int = 1) -> None:
@@ -65,7 +65,7 @@ class Laboratory:
         self._held: dict[Any, tuple[tuple[Any, ...], bytes]] = {}
         self._journal: dict[Any, dict[tuple[str, str], Any]] = {}
 
-    def found(self, check: str, what: str, fix: str) -> None:
+    def report(self, check: str, what: str, fix: str) -> None:
         self.findings.setdefault(check, f"{what}\n  -> {fix}")
 
     def watch(
@@ -75,31 +75,31 @@ class Laboratory:
         assert node is not None
         self.steps += 1
         where = f"{type(node).__name__} {slot.id} in {_short(event)}"
-        self._values(node, where)
-        self._messages(cluster, slot, event, effects, where)
-        self._journal_of(slot, node, where)
+        self._check_values(node, where)
+        self._check_messages(cluster, slot, event, effects, where)
+        self._check_journal(slot, node, where)
         if self.steps % self.every == 0:
-            self._repeat(slot, node, event, effects, before, where)
-            self._edits(cluster, slot, node, where)
+            self._check_determinism(slot, node, event, effects, before, where)
+            self._check_immutability(cluster, slot, node, where)
 
     # --- values in fields (rules 2, 3) ------------------------------------------------------------
 
-    def _values(self, node: Node[Any], where: str) -> None:
+    def _check_values(self, node: Node[Any], where: str) -> None:
         for one in node.with_descendants():
             for field in one.fields_:
                 if field in ("machine_state", "sessions"):
                     continue  # owned by the machine and the core, which are tested separately
                 try:
                     check_value(getattr(one, field), f"{type(one).__name__}.{field}")
-                except TypeError as wrong:
-                    self.found(
+                except TypeError as error:
+                    self.report(
                         "fields_hold_only_values",
-                        f"{wrong} ({where})",
+                        f"{error} ({where})",
                         "turn it into one of these before a field holds it",
                     )
-            stray = set(vars(one)) - _CORE - set(one.fields_) - _cached(type(one))
+            stray = set(vars(one)) - _CORE - set(one.fields_) - _cached_properties(type(one))
             if stray:
-                self.found(
+                self.report(
                     "fields_hold_only_values",
                     f"{where}: self.{min(stray)} is set but not declared, so a snapshot forgets "
                     "it and two equal states differ",
@@ -107,15 +107,17 @@ class Laboratory:
                     "must survive a crash",
                 )
 
-    def _edits(self, cluster: Cluster, slot: NodeSlot, node: Node[Any], where: str) -> None:
+    def _check_immutability(
+        self, cluster: Cluster, slot: NodeSlot, node: Node[Any], where: str
+    ) -> None:
         """Check that the values held after the node's previous step still encode the same."""
         key = (id(cluster), slot.id)
         held = self._held.get(key)
         if held is not None:
             values, then = held
             if _encoded(values) != then:
-                fields = [f for f, v in zip(node.fields_, values, strict=False) if _differs(v)]
-                self.found(
+                fields = [f for f, v in zip(node.fields_, values, strict=False) if _is_compound(v)]
+                self.report(
                     "values_are_never_edited_in_place",
                     f"{where}: a value that the node held before the step is different after it"
                     f"{' (' + ', '.join(fields) + ')' if fields else ''}",
@@ -126,7 +128,7 @@ class Laboratory:
 
     # --- determinism (rules 1, 12) ----------------------------------------------------------------
 
-    def _repeat(
+    def _check_determinism(
         self,
         slot: NodeSlot,
         node: Node[Any],
@@ -137,10 +139,10 @@ class Laboratory:
     ) -> None:
         check = "states_survive_snapshot_and_restore"
         after = node.snapshot()
-        twin = type(node)(node.id, node.params, node.config, node.machine)
-        twin.restore(before)
-        if twin.snapshot() != before:
-            self.found(
+        copy = type(node)(node.id, node.params, node.config, node.machine)
+        copy.restore(before)
+        if copy.snapshot() != before:
+            self.report(
                 check,
                 f"{where}: restore(snapshot()) gives another state",
                 "do not override snapshot, restore or __init__ of a Node",
@@ -148,9 +150,9 @@ class Laboratory:
             return
         try:
             hash(after)
-        except TypeError as wrong:
-            self.found(
-                check, f"{where}: the state is not hashable: {wrong}", "hold immutable values only"
+        except TypeError as error:
+            self.report(
+                check, f"{where}: the state is not hashable: {error}", "hold immutable values only"
             )
         check = "steps_depend_on_state_event_and_inputs_alone"
         advice = (
@@ -158,9 +160,9 @@ class Laboratory:
             "kept elsewhere (a global, a cache, an undeclared attribute), no clock, no dice."
         )
         try:
-            again = twin.step(event, Replayed(slot.tape))
-        except Exception as wrong:
-            self.found(check, f"{where}: done again, the step raised {wrong!r}", advice)
+            again = copy.step(event, Replayed(slot.tape))
+        except Exception as error:
+            self.report(check, f"{where}: done again, the step raised {error!r}", advice)
             return
         if again != effects:
             differing = next(
@@ -171,16 +173,16 @@ class Laboratory:
                 ),
                 f"{len(effects)} and {len(again)} effects",
             )
-            self.found(check, f"{where}: done twice it gave {differing}", advice)
-        elif twin.snapshot() != after:
-            wrong_fields = [f for f in node.fields_ if getattr(node, f) != getattr(twin, f)] or [
+            self.report(check, f"{where}: done twice it gave {differing}", advice)
+        elif copy.snapshot() != after:
+            wrong_fields = [f for f in node.fields_ if getattr(node, f) != getattr(copy, f)] or [
                 "a child"
             ]
-            self.found(check, f"{where}: done twice it left {wrong_fields} different", advice)
+            self.report(check, f"{where}: done twice it left {wrong_fields} different", advice)
 
     # --- the journal (rule 4) ---------------------------------------------------------------------
 
-    def _journal_of(self, slot: NodeSlot, node: Node[Any], where: str) -> None:
+    def _check_journal(self, slot: NodeSlot, node: Node[Any], where: str) -> None:
         """Check that the persisted records, replayed into `slot.image`, equal the durable
         fields.
         """
@@ -192,7 +194,7 @@ class Laboratory:
                 assert below is not None
                 saved = below.defaults_[key[1]]
             if saved is not value and (saved != value or type(saved) is not type(value)):
-                self.found(
+                self.report(
                     "records_add_up_to_the_durable_fields",
                     f"{where}: the records persisted so far give {key[1]} = {_short(saved)}, but "
                     f"the node holds {_short(value)}",
@@ -202,21 +204,21 @@ class Laboratory:
 
     # --- messages (rules 2, 17) -------------------------------------------------------------------
 
-    def _messages(
+    def _check_messages(
         self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], where: str
     ) -> None:
         for effect in effects:
             kind = type(effect)
             if kind is Send or kind is Multicast:
-                self._codec(effect.message, where)  # type: ignore[union-attr]
+                self._check_codec(effect.message, where)  # type: ignore[union-attr]
             elif kind is Persist:
                 for change in effect.changes:  # type: ignore[union-attr]
                     try:
                         encode(change.delta)
-                    except (TypeError, ValueError) as wrong:
-                        self.found(
+                    except (TypeError, ValueError) as error:
+                        self.report(
                             "records_add_up_to_the_durable_fields",
-                            f"{where}: the record of {change.field} cannot be encoded: {wrong}",
+                            f"{where}: the record of {change.field} cannot be encoded: {error}",
                             "let durable fields hold values only (CORE.md, 2)",
                         )
         message = getattr(event, "message", None)
@@ -224,13 +226,13 @@ class Laboratory:
             node = slot.node
             at = node.descendant_at(event.path) if node is not None else None  # type: ignore[union-attr]
             if at is not None and not at.has_handler(type(message)):
-                self.found(
+                self.report(
                     "every_message_is_handled",
                     f"{where}: {type(at).__name__} does not handle {type(message).__name__}",
                     f"add `@on({type(message).__name__})`, or do not send it there",
                 )
 
-    def _codec(self, message: Message, where: str) -> None:
+    def _check_codec(self, message: Message, where: str) -> None:
         check = "messages_survive_the_codec"
         kind = type(message)
         self.seen.setdefault(kind, message)
@@ -239,18 +241,18 @@ class Laboratory:
             check_value(message, name)
             data = encode(message)
             back = Codec([kind]).decode(data)
-        except Exception as wrong:
-            self.found(
+        except Exception as error:
+            self.report(
                 check,
-                f"{where}: {name} does not survive the wire: {wrong}",
+                f"{where}: {name} does not survive the wire: {error}",
                 "annotate every field of the message with what it holds: None, bool, int, str, "
                 "bytes, tuple, a frozen Struct, Set, Map or Log",
             )
             return
         if len(data) > MESSAGE_BYTES_MAX:
-            self.found(check, f"{where}: {name} takes {len(data)} bytes", "send it in chunks")
+            self.report(check, f"{where}: {name} takes {len(data)} bytes", "send it in chunks")
         if back != message or not same(back, message):
-            self.found(
+            self.report(
                 check,
                 f"{where}: {name} comes back from the wire as {_short(back)}, sent was "
                 f"{_short(message)}",
@@ -285,7 +287,7 @@ def _encoded(values: tuple[Any, ...]) -> bytes:
         return repr(values).encode()
 
 
-def _differs(value: Any) -> bool:
+def _is_compound(value: Any) -> bool:
     return not isinstance(value, str | int | bytes | bool | None)
 
 
@@ -294,7 +296,7 @@ def _short(value: Any, most: int = 160) -> str:
     return text if len(text) <= most else f"{text[:most]}..."
 
 
-def _cached(kind: type) -> set[str]:
+def _cached_properties(kind: type) -> set[str]:
     """Return the names of cached properties, which derive from parameters and configuration."""
     return {
         name

@@ -13,7 +13,7 @@ from concur.manual.cluster import Violated
 from concur.manual.reach import Reach
 from concur.manual.transcripts import reached_by, transcripts_in
 from concur.protocols import as_protocol
-from concur.testing.checks.steps import Laboratory
+from concur.testing.checks.steps import StepChecker
 from concur.testing.walk import Walk
 
 WALKS = 40
@@ -77,7 +77,7 @@ class Subject:
         self.transcripts = None if transcripts is None else transcripts_in(transcripts)
         self.unreachable = dict(unreachable or {})
         self._replicas = replicas
-        self._laboratory: Laboratory | None = None
+        self._step_checker: StepChecker | None = None
         self._broken: dict[str, str] = {}
         self._tight: Protocol | None = None
         self._reach = Reach()
@@ -141,17 +141,19 @@ class Subject:
 
     # --- walks ---------------------------------------------------------------------------------
 
-    def laboratory(self) -> Laboratory:
+    def step_checker(self) -> StepChecker:
         """Return the step checker with its findings, running the shared walks on first use."""
-        if self._laboratory is None:
-            self._walk()
-        assert self._laboratory is not None
-        return self._laboratory
+        if self._step_checker is None:
+            self._run_walks()
+        assert self._step_checker is not None
+        return self._step_checker
+
+    laboratory = step_checker  # released name
 
     @property
     def reach(self) -> Reach:
         """The handler coverage of the walks, and of the other clusters that checks have run."""
-        self.laboratory()
+        self.step_checker()
         return self._reach
 
     def reached(self) -> Reach:
@@ -164,7 +166,7 @@ class Subject:
 
     def finding(self, check: str) -> None:
         """Fail if the step checker recorded a finding for `check`."""
-        found = self.laboratory().findings.get(check)
+        found = self.step_checker().findings.get(check)
         if found:
             self.fail(found)
 
@@ -172,11 +174,11 @@ class Subject:
         """Describe the first violation of a property whose name satisfies `chosen`, or return
         "".
         """
-        self.laboratory()
+        self.step_checker()
         return next((why for name, why in self._broken.items() if chosen(name)), "")
 
-    def _walk(self) -> None:
-        lab = self._laboratory = Laboratory(machine("register"))
+    def _run_walks(self) -> None:
+        checker = self._step_checker = StepChecker(machine("register"))
         for seed in range(self.times(WALKS)):
             watched = seed < self.times(WATCHED)
             tight = seed % TIGHT_EVERY == TIGHT_EVERY - 1
@@ -186,7 +188,7 @@ class Subject:
                 replicas=self.replicas,
                 clients=TIGHT_CLIENTS if tight else CLIENTS,
                 machine_name=("register", "kv")[seed % 2],
-                watchers=(lab.watch,) if watched else (),
+                watchers=(checker.watch,) if watched else (),
                 reach=self._reach,
             )
             try:
@@ -195,11 +197,13 @@ class Subject:
                 if self.protocol.tags.runs_machine:
                     verdict = walk.judge()
                     if verdict.valid is False:
-                        self._note("histories_are_linearizable", verdict.reason, walk, tight)
+                        self._record_violation(
+                            "histories_are_linearizable", verdict.reason, walk, tight
+                        )
             except Violated as broken:
-                self._note(broken.property, str(broken), walk, tight)
+                self._record_violation(broken.property, str(broken), walk, tight)
 
-    def _note(self, property: str, why: str, walk: Walk, tight: bool) -> None:
+    def _record_violation(self, property: str, why: str, walk: Walk, tight: bool) -> None:
         where = f"random walk, seed {walk.seed}, step {walk.cluster.steps}"
         line = replay_line(walk, WALK_STEPS, refusals=tight)
         if property == "histories_are_linearizable":

@@ -79,10 +79,10 @@ def every_handler_is_reached(subject: Subject) -> None:
             f'nothing reaches it: unreachable={{"{left[0].name}": "why"}}',
         )
     names = {handler.name for handler in missing}
-    idle = [name for name in excused if name not in names]
-    if idle:
+    stale = [name for name in excused if name not in names]
+    if stale:
         subject.fail(
-            f"{', '.join(idle)}: said to be unreachable, but it was reached, or does not exist",
+            f"{', '.join(stale)}: said to be unreachable, but it was reached, or does not exist",
             "take it off `unreachable`",
         )
 

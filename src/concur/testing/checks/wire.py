@@ -36,21 +36,21 @@ from concur.testing.checks.subject import REPLICAS_TRIED, Subject
 from concur.testing.walk import Walk
 from concur.values import Map, Set, encode_collection
 
-MADE_UP = 4
+GENERATED = 4
 """The number of generated messages of each type."""
 FLIPS = 60
 """The number of single-bit corruptions of each message."""
-CUTS_MAX = 200
+TRUNCATIONS_MAX = 200
 """Roughly the most truncations of each message."""
 DEPTH_MAX = 3
 ADDED = "added_by_a_later_version"
-STRANGER = "x9"
+UNKNOWN_SENDER = "x9"
 """A sender that is not a node of any protocol."""
-ODD = 4
+MUTATIONS = 4
 """The number of mutated messages of each type in one round of fuzzing."""
-STRANGERS_WALKS = 6
-STRANGERS_STEPS = 250
-STRANGERS_EVERY = 10
+FUZZ_WALKS = 6
+FUZZ_STEPS = 250
+FUZZ_EVERY = 10
 """On average, a round of fuzzing follows every n-th step."""
 STEP_LINES_MAX = 200_000
 """The most lines of Python in one step. More indicates a loop bounded by untrusted input."""
@@ -78,11 +78,13 @@ def messages_of_other_versions_are_understood(subject: Subject) -> None:
                 )
         for message in _samples(subject, kind):
             sent = encode(_on_the_wire(message, _with_one_more))
-            _understood(subject, codec, sent, message, "with a field more, as a later version has")
+            _check_decodes(
+                subject, codec, sent, message, "with a field more, as a later version has"
+            )
             sent = encode(_on_the_wire(message, _without_defaults))
             how = "without the fields that have a default, as an earlier version may be"
-            _understood(subject, codec, sent, _at_defaults(subject, message), how)
-            later: Message = Codec([_later(kind, {})]).decode(encode(message))
+            _check_decodes(subject, codec, sent, _at_defaults(subject, message), how)
+            later: Message = Codec([_next_version(kind, {})]).decode(encode(message))
             back = _on_the_wire(later, _without_the_last)
             if encode(back) != encode(message) or not _nothing_was_added(later):
                 subject.fail(
@@ -97,10 +99,10 @@ def malformed_messages_are_refused(subject: Subject) -> None:
     codec = Codec(subject.protocol.messages())
     for kind in codec.kinds.values():
         for number, message in enumerate(_samples(subject, kind)):
-            dice = Stream(number, "malformed", kind.__name__)
+            rng = Stream(number, "malformed", kind.__name__)
             data = encode(message)
-            for bad in _spoiled(data, dice):
-                _refused_or_valid(subject, codec, kind, bad)
+            for bad in _corrupted(data, rng):
+                _check_rejected_or_valid(subject, codec, kind, bad)
     try:
         codec.decode(encode(FromTheFuture(1)))
     except BadInput:
@@ -116,23 +118,23 @@ def strange_messages_stop_no_node(subject: Subject) -> None:
     sequences, at nodes in the states that random walks reach.
     """
     for replicas in dict.fromkeys((subject.replicas, _fewest(subject))):
-        for seed in range(subject.times(STRANGERS_WALKS)):
-            strangers = _Strangers(subject, seed)
-            walk = Walk(subject.protocol, seed, replicas=replicas, watchers=(strangers.watch,))
+        for seed in range(subject.times(FUZZ_WALKS)):
+            fuzzer = _Fuzzer(subject, seed)
+            walk = Walk(subject.protocol, seed, replicas=replicas, watchers=(fuzzer.watch,))
             try:
-                walk.run(STRANGERS_STEPS)
+                walk.run(FUZZ_STEPS)
             except Violated:
                 return  # the walk fails without fuzzing, which other checks report
 
 
-class _Strangers:
+class _Fuzzer:
     """A watcher that sends fuzzed messages to copies of nodes, leaving the walk undisturbed."""
 
     def __init__(self, subject: Subject, seed: int) -> None:
         self.subject = subject
-        self.dice = Stream(seed, "strangers")
+        self.rng = Stream(seed, "strangers")
         self.codec = Codec(subject.protocol.messages())
-        self.heard: dict[type[Message], Message] = {}
+        self.latest: dict[type[Message], Message] = {}
         self.cancelled: set[tuple[str, TimerName]] = set()
 
     def watch(
@@ -140,60 +142,62 @@ class _Strangers:
     ) -> None:
         for effect in effects:
             if isinstance(effect, Send | Multicast):
-                self.heard[type(effect.message)] = effect.message
-        if self.dice.chance(1 / STRANGERS_EVERY):
-            twin, self.cancelled = self._twin(slot), set()
+                self.latest[type(effect.message)] = effect.message
+        if self.rng.chance(1 / FUZZ_EVERY):
+            copy, self.cancelled = self._copy(slot), set()
             for number, message in enumerate(self._messages()):
-                self._say(twin, slot, Deliver(STRANGER, message), number)
+                self._step(copy, slot, Deliver(UNKNOWN_SENDER, message), number)
             for path, name in slot.timers:
                 if (path, name) not in self.cancelled:
-                    self._say(twin, slot, Timer(name, path), number + 1)
+                    self._step(copy, slot, Timer(name, path), number + 1)
 
-    def _twin(self, slot: NodeSlot) -> Node[Any]:
+    def _copy(self, slot: NodeSlot) -> Node[Any]:
         node = slot.node
         assert node is not None
-        twin = type(node)(node.id, node.params, node.config, node.machine)
-        twin.restore(node.snapshot())
-        return twin
+        copy = type(node)(node.id, node.params, node.config, node.machine)
+        copy.restore(node.snapshot())
+        return copy
 
     def _messages(self) -> list[Message]:
         """Return a few messages of each type, shuffled. Known types have passed the codec."""
         found: list[Message] = [FromTheFuture(1)]
         for kind in self.codec.kinds.values():
-            like = self.heard.get(kind)
-            many = [like] if like is not None else []
-            for _ in range(ODD):
+            template = self.latest.get(kind)
+            many = [template] if template is not None else []
+            for _ in range(MUTATIONS):
                 try:
-                    odd = made_up(kind, self.dice) if like is None else self._odd(like)
-                    many.append(self.codec.decode(encode(odd)))
+                    mutated = (
+                        generate(kind, self.rng) if template is None else self._mutate(template)
+                    )
+                    many.append(self.codec.decode(encode(mutated)))
                 except Exception:  # rejected by its __post_init__ or by the codec
                     continue
             found += many
-        return self.dice.shuffled(found)
+        return self.rng.shuffled(found)
 
-    def _odd(self, value: Any) -> Any:
+    def _mutate(self, value: Any) -> Any:
         """Return a copy of `value` with one field replaced, at a random depth."""
-        if isinstance(value, tuple) and value and self.dice.chance(0.7):
-            at = self.dice.below(len(value))
-            return (*value[:at], self._odd(value[at]), *value[at + 1 :])
+        if isinstance(value, tuple) and value and self.rng.chance(0.7):
+            at = self.rng.below(len(value))
+            return (*value[:at], self._mutate(value[at]), *value[at + 1 :])
         if not isinstance(value, msgspec.Struct) or not value.__struct_fields__:
-            return made_up(type(value), self.dice)
+            return generate(type(value), self.rng)
         kind = type(value)
-        name = self.dice.choice(kind.__struct_fields__)
+        name = self.rng.choice(kind.__struct_fields__)
         inside = getattr(value, name)
-        if isinstance(inside, tuple | msgspec.Struct) and self.dice.chance(0.7):
-            odd = self._odd(inside)
+        if isinstance(inside, tuple | msgspec.Struct) and self.rng.chance(0.7):
+            mutated = self._mutate(inside)
         else:
-            odd = made_up(typing.get_type_hints(kind, include_extras=True)[name], self.dice)
+            mutated = generate(typing.get_type_hints(kind, include_extras=True)[name], self.rng)
         fields = {n: getattr(value, n) for n in kind.__struct_fields__}
-        return kind(**(fields | {name: odd}))
+        return kind(**(fields | {name: mutated}))
 
-    def _say(self, node: Node[Any], slot: NodeSlot, event: Deliver | Timer, number: int) -> None:
+    def _step(self, node: Node[Any], slot: NodeSlot, event: Deliver | Timer, number: int) -> None:
         what = type(event.message) if isinstance(event, Deliver) else None
         unknown = what is not None and not node.has_handler(what)
         before = node.snapshot() if unknown else None
         try:
-            with _Patience(STEP_LINES_MAX):
+            with _LineBudget(STEP_LINES_MAX):
                 effects = node.step(event, slot)
                 if node.wants_turn_end and not unknown:
                     effects += node.step(TurnEnd(), slot)
@@ -208,7 +212,7 @@ class _Strangers:
             self._fail(node, event, number, "is changed")
 
     def _fail(self, node: Node[Any], event: Deliver | Timer, number: int, how: str) -> None:
-        said = event.message if isinstance(event, Deliver) else event
+        trigger = event.message if isinstance(event, Deliver) else event
         after = f", after {number} other messages of strangers" if number else ""
         if isinstance(event, Deliver) and not node.has_handler(type(event.message)):
             fix = "do not override the core's methods of Node"
@@ -217,14 +221,14 @@ class _Strangers:
                 "believe nobody what only nodes of self.config can know, and bound every number "
                 "that comes from outside before it is used"
             )
-        self.subject.fail(f"{type(node).__name__} {how} at a stranger's {said!r}{after}", fix)
+        self.subject.fail(f"{type(node).__name__} {how} at a stranger's {trigger!r}{after}", fix)
 
 
-class _Endless(Exception):
+class _Unbounded(Exception):
     """A step exceeded its line budget."""
 
 
-class _Patience:
+class _LineBudget:
     """Aborts the enclosed code after a number of Python lines, a bound that needs no clock."""
 
     def __init__(self, lines_max: int) -> None:
@@ -242,7 +246,7 @@ class _Patience:
     def _count(self, frame: types.FrameType, event: str, argument: Any) -> Any:
         self.left -= 1
         if self.left < 0:
-            raise _Endless("it does not end; a number that came from outside is not bounded")
+            raise _Unbounded("it does not end; a number that came from outside is not bounded")
         return self._count
 
 
@@ -278,10 +282,10 @@ def _without_the_last(struct: msgspec.Struct, fields: list[Any]) -> list[Any]:
 
 
 def _without_defaults(struct: msgspec.Struct, fields: list[Any]) -> list[Any]:
-    return fields[: _needed(type(struct))]
+    return fields[: _required(type(struct))]
 
 
-def _needed(kind: type[msgspec.Struct]) -> int:
+def _required(kind: type[msgspec.Struct]) -> int:
     """Return the number of fields without a default, which come first in a Struct."""
     return sum(1 for field in msgspec.structs.fields(kind) if field.required)
 
@@ -299,7 +303,7 @@ def _at_defaults(subject: Subject, value: Any) -> Any:
     if not isinstance(value, msgspec.Struct):
         return value
     kind = type(value)
-    names = kind.__struct_fields__[: _needed(kind)]
+    names = kind.__struct_fields__[: _required(kind)]
     fields = {name: _at_defaults(subject, getattr(value, name)) for name in names}
     try:
         return kind(**fields)
@@ -310,24 +314,24 @@ def _at_defaults(subject: Subject, value: Any) -> Any:
         )
 
 
-def _later(annotation: Any, made: dict[Any, Any]) -> Any:
+def _next_version(annotation: Any, made: dict[Any, Any]) -> Any:
     """Return the type as a later version might define it, with one more field in every Struct."""
     if annotation in made:
         return made[annotation]
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin in (Union, types.UnionType):
-        return Union[tuple(_later(one, made) for one in arguments)]  # noqa: UP007
+        return Union[tuple(_next_version(one, made) for one in arguments)]  # noqa: UP007
     if origin is typing.Annotated:
-        return _later(arguments[0], made)
+        return _next_version(arguments[0], made)
     if origin in (tuple, Map, Set, Log):
-        return origin[tuple(one if one is ... else _later(one, made) for one in arguments)]
+        return origin[tuple(one if one is ... else _next_version(one, made) for one in arguments)]
     if not (isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)):
         return annotation
     made[annotation] = annotation  # a recursive Struct keeps its old type inside itself
     hints = typing.get_type_hints(annotation, include_extras=True)
     fields: list[Any] = []
     for field in msgspec.structs.fields(annotation):
-        kind = _later(hints[field.name], made)
+        kind = _next_version(hints[field.name], made)
         if field.required:
             fields.append((field.name, kind))
         else:
@@ -375,26 +379,28 @@ def _fewest(subject: Subject) -> int:
     return subject.replicas
 
 
-def _understood(subject: Subject, codec: Codec, data: bytes, sent: Message, how: str) -> None:
+def _check_decodes(subject: Subject, codec: Codec, data: bytes, sent: Message, how: str) -> None:
     name = type(sent).__name__
     try:
         back = codec.decode(data)
-    except BadInput as refused:
-        subject.fail(f"{name} {how}, is refused: {refused}", "keep messages array_like")
+    except BadInput as error:
+        subject.fail(f"{name} {how}, is refused: {error}", "keep messages array_like")
     if back != sent or not same(back, sent):
         subject.fail(f"{name} {how}, is read as {back!r}, sent was {sent!r}", "keep it array_like")
 
 
-def _spoiled(data: bytes, dice: Stream) -> Iterator[bytes]:
-    step = max(1, len(data) // CUTS_MAX)
+def _corrupted(data: bytes, rng: Stream) -> Iterator[bytes]:
+    step = max(1, len(data) // TRUNCATIONS_MAX)
     yield from (data[:length] for length in range(0, len(data), step))
     yield data + b"\xc0"
     for _ in range(FLIPS):
-        at, bit = dice.below(len(data)), dice.below(8)
+        at, bit = rng.below(len(data)), rng.below(8)
         yield data[:at] + bytes([data[at] ^ (1 << bit)]) + data[at + 1 :]
 
 
-def _refused_or_valid(subject: Subject, codec: Codec, kind: type[Message], data: bytes) -> None:
+def _check_rejected_or_valid(
+    subject: Subject, codec: Codec, kind: type[Message], data: bytes
+) -> None:
     where = f"{kind.__name__} as {data.hex()}"
     try:
         message = codec.decode(data)
@@ -422,69 +428,69 @@ def _refused_or_valid(subject: Subject, codec: Codec, kind: type[Message], data:
 
 def _samples(subject: Subject, kind: type[Message]) -> list[Message]:
     """Return generated messages of this type, and one from a walk if any was sent."""
-    found = [message for message in (subject.laboratory().seen.get(kind),) if message is not None]
-    for number in range(MADE_UP):
+    found = [message for message in (subject.step_checker().seen.get(kind),) if message is not None]
+    for number in range(GENERATED):
         try:
-            found.append(made_up(kind, Stream(number, "made up", kind.__name__)))
+            found.append(generate(kind, Stream(number, "made up", kind.__name__)))
         except Exception:  # rejected by its __post_init__
             continue
     return found
 
 
-def made_up(annotation: Any, dice: Stream, depth: int = 0) -> Any:
+def generate(annotation: Any, rng: Stream, depth: int = 0) -> Any:
     """Generate a small value of the annotated type, favouring edge cases.
 
     Raises TypeError if the annotation is not a value type.
     """
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin is typing.Annotated:
-        found = made_up(arguments[0], dice, depth)
+        found = generate(arguments[0], rng, depth)
         least = [
             meta.ge for meta in annotation.__metadata__ if getattr(meta, "ge", None) is not None
         ]
         return max([found, *least])
     if origin in (Union, types.UnionType):
         last = type(None) in arguments and depth >= DEPTH_MAX
-        return None if last else made_up(dice.choice(arguments), dice, depth)
+        return None if last else generate(rng.choice(arguments), rng, depth)
     if origin is typing.Literal:
-        return dice.choice(arguments)
-    many = 0 if depth >= DEPTH_MAX else dice.below(4)
+        return rng.choice(arguments)
+    many = 0 if depth >= DEPTH_MAX else rng.below(4)
     if origin is tuple and not (len(arguments) == 2 and arguments[1] is ...):
-        return tuple(made_up(one, dice, depth + 1) for one in arguments)
+        return tuple(generate(one, rng, depth + 1) for one in arguments)
     if origin is tuple:
-        return tuple(made_up(arguments[0], dice, depth + 1) for _ in range(many))
+        return tuple(generate(arguments[0], rng, depth + 1) for _ in range(many))
     if (origin or annotation) is Map:
         key, value = arguments or (int, int)
-        pairs = [(made_up(key, dice, depth + 1), made_up(value, dice, depth + 1))
+        pairs = [(generate(key, rng, depth + 1), generate(value, rng, depth + 1))
                  for _ in range(many)]  # fmt: skip
         return Map(pairs)
     if (origin or annotation) in (Set, Log):
         item = arguments[0] if arguments else int
-        return (origin or annotation)([made_up(item, dice, depth + 1) for _ in range(many)])
+        return (origin or annotation)([generate(item, rng, depth + 1) for _ in range(many)])
     kind = origin or annotation
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         hints = typing.get_type_hints(kind, include_extras=True)
         names = kind.__struct_fields__
-        return kind(**{name: made_up(hints[name], dice, depth + 1) for name in names})
-    return _scalar(annotation, dice)
+        return kind(**{name: generate(hints[name], rng, depth + 1) for name in names})
+    return _scalar(annotation, rng)
 
 
-def _scalar(annotation: Any, dice: Stream) -> Any:
-    whole = dice.choice((0, 1, 2, 23, 300, 1 << 40, -1))
-    words = dice.choice(("", "r1", "c1-1.1", "\u00e9\u20ac", "x" * 40))
+def _scalar(annotation: Any, rng: Stream) -> Any:
+    number = rng.choice((0, 1, 2, 23, 300, 1 << 40, -1))
+    text = rng.choice(("", "r1", "c1-1.1", "\u00e9\u20ac", "x" * 40))
     plain = {
         None: None,
         type(None): None,
-        bool: dice.chance(0.5),
-        int: whole,
-        float: whole / 4,
-        str: words,
-        bytes: words.encode(),
-        Any: whole,
+        bool: rng.chance(0.5),
+        int: number,
+        float: number / 4,
+        str: text,
+        bytes: text.encode(),
+        Any: number,
         tuple: (),
     }
     if isinstance(annotation, typing.TypeVar):
-        return whole
+        return number
     if annotation not in plain:
         raise TypeError(f"{annotation!r} is no value")
     return plain[annotation]

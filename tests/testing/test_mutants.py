@@ -11,7 +11,7 @@ ONLY = ("roles_are_well_formed",)
 
 
 class AnswersEarly(Replica):
-    def count_acks(self) -> None:
+    def advance_commit(self) -> None:
         self.commit(self.log.last_index)
 
 

@@ -19,15 +19,15 @@ from concur.testing import CheckFailed, check_protocol
 from concur.testing.checks.wire import (
     ADDED,
     FromTheFuture,
-    _Endless,
-    _later,
+    _LineBudget,
+    _next_version,
     _nothing_was_added,
     _on_the_wire,
-    _Patience,
+    _Unbounded,
     _with_one_more,
     _without_defaults,
     _without_the_last,
-    made_up,
+    generate,
 )
 from concur.values import Map, Set
 from examples.primary_backup import Ack, Append, Replica
@@ -38,7 +38,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     term: int
 
 
-class Told(Message, frozen=True):
+class Update(Message, frozen=True):
     term: int
     entries: tuple[Entry, ...] = ()
 
@@ -47,7 +47,7 @@ LATER_ENTRY = msgspec.defstruct(
     "Entry", [("term", int), ("note", str, "none")], frozen=True, array_like=True
 )
 LATER: Any = msgspec.defstruct(
-    "Told",
+    "Update",
     [("term", int), ("entries", tuple[LATER_ENTRY, ...], ()), ("lease_s", int, 5)],  # type: ignore[valid-type]
     bases=(Message,),
     frozen=True,
@@ -57,28 +57,28 @@ LATER: Any = msgspec.defstruct(
 
 def test_an_older_peer_ignores_what_was_added() -> None:
     sent = LATER(3, (LATER_ENTRY(1, "new"), LATER_ENTRY(2, "new")), 9)
-    assert Codec([Told]).decode(encode(sent)) == Told(3, (Entry(1), Entry(2)))
+    assert Codec([Update]).decode(encode(sent)) == Update(3, (Entry(1), Entry(2)))
 
 
 def test_a_newer_peer_fills_in_what_is_lacking() -> None:
-    back = Codec([LATER]).decode(encode(Told(3, (Entry(1),))))
+    back = Codec([LATER]).decode(encode(Update(3, (Entry(1),))))
     assert back == LATER(3, (LATER_ENTRY(1, "none"),), 5)
 
 
 def test_a_kind_that_nobody_knows_is_refused_by_its_name() -> None:
-    with pytest.raises(BadInput, match=r"kind 'FromTheFuture', expected one of Told"):
-        Codec([Told]).decode(encode(FromTheFuture(1)))
+    with pytest.raises(BadInput, match=r"kind 'FromTheFuture', expected one of Update"):
+        Codec([Update]).decode(encode(FromTheFuture(1)))
 
 
-@pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x91\xc0", b"\x92\xa4Told\xc0"])
+@pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x91\xc0", b"\x92\xa6Update\xc0"])
 def test_noise_is_refused_and_named_after_its_size(data: bytes) -> None:
     with pytest.raises(BadInput, match=f"in {len(data)} bytes"):
-        Codec([Told]).decode(data)
+        Codec([Update]).decode(data)
 
 
 def test_a_long_name_is_not_repeated_in_full() -> None:
     with pytest.raises(BadInput) as refused:
-        Codec([Told]).decode(encode(["x" * 100_000]))
+        Codec([Update]).decode(encode(["x" * 100_000]))
     assert len(str(refused.value)) < 200
 
 
@@ -86,7 +86,7 @@ def test_made_up_messages_are_valid_and_survive_the_wire() -> None:
     kinds = {kind for protocol in all_protocols() for kind in protocol().messages()}
     for kind in sorted(kinds, key=lambda kind: kind.__name__):
         for seed in range(20):
-            message = made_up(kind, Stream(seed, kind.__name__))
+            message = generate(kind, Stream(seed, kind.__name__))
             check_value(message, kind.__name__)
             assert Codec([kind]).decode(encode(message)) == message
 
@@ -101,13 +101,13 @@ def test_made_up_messages_are_valid_and_survive_the_wire() -> None:
 )  # fmt: skip
 def test_values_are_made_up_for_every_kind_of_annotation(annotation: Any) -> None:
     for seed in range(20):
-        value = made_up(annotation, Stream(seed, "any"))
+        value = generate(annotation, Stream(seed, "any"))
         assert decode(encode(value), annotation) == value
 
 
 def test_what_is_no_value_is_not_made_up() -> None:
     with pytest.raises(TypeError, match="is no value"):
-        made_up(dict[str, int], Stream(0))
+        generate(dict[str, int], Stream(0))
 
 
 @pytest.mark.parametrize(
@@ -225,11 +225,13 @@ def test_messages_are_varied_at_every_depth() -> None:
 
 
 def test_a_later_version_differs_at_every_depth() -> None:
-    back: Any = Codec([_later(Whole, {})]).decode(encode(WHOLE))
+    back: Any = Codec([_next_version(Whole, {})]).decode(encode(WHOLE))
     assert _nothing_was_added(back)
     (deep,) = back.deep.values()
     assert [getattr(one, ADDED) for one in (back, deep, deep.entry, back.entries[0])] == [()] * 4
-    told: Any = Codec([_later(Whole, {})]).decode(encode(_on_the_wire(WHOLE, _with_one_more)))
+    told: Any = Codec([_next_version(Whole, {})]).decode(
+        encode(_on_the_wire(WHOLE, _with_one_more))
+    )
     assert not _nothing_was_added(told)
     assert _on_the_wire(told, _without_the_last) == _on_the_wire(WHOLE, lambda _, fields: fields)
 
@@ -239,17 +241,17 @@ def test_a_later_version_differs_at_every_depth() -> None:
 
 class LooksUpTheSender(Replica):
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         self.config.members.index(source)
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
 
 class CountsUp(Replica):
     @on(Append)
-    def back_up(self, source: str, m: Append) -> None:
+    def handle_append(self, source: str, m: Append) -> None:
         for _ in range(m.after):
             pass
-        super().back_up(source, m)
+        super().handle_append(source, m)
 
 
 class Believes(Replica):
@@ -258,24 +260,24 @@ class Believes(Replica):
     heard: int = 0
 
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         self.heard = m.last
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
     @on(Timer("repeat"))
-    def repeat(self) -> None:
+    def on_repeat_timer(self) -> None:
         self.log.since(self.heard, 1)
         self.log[min(max(self.heard, 1), self.heard)] if self.heard > 1000 else None
-        super().repeat()
+        super().on_repeat_timer()
 
 
 class KeepsWhatItHears(Replica):
     heard: int = 0
 
     @on(Ack)
-    def take_ack(self, source: str, m: Ack) -> None:
+    def handle_ack(self, source: str, m: Ack) -> None:
         self.heard = max(self.heard, m.last)
-        super().take_ack(source, m)
+        super().handle_ack(source, m)
 
     @invariant
     def nobody_has_more_than_there_is(self) -> bool:
@@ -284,10 +286,10 @@ class KeepsWhatItHears(Replica):
 
 class ExecutesAnything(Replica):
     @on(Request)
-    def order(self, source: str, m: Request) -> None:
+    def handle_request(self, source: str, m: Request) -> None:
         if m.command.body:
             self.machine.decode(m.command.body)
-        super().order(source, m)
+        super().handle_request(source, m)
 
 
 def with_replica(kind: type[Replica]) -> Protocol:
@@ -322,7 +324,7 @@ def count(limit: int) -> int:
 
 
 def test_a_step_that_does_not_end_is_ended_without_a_clock() -> None:
-    with _Patience(1000):
+    with _LineBudget(1000):
         assert count(100) == 100
-    with pytest.raises(_Endless), _Patience(1000):
+    with pytest.raises(_Unbounded), _LineBudget(1000):
         count(1 << 40)
