@@ -136,20 +136,18 @@ class PrimaryBackup(LogProtocol):
     """Primary-backup replication without failover."""
 
     name = "primary-backup"
-    summary = "The first replica orders commands and waits for a majority; nobody takes its place."
+    summary = "A fixed primary orders commands and waits for a majority; there is no failover."
     tags = Tags(leader=True, crash_tolerant=False, recovers_wiped=False)
 
-    repeat_s: float = parameter(
-        default=0.05, above=0, doc="between two repetitions to slow backups"
-    )
-    repeat_max: int = parameter(default=100, at_least=1, doc="commands in one repetition")
+    repeat_s: float = parameter(default=0.05, above=0, doc="time between retransmissions")
+    repeat_max: int = parameter(default=100, at_least=1, doc="commands per retransmission")
     log_entries_max: int = parameter(
-        default=10_000, at_least=1, doc="commands in a log, then Overloaded"
+        default=10_000, at_least=1, doc="log length at which requests get Overloaded"
     )
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.log_entries_max < self.snapshot_every:
-            yield "log_entries_max is below snapshot_every: a full log would never be cut"
+            yield "log_entries_max is below snapshot_every, so a full log is never compacted"
 
     def roles(self) -> tuple[Role, ...]:
         return (

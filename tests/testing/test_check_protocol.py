@@ -84,8 +84,8 @@ class Deaf(ClaimsMembership, HasAnOperator):
 @pytest.mark.parametrize(
     ("protocol", "words"),
     [
-        (ClaimsMembership, "nobody can ask for other members"),
-        (HasAnOperator, "tags.membership is False, but it has an operator"),
+        (ClaimsMembership, "there is no operator role"),
+        (HasAnOperator, "tags.membership is False, but there is an operator role"),
         (Deaf, "Replica does not handle ChangeMembers"),
     ],
 )

@@ -66,7 +66,7 @@ def test_what_the_checker_refuses_is_skipped_with_its_reason() -> None:
 
 
 def test_bounds_that_cannot_be_exhausted_prove_nothing() -> None:
-    with pytest.warns(CheckSkipped, match="come to more than 2 states"):
+    with pytest.warns(CheckSkipped, match="exceed 2 states"):
         check_protocol(PrimaryBackup, effort=0.0002, only=[NAME])
 
 

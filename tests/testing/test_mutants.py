@@ -43,7 +43,7 @@ def test_the_report_says_what_killed_each_mutant() -> None:
 
 def test_what_nothing_kills_is_a_failure_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("concur.testing.check.killed_by", lambda *_, **__: ())  # takes seconds
-    with pytest.raises(CheckFailed, match=r"nothing kills mutant-early(.|\n)*-> hunt\(mutant\)"):
+    with pytest.raises(CheckFailed, match=r"mutant-early survives(.|\n)*-> hunt\(mutant\)"):
         check_protocol(PrimaryBackup, effort=0.05, only=ONLY, mutants=[HARMLESS])
 
 
@@ -53,7 +53,7 @@ def test_a_campaign_that_alarms_on_what_is_right_is_a_failure() -> None:
         seconds=2.0,
     )  # fmt: skip
     assert alarms(swapped, swapped.unbroken_seeds)
-    with pytest.raises(CheckFailed, match="raises an alarm on the unbroken protocol"):
+    with pytest.raises(CheckFailed, match="also fails on the unbroken protocol"):
         check_protocol(PrimaryBackup, effort=0.1, only=ONLY, mutants=[swapped])
 
 

@@ -103,7 +103,7 @@ def test_a_handler_that_nothing_reaches_is_listed_with_its_mark() -> None:
     text = str(failed.value)
     assert "Replica on NeverHappens" not in text
     assert "WaitsForIt on NeverHappens (be_amazed, paper 'section 9')" in text
-    assert "marks of the paper: section 9" in text
+    assert "unreached paper marks: section 9" in text
     assert 'unreachable={"WaitsForIt on' in text
 
 
@@ -115,7 +115,7 @@ def test_a_reason_excuses_it_for_as_long_as_it_is_needed() -> None:
     )
     assert passed.passed == ONLY
     reasons["WaitsForIt on Append"] = "it is reached all the time"
-    with pytest.raises(CheckFailed, match=r"WaitsForIt on Append: said to be unreachable"):
+    with pytest.raises(CheckFailed, match=r"WaitsForIt on Append: listed as unreachable"):
         check_protocol(
             Unreached(), effort=0.2, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
         )

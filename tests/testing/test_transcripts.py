@@ -50,7 +50,7 @@ def test_a_timer_rings_when_it_is_told_to() -> None:
     [
         ("dance", "expected one of"),
         ("deliver r1", "selector"),
-        ("timer r1 lunch", "armed are"),
+        ("timer r1 lunch", "not set, expected one of"),
         ("crash r9", "no node 'r9'"),
         ("show r1 nonsense", "expected some of"),
         ("start no-such-protocol", "expected one of"),

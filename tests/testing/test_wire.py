@@ -106,7 +106,7 @@ def test_values_are_made_up_for_every_kind_of_annotation(annotation: Any) -> Non
 
 
 def test_what_is_no_value_is_not_made_up() -> None:
-    with pytest.raises(TypeError, match="is no value"):
+    with pytest.raises(TypeError, match="is not a value type"):
         generate(dict[str, int], Stream(0))
 
 
@@ -115,7 +115,7 @@ def test_what_is_no_value_is_not_made_up() -> None:
     [
         ("messages_of_other_versions_are_understood", "Rigid: Rigid forbids unknown fields"),
         ("malformed_messages_are_refused", "decoding raises KeyError"),
-        ("strange_messages_stop_no_node", "HandlesByForce raises KeyError: .* at a stranger"),
+        ("strange_messages_stop_no_node", "HandlesByForce raises KeyError: .* unknown sender"),
     ],
 )
 def test_a_finding_says_what_is_wrong(check: str, words: str) -> None:
@@ -189,8 +189,8 @@ class NeedsItsStamp(Message, frozen=True):
     ("kind", "words"),
     [
         (TakesRigidEntries, "TakesRigidEntries: RigidEntry forbids unknown fields"),
-        (NeedsItsStamp, "Stamp of at alone is refused: a stamp needs a zone"),
-        (TakesSpans, "Shuffled of since alone is refused"),
+        (NeedsItsStamp, "Stamp rejects its own defaults, given only at: a stamp needs a zone"),
+        (TakesSpans, "Shuffled rejects its own defaults, given only since"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
@@ -302,11 +302,11 @@ def with_replica(kind: type[Replica]) -> Protocol:
 @pytest.mark.parametrize(
     ("kind", "words"),
     [
-        (LooksUpTheSender, "raises ValueError: tuple.index(x): x not in tuple at a stranger's Ack"),
-        (CountsUp, "raises _Endless: it does not end"),
-        (Believes, "at a stranger's Timer(name='repeat', path='')"),
-        (KeepsWhatItHears, "breaks nobody_has_more_than_there_is at a stranger's Ack"),
-        (ExecutesAnything, "at a stranger's Request"),
+        (LooksUpTheSender, "raises ValueError: tuple.index(x): x not in tuple on Ack"),
+        (CountsUp, "raises _Unbounded: the step does not end"),
+        (Believes, "on Timer(name='repeat', path='')"),
+        (KeepsWhatItHears, "breaks nobody_has_more_than_there_is on Ack"),
+        (ExecutesAnything, "on Request"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )

@@ -450,7 +450,7 @@ class Cluster:
                     self._step(slot, event)
                     if slot.node.wants_turn_end:
                         slot.turn_open = True
-            raise AssertionError(f"more than {LOCAL_MAX} messages inside a host after one event")
+            raise AssertionError(f"one event caused more than {LOCAL_MAX} messages within a host")
         finally:
             self._busy = False
 

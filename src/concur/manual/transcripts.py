@@ -107,7 +107,7 @@ class Transcript:
         self._quiet = verb == "quiet"
         if self._quiet:
             if not words:
-                raise BadInput("quiet: expected a command behind it")
+                raise BadInput("quiet: expected a command after it")
             verb, *words = words
         method = getattr(self, f"_do_{verb}", None)
         if method is None:
@@ -166,7 +166,7 @@ class Transcript:
     def _do_order(self, operator: str, *settings: str) -> None:
         self._slot(operator)
         if operator not in self._running.operators:
-            known = ", ".join(self._running.operators) or "none: nobody changes members here"
+            known = ", ".join(self._running.operators) or "but this protocol has none"
             raise BadInput(f"order {operator}: expected an operator, {known}")
         given = {"members": "", "learners": "", "leader": ""}
         for setting in settings:
@@ -201,7 +201,7 @@ class Transcript:
 
     def _do_stabilize(self) -> None:
         if not self._running.settle(STEPS_MAX):
-            raise BadInput(f"stabilize: still something under way after {STEPS_MAX} letters")
+            raise BadInput(f"stabilize: messages are still in flight after {STEPS_MAX} deliveries")
 
     def _do_run(self, duration: str) -> None:
         try:
@@ -220,7 +220,7 @@ class Transcript:
                 self._running.fire(slot, key)
                 return
         armed = ", ".join(self._renderer.timer(*key) for key in slot.timers) or "none"
-        raise BadInput(f"timer {node} {' '.join(name)}: not armed; armed are: {armed}")
+        raise BadInput(f"timer {node} {' '.join(name)}: not set, expected one of: {armed}")
 
     def _do_crash(self, host: str) -> None:
         self._slot(host)
@@ -299,8 +299,8 @@ class Transcript:
             source, to = rest
         elif rest != ("all",):
             raise BadInput(
-                f"selector {' '.join(selector)!r}: expected all, FROM TO, from FROM or to TO, then "
-                "perhaps the name of a message"
+                f"selector {' '.join(selector)!r}: expected all, FROM TO, from FROM or to TO, "
+                "optionally followed by a message name"
             )
         found = [
             packet
@@ -370,9 +370,9 @@ def run_transcript(path: str | Path, *, rewrite: bool = False) -> None:
         return
     diff = difflib.unified_diff(text.splitlines(), now.splitlines(), "expected", "now", lineterm="")
     raise AssertionError(
-        f"{path} no longer says what happens:\n"
+        f"{path} differs from the current output:\n"
         + "\n".join(diff)
-        + "\n-> pytest --rewrite-transcripts writes it anew, if you can explain every line above"
+        + "\n-> if every change above is intended, run pytest --rewrite-transcripts"
     )
 
 
@@ -435,7 +435,7 @@ def _split(command: str) -> list[str]:
         else:
             word += char
     if quoted:
-        raise BadInput(f"{command!r}: a quotation mark is open")
+        raise BadInput(f"{command!r}: unclosed quotation mark")
     return [*words, word] if word else words
 
 

@@ -222,7 +222,7 @@ def check_protocol(
         if failures:
             break  # running an invalid description would only produce misleading failures
     if failures:
-        raise CheckFailed(f"{len(failures)} of {len(CHECKS)} checks\n" + "\n".join(failures))
+        raise CheckFailed(f"{len(failures)} of {len(CHECKS)} checks failed\n" + "\n".join(failures))
     reached = None if names else subject.reached()
     return Report(
         tuple(passed),
@@ -266,9 +266,9 @@ def _killed(subject: Subject, mutant: Mutant) -> str:
     seeds = (mutant.seed,) if mutant.seed is not None else ()
     for seed, property, reason in alarms(mutant, (*seeds, *mutant.unbroken_seeds)):
         subject.fail(
-            f"the campaign of {mutant.name} raises an alarm on the unbroken protocol: {property}: "
-            f"{reason}\n  with {mutant.unbroken_case(seed).replay()}",
-            "the protocol is broken as it is, or it is not what the mutant was made of",
+            f"the campaign of {mutant.name} also fails on the unbroken protocol: {property}: "
+            f"{reason}\n  to reproduce: {mutant.unbroken_case(seed).replay()}",
+            "fix the protocol, or set `unbroken` to the protocol that the mutant was derived from",
         )
     if mutant.seed is not None and caught_with(mutant, mutant.seed):
         return f"seed {mutant.seed}"
@@ -278,12 +278,12 @@ def _killed(subject: Subject, mutant: Mutant) -> str:
     runs = subject.times(MUTANT_RUNS)
     catch = hunt(mutant, runs)
     if catch is None:
-        broken = f"that breaks {' or '.join(mutant.breaks)}" if mutant.breaks else "that is caught"
+        broken = f"violates {' or '.join(mutant.breaks)}" if mutant.breaks else "fails"
         subject.fail(
-            f"nothing kills {mutant.name}: no check, and no run {broken} with the faults "
-            f"{mutant.faults!r} and seeds 0 to {runs - 1}",
-            "hunt(mutant) tries more seeds; name `faults` that hit what is broken; or see whether "
-            "what it changes matters at all",
+            f"{mutant.name} survives: it passes every check, and no run with faults "
+            f"{mutant.faults!r} and seeds 0 to {runs - 1} {broken}",
+            "hunt(mutant) tries more seeds; otherwise choose `faults` that reach the mutation, "
+            "or check whether it affects safety at all",
         )
     return f"seed {catch.seed}"
 

@@ -20,7 +20,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.getgroup("concur").addoption(
         "--rewrite-transcripts",
         action="store_true",
-        help="write golden transcripts anew instead of comparing with them",
+        help="update golden transcripts instead of comparing with them",
     )
 
 

@@ -254,10 +254,12 @@ class Walk:
         if self._pending:
             client = min(self._pending)
             raise Violated(
-                "every_operation_ends", f"{self._pending[client][1]} has no answer", client
+                "every_operation_ends", f"{self._pending[client][1]} got no reply", client
             )
         if self._pending_admin:
-            raise Violated("every_operation_ends", "an order has no answer", cluster.operators[0])
+            raise Violated(
+                "every_operation_ends", "an admin command is stuck", cluster.operators[0]
+            )
         cluster.run(lambda: False, 5 * SECOND, FINISH_STEPS)  # an idle period, for recoveries
         if self._reconfigures:
             self._restore_members()
@@ -269,11 +271,11 @@ class Walk:
                 refusals or not self.tags.runs_machine
             )  # in single-value consensus, most proposals lose
             if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
-                got = "no answer" if outcome is None else f"{type(outcome).__name__}"
-                why = getattr(outcome, "error", "") or "none came"
+                got = "no reply" if outcome is None else f"{type(outcome).__name__}"
+                why = getattr(outcome, "error", "") or "timed out"
                 raise Violated(
                     "commands_complete_after_healing",
-                    f"a command asked when everything had been healed got {got}: {why}",
+                    f"a command submitted after all faults had healed ended with {got}: {why}",
                     client,
                 )
 
@@ -330,11 +332,11 @@ class Walk:
             outcome = cluster.outcomes.get((operator, op))
             if type(outcome) is Ok:
                 return
-        why = getattr(outcome, "error", "no answer")
+        why = getattr(outcome, "error", "no reply")
         raise Violated(
             "orders_complete_after_healing",
-            f"the members of the beginning were ordered {RESTORE_ATTEMPTS} times when everything "
-            f"had been healed, and got: {why}",
+            f"after all faults had healed, {RESTORE_ATTEMPTS} attempts to restore the initial "
+            f"members failed: {why}",
             operator,
         )
 

@@ -44,12 +44,12 @@ class Crash:
         back = f"{self.downtime} steps later" if self.downtime else "at once"
         if self.ahead:
             return (
-                f"crash of {self.host} before its record {self.after} is written, what it released "
-                f"ahead of it sent, back {back}"
+                f"crash of {self.host} after sending released messages but before writing record "
+                f"{self.after}, restarted {back}"
             )
         return (
-            f"crash of {self.host} after its record {self.after}, the messages of that step "
-            f"{sent}, back {back}"
+            f"crash of {self.host} after record {self.after}, with that step's messages {sent}, "
+            f"restarted {back}"
         )
 
     def watch(
@@ -70,7 +70,7 @@ class Crash:
 def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
     """After a crash at any record, the properties hold and commands complete."""
     tags = subject.protocol.tags
-    subject.needs(tags.durable, "its tags say that it keeps nothing on disk")
+    subject.needs(tags.durable, "the protocol's tags say that it is not durable")
     for crash in _points(subject):
         walk = _walk(subject)
         walk.cluster.watchers = (crash.watch,)
@@ -83,8 +83,8 @@ def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
         except Violated as broken:
             subject.fail(
                 f"{broken}\n  in a run of {COMMANDS} commands with a {crash}",
-                "what a replica has said it must know again after a crash: say it only from "
-                "durable fields, and restore the volatile ones in @on(Start)",
+                "a replica must remember what it has promised: reply only from durable fields, "
+                "and rebuild volatile ones in @on(Start)",
             )
 
 
@@ -150,6 +150,4 @@ def _run(walk: Walk, crash: Crash | None) -> None:
                 break
             restart_at = cluster.steps  # no progress is possible without the crashed host
     if walk.waiting():
-        raise Violated(
-            "every_operation_ends", "a command has no answer, and nothing is under way", "c1"
-        )
+        raise Violated("every_operation_ends", "a command got no reply", "c1")

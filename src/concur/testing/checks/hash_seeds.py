@@ -54,8 +54,8 @@ def runs_are_the_same_under_two_hash_seeds(subject: Subject) -> None:
     main = getattr(sys.modules.get("__main__"), "__file__", None)
     subject.needs(
         b"__main__" not in frozen or main is None,
-        "it is defined in the module that was started, which other processes cannot import; move "
-        "it to a module of its own",
+        "the protocol is defined in __main__, which other processes cannot import; move it to "
+        "its own module",
     )
     job = Job(
         [os.path.abspath(p) for p in sys.path], frozen, subject.replicas, subject.times(WALKS)
@@ -73,8 +73,8 @@ def runs_are_the_same_under_two_hash_seeds(subject: Subject) -> None:
         subject.fail(
             f"under two values of PYTHONHASHSEED, step {step} of the same run differs:\n"
             f"  {a.shown}\n  {b.shown}",
-            "do not iterate over a set or a frozenset, nor use hash() or id(): "
-            "concur.values.Set and Map iterate in one order",
+            "avoid hash(), id() and iteration over a set or frozenset; concur.values.Set and Map "
+            "have a fixed order",
         )
 
 
@@ -119,17 +119,17 @@ def _report(subject: Subject, child: "subprocess.Popen[bytes]") -> Report:
     try:
         output, errors = child.communicate(timeout=TIMEOUT_S)
     except subprocess.TimeoutExpired:
-        subject.fail(f"its runs took longer than {TIMEOUT_S:g} s", "look for a loop without end")
+        subject.fail(f"the runs took longer than {TIMEOUT_S:g} s", "look for an infinite loop")
     try:
         report = msgspec.msgpack.decode(output, type=Report)
     except msgspec.DecodeError:
         lines = errors.decode("utf-8", "replace").strip().splitlines() or ["no message"]
         subject.fail(
-            f"a process that was to run it ended with status {child.returncode}: {lines[-1]}",
-            "it must be importable by other processes: a class at the top level of a module",
+            f"a child process exited with status {child.returncode}: {lines[-1]}",
+            "define the protocol at the top level of an importable module",
         )
     if report.failure:
-        subject.fail(f"a process that was to run it failed: {report.failure}")
+        subject.fail(f"a child process failed: {report.failure}")
     return report
 
 
@@ -190,5 +190,5 @@ def _work(job: Job) -> Report:
             load = msgspec.structs.replace(default_workload("kv"), think_s=0.01)
             simulation.run(load, faults="all", seconds=RUN_S, recorder=digests, check=False)  # type: ignore[arg-type]
         done.append(digests)
-    shown = next((d.shown for d in done if d.shown), "nothing: this run had ended")
+    shown = next((d.shown for d in done if d.shown), "(the run had already ended)")
     return Report([bytes(d.data) for d in done], shown)

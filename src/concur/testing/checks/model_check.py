@@ -49,7 +49,8 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
         if at == 0:
             subject.needs(
                 found.exhausted,
-                f"even {_describe(bounds)} come to more than {subject.times(STATES):,} states",
+                f"the smallest bounds ({_describe(bounds)}) exceed {subject.times(STATES):,} "
+                "states",
             )
 
 
@@ -82,9 +83,9 @@ def _fail(
     events = "".join(f"\n  {n:{width}}  {event}" for n, event in enumerate(found.trace, 1))
     subject.fail(
         f"{found.property} does not hold: {found.reason}\n  after these events, with "
-        f"{scenario.replicas} replicas and {_describe(bounds)}:{events}\n  this shows it again:\n  "
-        f"{line}",
-        "no story is shorter; find the event after which a node says or believes too much",
+        f"{scenario.replicas} replicas and {_describe(bounds)}:{events}\n  to reproduce:\n  {line}",
+        "this trace is a shortest one; find the first event at which a node acts on too little "
+        "evidence",
     )
 
 

@@ -28,22 +28,22 @@ NETWORKS: dict[str, Fault] = {
 GROWTH_S = 4.0
 GROWTH_MIN = 600
 """A field with at most this many items is not checked for growth."""
-SINGLE = "it decides single values and runs no machine; the random walks cover it"
+SINGLE = "the protocol decides a single value and runs no machine; random walks cover it"
 
 
 def loss_is_tolerated(subject: Subject) -> None:
     """Commands complete correctly while 10% of messages are lost."""
-    _tolerates(subject, "loss", "repeat from a timer what may have been lost")
+    _tolerates(subject, "loss", "use a timer to resend messages that may be lost")
 
 
 def duplication_is_tolerated(subject: Subject) -> None:
     """Commands take effect once while 30% of messages are duplicated."""
-    _tolerates(subject, "duplication", "count voters, not votes; execute through self.execute")
+    _tolerates(subject, "duplication", "count distinct voters, and apply with self.execute")
 
 
 def reordering_is_tolerated(subject: Subject) -> None:
     """Commands complete correctly while 30% of messages are delayed behind later ones."""
-    _tolerates(subject, "reordering", "compare ballots, views and slots; hold back what is early")
+    _tolerates(subject, "reordering", "compare ballots, views and slots; buffer early messages")
 
 
 def every_machine_stays_linearizable(subject: Subject) -> None:
@@ -58,9 +58,9 @@ def wiped_replicas_recover(subject: Subject) -> None:
     """A replica recovers from a lost disk, so that commands complete while another one is down."""
     tags = subject.protocol.tags
     subject.needs(tags.runs_machine, SINGLE)
-    subject.needs(tags.recovers_wiped, "its tags say that a wiped replica cannot come back")
+    subject.needs(tags.recovers_wiped, "the protocol's tags have recovers_wiped=False")
     tolerance = subject.protocol.crash_tolerance(subject.replicas)
-    subject.needs(tolerance > 0, f"with {subject.replicas} replicas it tolerates no crash")
+    subject.needs(tolerance > 0, f"{subject.replicas} replicas tolerate no crash")
     for seed in range(subject.times(2)):
         _wipe_and_crash(subject, seed)
 
@@ -88,8 +88,8 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
     if not meanwhile:
         subject.fail(
             f"no command completed while {other} was down, so {lost} has not recovered ({where})",
-            'handle Start(kind="wiped"): learn what was promised and chosen before voting again '
-            '(CORE.md, 19), and say observe("recovered"). Or tags = Tags(recovers_wiped=False).',
+            'on Start(kind="wiped"), learn what was promised and chosen before voting again '
+            '(docs/contract.md, rule 19), then observe("recovered"); or set recovers_wiped=False',
         )
 
 
@@ -113,8 +113,8 @@ def states_and_messages_stay_bounded(subject: Subject) -> None:
             subject.fail(
                 f"{role}.{field} held up to {early} items in the first half of a run of "
                 f"{simulation.metrics_.get('commands', '?')} commands and {late} in the second",
-                "bound it: cut the log after a snapshot, forget what was answered, refuse what "
-                "exceeds a limit named ..._max",
+                "bound it: compact the log after a snapshot, delete answered requests, and "
+                "reject requests beyond a ..._max parameter",
             )
 
 
@@ -183,7 +183,7 @@ def _check_run(subject: Subject, run: Simulation, where: str, fix: str = "") -> 
         subject.fail(
             f"{broken.property} does not hold: {broken.reason} (at {broken.node}, "
             f"{broken.time_ns / 1e9:.3f} s)\n  in {where}",
-            fix or "concur.simulate.trace.FileRecorder writes down every step of that run",
+            fix or "concur.simulate.trace.FileRecorder records every step of that run",
         )
     if run.verdict_.valid is False:
         subject.fail(
@@ -195,7 +195,7 @@ def _check_run(subject: Subject, run: Simulation, where: str, fix: str = "") -> 
 def _tolerates(subject: Subject, what: str, fix: str) -> None:
     tags = subject.protocol.tags
     subject.needs(tags.runs_machine, SINGLE)
-    subject.needs(what in tags.tolerates, f"its tags do not claim to tolerate {what}")
+    subject.needs(what in tags.tolerates, f"the protocol does not claim to tolerate {what}")
     (machine,) = subject.machines("counter")
     fault = NETWORKS[what]
     for seed in range(subject.times(1)):
@@ -204,4 +204,4 @@ def _tolerates(subject: Subject, what: str, fix: str) -> None:
         run = simulation.run(_workload(machine), faults=schedule, seconds=LASTS_S + 2.0)
         _check_run(subject, run, f"a network with {what}: {fault}; seed {seed}", fix)
         if run.coverage_.get("operations: ok", 0) < CLIENTS * LASTS_S:
-            subject.fail(f"hardly a command completes in a network with {what}, seed {seed}", fix)
+            subject.fail(f"too few commands complete in a network with {what}, seed {seed}", fix)

@@ -50,20 +50,20 @@ def parameters_are_stored_as_given(subject: Subject) -> None:
             made = kind(**{name: sentinel})
         except Exception as error:
             subject.fail(
-                f"{kind.__name__}({name}=<nonsense>) raised {type(error).__name__}: {error}",
-                "do not define __init__; declare the constraint in parameter(...), or check "
-                "combinations in problems(). Drivers call validate() before they run anything.",
+                f"{kind.__name__}({name}=object()) raised {type(error).__name__}: {error}",
+                "do not define __init__; declare constraints with parameter(...), and check "
+                "combinations in problems()",
             )
         if getattr(made, name) is not sentinel:
             subject.fail(
                 f"{kind.__name__}({name}=value).{name} is not the value that was given",
-                "do not define __init__; compute what follows from parameters where it is used",
+                "do not define __init__; compute derived values where they are used",
             )
         extra = set(vars(made)) - set(kind.parameters)
         if extra:
             subject.fail(
-                f"constructing it sets {min(extra)}, which is no parameter",
-                "a protocol is a description: keep state in nodes",
+                f"the constructor sets {min(extra)}, which is not a parameter",
+                "keep state in nodes, not in the protocol",
             )
 
 
@@ -72,7 +72,7 @@ def parameters_round_trip(subject: Subject) -> None:
     protocol, kind = subject.protocol, type(subject.protocol)
     params = protocol.get_params(deep=False)
     if list(params) != list(kind.parameters):
-        subject.fail(f"get_params() gives {list(params)}, declared are {list(kind.parameters)}")
+        subject.fail(f"get_params() returns {list(params)}, expected {list(kind.parameters)}")
     for how, copy in (
         ("clone()", protocol.clone()),
         ("type(p)(**p.get_params(deep=False))", kind(**params)),
@@ -80,27 +80,27 @@ def parameters_round_trip(subject: Subject) -> None:
     ):
         if copy is protocol or copy != protocol or hash(copy) != hash(protocol):
             subject.fail(
-                f"{how} gives {copy!r}, which is not equal to {protocol!r} and another object",
-                "do not override clone, get_params, __eq__ or __hash__; let values be immutable",
+                f"{how} returns {copy!r}, expected a new object equal to {protocol!r}",
+                "do not override clone, get_params, __eq__ or __hash__; use immutable values",
             )
     try:
         unpickled = pickle.loads(pickle.dumps(protocol))
     except Exception as error:
         subject.fail(
-            f"it cannot be pickled: {error}",
+            f"the protocol cannot be pickled: {error}",
             "define it, and the types of its parameters, at the top level of a module",
         )
     if unpickled != protocol:
-        subject.fail("a pickled copy is not equal", "let values of parameters define equality")
+        subject.fail("a pickled copy is not equal", "give the parameters' types an __eq__")
     if "object at 0x" in repr(protocol):
-        subject.fail(f"its repr is {protocol!r}", "give the types of its parameters a repr")
+        subject.fail(f"the repr is {protocol!r}", "give the types of its parameters a repr")
 
 
 def parameters_declare_their_constraints(subject: Subject) -> None:
     """Each parameter is documented, has a valid default, and has bounds if it is numeric."""
     for name, declared in type(subject.protocol).parameters.items():
         if not declared.doc:
-            subject.fail(f"parameter {name} says nothing", f"{name} = parameter(..., doc='what')")
+            subject.fail(f"parameter {name} has no doc", f"{name} = parameter(..., doc='what')")
         bounded = (declared.above, declared.at_least, declared.at_most) != (None, None, None)
         if _holds_numbers(declared.kind) and not bounded and not declared.one_of:
             subject.fail(
@@ -109,8 +109,7 @@ def parameters_declare_their_constraints(subject: Subject) -> None:
             )
         if not declared.accepts(declared.default):
             subject.fail(
-                f"the default of {name}, {declared.default!r}, is refused: expected "
-                f"{declared.describe()}",
+                f"the default of {name} is {declared.default!r}, expected {declared.describe()}",
                 "change the default or the constraint",
             )
 
@@ -127,13 +126,13 @@ def wrong_parameters_are_refused(subject: Subject) -> None:
                 text = str(rejection)
                 if name not in text or "\n" in text:
                     subject.fail(
-                        f"{name}={wrong!r} is refused with {text!r}",
-                        "say in one line which parameter it is, and what was expected",
+                        f"the error for {name}={wrong!r} is {text!r}",
+                        "name the parameter and the expected values, in one line",
                     )
             except Exception as error:
                 subject.fail(
                     f"validate() with {name}={wrong!r} raised {type(error).__name__}: {error}",
-                    "problems() is only asked when each parameter alone is right; it yields text",
+                    "problems() must yield text, and is called only if each parameter is valid",
                 )
             else:
                 subject.fail(
@@ -146,16 +145,21 @@ def description_says_what_it_is(subject: Subject) -> None:
     """The protocol has a command-line name, a one-line summary, and well-typed tags."""
     kind = type(subject.protocol)
     if not kind.name or kind.name != kind.name.lower() or " " in kind.name:
-        subject.fail(f"its name is {kind.name!r}", 'name = "my-protocol"')
+        subject.fail(f"invalid name {kind.name!r}", 'name = "my-protocol"')
     if not kind.summary or "\n" in kind.summary:
-        subject.fail("it has no one-line summary", 'summary = "One sentence for `concur list`."')
+        subject.fail(
+            "the one-line summary is missing", 'summary = "One sentence for `concur list`."'
+        )
     try:
         msgspec.convert(msgspec.structs.asdict(kind.tags), Tags)
     except msgspec.ValidationError as error:
-        subject.fail(f"its tags are wrong: {error}", "see concur.base.Tags")
+        subject.fail(f"invalid tags: {error}", "see concur.base.Tags")
     unknown = set(kind.tags.tolerates) - {"loss", "duplication", "reordering"}
     if unknown:
-        subject.fail(f"tags.tolerates names {min(unknown)!r}", "loss, duplication, reordering")
+        subject.fail(
+            f"unknown fault {min(unknown)!r} in tags.tolerates",
+            "use loss, duplication or reordering",
+        )
 
 
 def roles_are_well_formed(subject: Subject) -> None:
@@ -163,22 +167,22 @@ def roles_are_well_formed(subject: Subject) -> None:
     protocol = subject.protocol
     roles = protocol.roles()
     if not isinstance(roles, tuple) or not roles or protocol.roles() != roles:
-        subject.fail(f"roles() gives {roles!r}", "return the same tuple of Role each time")
+        subject.fail(f"roles() returns {roles!r}", "return the same tuple of Role each time")
     for role in roles:
         _role_is_well_formed(subject, role, roles)
     for of in ("name", "prefix"):
         names = [getattr(role, of) for role in roles]
         if len(set(names)) != len(names):
-            subject.fail(f"two roles share a {of}: {names}", "each role has its own")
+            subject.fail(f"two roles share a {of}: {names}", "make each one unique")
     if not any(role.place == "replica" for role in roles):
-        subject.fail("no role stands at a replica's place", "the first such role are the members")
+        subject.fail('no role has place="replica"', "add one; its nodes are the members")
     _operators_fit(subject, roles)
     clients = [role for role in roles if role.place == "client"]
     if protocol.tags.runs_machine and not any(role.node.has_handler(Invoke) for role in clients):
         subject.fail(
-            "nobody handles Invoke, so no client can ask for anything",
-            'Role("client", Client, "c", "clients", place="client", cost="client"), with '
-            "concur.parts.client.Client or a node of your own",
+            "no client role handles Invoke, so no command can be submitted",
+            'add Role("client", Client, "c", "clients", place="client", cost="client"), with '
+            "concur.parts.client.Client or your own node",
         )
 
 
@@ -188,14 +192,14 @@ def _operators_fit(subject: Subject, roles: tuple[Role, ...]) -> None:
     if changes != any(role.name == OPERATOR.name for role in roles):
         subject.fail(
             f"tags.membership is {changes}, but "
-            + ("nobody can ask for other members" if changes else "it has an operator"),
-            "return concur.parts.membership.OPERATOR among the roles, and say membership=True",
+            + ("there is no operator role" if changes else "there is an operator role"),
+            "add concur.parts.membership.OPERATOR to the roles, and set membership=True",
         )
     members = next((role for role in roles if role.place == "replica"), None)
     if changes and members is not None and not members.node.has_handler(ChangeMembers):
         subject.fail(
             f"tags.membership is True, but {members.node.__name__} does not handle ChangeMembers",
-            "@on(ChangeMembers), answered by Done or Refused (concur.parts.membership)",
+            "add @on(ChangeMembers), and reply Done or Refused (concur.parts.membership)",
         )
 
 
@@ -204,24 +208,24 @@ def _role_is_well_formed(subject: Subject, role: Role, roles: tuple[Role, ...]) 
     if not (isinstance(role.node, type) and issubclass(role.node, Node)):
         subject.fail(f"{where}: node is {role.node!r}", "name a subclass of concur.node.Node")
     if not role.prefix.isalpha() or not role.prefix.islower():
-        subject.fail(f"{where}: prefix {role.prefix!r}", "one or a few lower-case letters")
+        subject.fail(f"{where}: prefix {role.prefix!r}", "use lower-case letters only")
     good = role.count in ("replicas", "clients") or (
         type(role.count) is int and role.count > 0  # `type`, to exclude bool
     )
     if not good:
-        subject.fail(f"{where}: count {role.count!r}", '"replicas", "clients" or a number above 0')
+        subject.fail(f"{where}: count {role.count!r}", 'use "replicas", "clients" or a number > 0')
     for value, known, field in (
         (role.place, PLACES, "place"),
         (role.cost, COSTS, "cost"),
         (role.links, LINKS, "links"),
     ):
         if value not in known:
-            subject.fail(f"{where}: {field} {value!r}", f"one of {', '.join(known)}")
+            subject.fail(f"{where}: {field} {value!r}", f"use one of {', '.join(known)}")
     if role.beside:
         home = next((other for other in roles if other.name == role.beside), None)
         if home is None or home.count != role.count:
             subject.fail(
-                f"{where}: it stands beside {role.beside!r}",
+                f"{where}: cannot share hosts with beside={role.beside!r}",
                 "name a role that comes before it and has as many nodes",
             )
 
@@ -234,14 +238,13 @@ def messages_are_declared_right(subject: Subject) -> None:
         for kind in kinds:
             check_message(kind)
     except (TypeError, ValueError) as wrong:
-        subject.fail(str(wrong), "rename one of them, or annotate fields with values (CORE.md, 2)")
+        subject.fail(str(wrong), "use unique names and value types (docs/contract.md, rule 2)")
     for kind in kinds:
         for field in msgspec.structs.fields(kind):
             if field.type is Any:
                 subject.fail(
-                    f"{kind.__name__}.{field.name} is annotated as Any, so a peer could send "
-                    "anything",
-                    "say what it holds: the codec refuses the rest before any step",
+                    f"{kind.__name__}.{field.name} is annotated as Any, so it is not validated",
+                    "give it a type, so that the codec rejects other values before any step",
                 )
 
 
@@ -306,10 +309,7 @@ def _sources(protocol: Protocol) -> Iterator[tuple[str, str]]:
 
 def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:
     tree = ast.parse(source)
-    advice = (
-        "take it as an input: now, uptime, jitter and choose of the node, a timer, an event, or a "
-        "parameter of the protocol"
-    )
+    advice = "use the node's now, uptime, jitter or choose, a timer, an event or a parameter"
     testing = module.startswith(("tests.", "test_")) or ".tests." in module
     for node in ast.walk(tree):
         names = []
@@ -323,12 +323,12 @@ def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:
             if parts[0] in HIDDEN_INPUTS:
                 yield line, f"imports {name}", advice
             if parts[0] == "concur" and len(parts) > 1 and parts[1] in DRIVERS and not testing:
-                yield line, f"imports {name}", "a protocol knows no driver"
+                yield line, f"imports {name}", "a protocol must not depend on a driver"
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             called = node.func.id
             if called in IMPURE_BUILTINS:
                 yield (
                     node.lineno,
                     f"calls {called}()",
-                    f"use observe(...) to report, and values to compare; {advice}",
+                    f"report with observe(...) and compare by value; {advice}",
                 )

@@ -95,14 +95,14 @@ class StepChecker:
                     self.report(
                         "fields_hold_only_values",
                         f"{error} ({where})",
-                        "turn it into one of these before a field holds it",
+                        "convert it to one of these types before assigning the field",
                     )
             stray = set(vars(one)) - _CORE - set(one.fields_) - _cached_properties(type(one))
             if stray:
                 self.report(
                     "fields_hold_only_values",
-                    f"{where}: self.{min(stray)} is set but not declared, so a snapshot forgets "
-                    "it and two equal states differ",
+                    f"{where}: self.{min(stray)} is assigned but not declared, so snapshots of "
+                    "the node omit it",
                     f"declare it in the class: `{min(stray)}: int = 0`, or `= durable(0)` if it "
                     "must survive a crash",
                 )
@@ -144,7 +144,7 @@ class StepChecker:
         if copy.snapshot() != before:
             self.report(
                 check,
-                f"{where}: restore(snapshot()) gives another state",
+                f"{where}: restore(snapshot()) changes the state",
                 "do not override snapshot, restore or __init__ of a Node",
             )
             return
@@ -156,13 +156,13 @@ class StepChecker:
             )
         check = "steps_depend_on_state_event_and_inputs_alone"
         advice = (
-            "a step may read its fields, the event, and now, uptime, jitter, choose, peek; nothing "
-            "kept elsewhere (a global, a cache, an undeclared attribute), no clock, no dice."
+            "read only fields, the event, now, uptime, jitter, choose and peek; use no globals, "
+            "caches, undeclared attributes, clocks or random numbers"
         )
         try:
             again = copy.step(event, Replayed(slot.tape))
         except Exception as error:
-            self.report(check, f"{where}: done again, the step raised {error!r}", advice)
+            self.report(check, f"{where}: when repeated, the step raised {error!r}", advice)
             return
         if again != effects:
             differing = next(
@@ -173,12 +173,12 @@ class StepChecker:
                 ),
                 f"{len(effects)} and {len(again)} effects",
             )
-            self.report(check, f"{where}: done twice it gave {differing}", advice)
+            self.report(check, f"{where}: two runs of the step gave {differing}", advice)
         elif copy.snapshot() != after:
             wrong_fields = [f for f in node.fields_ if getattr(node, f) != getattr(copy, f)] or [
                 "a child"
             ]
-            self.report(check, f"{where}: done twice it left {wrong_fields} different", advice)
+            self.report(check, f"{where}: two runs of the step differ in {wrong_fields}", advice)
 
     # --- the journal (rule 4) ---------------------------------------------------------------------
 
@@ -219,7 +219,7 @@ class StepChecker:
                         self.report(
                             "records_add_up_to_the_durable_fields",
                             f"{where}: the record of {change.field} cannot be encoded: {error}",
-                            "let durable fields hold values only (CORE.md, 2)",
+                            "keep only values in durable fields (docs/contract.md, rule 2)",
                         )
         message = getattr(event, "message", None)
         if isinstance(message, Message):
@@ -244,7 +244,7 @@ class StepChecker:
         except Exception as error:
             self.report(
                 check,
-                f"{where}: {name} does not survive the wire: {error}",
+                f"{where}: {name} cannot be encoded and decoded: {error}",
                 "annotate every field of the message with what it holds: None, bool, int, str, "
                 "bytes, tuple, a frozen Struct, Set, Map or Log",
             )
@@ -254,9 +254,8 @@ class StepChecker:
         if back != message or not same(back, message):
             self.report(
                 check,
-                f"{where}: {name} comes back from the wire as {_short(back)}, sent was "
-                f"{_short(message)}",
-                "make the annotations say exactly what the fields hold",
+                f"{where}: sent {_short(message)}, decoded {_short(back)}",
+                "make the annotations match the types that the fields hold",
             )
 
 

@@ -101,8 +101,8 @@ class Subject:
                     break
             else:
                 raise CheckFailed(
-                    f"{self.name}: validate() refuses 1 to 5 replicas: {wrong}. The defaults of "
-                    "all parameters together must describe a protocol that runs."
+                    f"{self.name}: validate() rejects 1 to 5 replicas: {wrong}. The default "
+                    "parameters must describe a protocol that can run."
                 )
         return self._replicas
 
@@ -208,7 +208,7 @@ class Subject:
         line = replay_line(walk, WALK_STEPS, refusals=tight)
         if property == "histories_are_linearizable":
             line += "; print(walk.judge().reason)"
-        self._broken.setdefault(property, f"{why}\n  in a {where}; this shows it again:\n  {line}")
+        self._broken.setdefault(property, f"{why}\n  in a {where}; to reproduce:\n  {line}")
 
 
 def replay_line(walk: Walk, steps: int, *, refusals: bool = False) -> str:

@@ -19,8 +19,8 @@ def no_step_raises(subject: Subject) -> None:
     _hold(
         subject,
         RAISES,
-        "messages come late, twice and in any order; compare ballots, views and slots first, and "
-        "ignore what is old",
+        "messages can be late, duplicated or reordered; compare ballots, views and slots first, "
+        "and ignore stale messages",
     )
 
 
@@ -72,34 +72,34 @@ def every_handler_is_reached(subject: Subject) -> None:
     if left:
         marks = reached.missing_marks(subject.protocol)
         listed = "\n  ".join(map(str, left))
-        also = f"\n  and these marks of the paper: {'; '.join(marks)}" if marks else ""
+        also = f"\n  unreached paper marks: {'; '.join(marks)}" if marks else ""
         subject.fail(
-            f"no walk and no transcript runs\n  {listed}{also}",
-            "write a transcript that tells when it happens, delete what never does, or say why "
-            f'nothing reaches it: unreachable={{"{left[0].name}": "why"}}',
+            f"no walk or transcript runs these handlers:\n  {listed}{also}",
+            "write a transcript that triggers each, delete dead handlers, or give a reason: "
+            f'unreachable={{"{left[0].name}": "why"}}',
         )
     names = {handler.name for handler in missing}
     stale = [name for name in excused if name not in names]
     if stale:
         subject.fail(
-            f"{', '.join(stale)}: said to be unreachable, but it was reached, or does not exist",
-            "take it off `unreachable`",
+            f"{', '.join(stale)}: listed as unreachable, but reached or nonexistent",
+            "remove it from `unreachable`",
         )
 
 
 def nodes_agree(subject: Subject) -> None:
     """Agreement: each slot has one decision, and each ballot, term or view has one leader."""
-    _hold(subject, AGREEMENT, "look at what two quorums have in common, and who remembers it")
+    _hold(subject, AGREEMENT, "check that quorums intersect, and that votes are durable")
 
 
 def only_what_clients_asked_is_decided(subject: Subject) -> None:
     """Validity: every decided command is empty or was submitted by a client."""
-    _hold(subject, VALIDITY, "decide commands as they came, and concur.messages.NOOP")
+    _hold(subject, VALIDITY, "decide only unmodified client commands, or concur.messages.NOOP")
 
 
 def every_operation_ends_exactly_once(subject: Subject) -> None:
     """Integrity: no operation completes twice, or without having been invoked."""
-    _hold(subject, INTEGRITY, "forget an operation when you complete it")
+    _hold(subject, INTEGRITY, "delete an operation from the client's state when it completes")
 
 
 def invariants_hold_in_every_state(subject: Subject) -> None:
@@ -107,19 +107,17 @@ def invariants_hold_in_every_state(subject: Subject) -> None:
     known = {*LIVE, *AGREEMENT, *VALIDITY, *INTEGRITY, *CONSISTENCY, *RAISES}
     broken = subject.broken(lambda name: name not in known)
     if broken:
-        subject.fail(broken, "mend the handler, or the invariant if it says too much")
+        subject.fail(broken, "fix the handler, or the invariant if it is too strong")
 
 
 def histories_of_walks_are_linearizable(subject: Subject) -> None:
     """Histories satisfy the declared consistency model, even though clients retry commands."""
-    subject.needs(
-        subject.protocol.tags.runs_machine, "it decides single values and runs no machine"
-    )
+    subject.needs(subject.protocol.tags.runs_machine, "the protocol runs no state machine")
     _hold(
         subject,
         CONSISTENCY,
-        "execute in the order of slots, through self.execute; a read must see all that was "
-        "completed before it was asked",
+        "apply commands in slot order with self.execute; a read must see every command that "
+        "completed before it began",
     )
 
 
@@ -128,7 +126,7 @@ def commands_complete_after_healing(subject: Subject) -> None:
     _hold(
         subject,
         LIVE,
-        "repeat what may have been lost from a timer, and set timers again in @on(Start)",
+        "use a timer to resend lost messages, and set it again in @on(Start)",
     )
 
 

@@ -79,18 +79,17 @@ def messages_of_other_versions_are_understood(subject: Subject) -> None:
         for message in _samples(subject, kind):
             sent = encode(_on_the_wire(message, _with_one_more))
             _check_decodes(
-                subject, codec, sent, message, "with a field more, as a later version has"
+                subject, codec, sent, message, "with an extra field from a later version"
             )
             sent = encode(_on_the_wire(message, _without_defaults))
-            how = "without the fields that have a default, as an earlier version may be"
+            how = "without its optional fields, as an earlier version would send it"
             _check_decodes(subject, codec, sent, _at_defaults(subject, message), how)
             later: Message = Codec([_next_version(kind, {})]).decode(encode(message))
             back = _on_the_wire(later, _without_the_last)
             if encode(back) != encode(message) or not _nothing_was_added(later):
                 subject.fail(
-                    f"{kind.__name__} as it is now is read by a later version, which added fields "
-                    f"with defaults, as {later!r}, sent was {message!r}",
-                    "let fields keep their places: array_like, and no kw_only",
+                    f"a later version with more optional fields decodes {message!r} as {later!r}",
+                    "keep fields positional: array_like, and no kw_only",
                 )
 
 
@@ -213,15 +212,18 @@ class _Fuzzer:
 
     def _fail(self, node: Node[Any], event: Deliver | Timer, number: int, how: str) -> None:
         trigger = event.message if isinstance(event, Deliver) else event
-        after = f", after {number} other messages of strangers" if number else ""
+        after = f", after {number} other fuzzed messages" if number else ""
         if isinstance(event, Deliver) and not node.has_handler(type(event.message)):
             fix = "do not override the core's methods of Node"
         else:
             fix = (
-                "believe nobody what only nodes of self.config can know, and bound every number "
-                "that comes from outside before it is used"
+                "ignore senders that are not in self.config, and bound every number from a "
+                "message before using it"
             )
-        self.subject.fail(f"{type(node).__name__} {how} at a stranger's {trigger!r}{after}", fix)
+        self.subject.fail(
+            f"{type(node).__name__} {how} on {trigger!r}{after}, in a test with an unknown sender",
+            fix,
+        )
 
 
 class _Unbounded(Exception):
@@ -246,7 +248,7 @@ class _LineBudget:
     def _count(self, frame: types.FrameType, event: str, argument: Any) -> Any:
         self.left -= 1
         if self.left < 0:
-            raise _Unbounded("it does not end; a number that came from outside is not bounded")
+            raise _Unbounded("the step does not end; a loop depends on an unchecked number")
         return self._count
 
 
@@ -309,8 +311,9 @@ def _at_defaults(subject: Subject, value: Any) -> Any:
         return kind(**fields)
     except (TypeError, ValueError) as error:
         subject.fail(
-            f"{kind.__name__} of {', '.join(names) or 'no field'} alone is refused: {error}",
-            "give fields defaults that are what an earlier version means, which has no such fields",
+            f"{kind.__name__} rejects its own defaults, given only "
+            f"{', '.join(names) or 'no field'}: {error}",
+            "choose defaults that mean what an earlier version, without these fields, meant",
         )
 
 
@@ -384,9 +387,9 @@ def _check_decodes(subject: Subject, codec: Codec, data: bytes, sent: Message, h
     try:
         back = codec.decode(data)
     except BadInput as error:
-        subject.fail(f"{name} {how}, is refused: {error}", "keep messages array_like")
+        subject.fail(f"{name} is rejected {how}: {error}", "keep messages array_like")
     if back != sent or not same(back, sent):
-        subject.fail(f"{name} {how}, is read as {back!r}, sent was {sent!r}", "keep it array_like")
+        subject.fail(f"{sent!r}, {how}, decodes as {back!r}", "keep it array_like")
 
 
 def _corrupted(data: bytes, rng: Stream) -> Iterator[bytes]:
@@ -409,18 +412,18 @@ def _check_rejected_or_valid(
     except Exception as error:
         subject.fail(
             f"{where}: decoding raises {type(error).__name__}: {error}",
-            "let a message's __post_init__ raise ValueError or TypeError and nothing else",
+            "raise only ValueError or TypeError in a message's __post_init__",
         )
     try:
         check_value(message, type(message).__name__)
         again = codec.decode(encode(message))
     except (BadInput, TypeError, ValueError) as error:
         subject.fail(
-            f"{where} is read as {message!r}, which is no valid message: {error}",
-            "say in the annotations what fields may hold",
+            f"{where} decodes as the invalid message {message!r}: {error}",
+            "annotate each field with the types that it may hold",
         )
     if again != message or not same(again, message):
-        subject.fail(f"{where} is read as {message!r}, which comes back as {again!r}")
+        subject.fail(f"{where} decodes as {message!r}, but a round trip gives {again!r}")
 
 
 # --- generating messages --------------------------------------------------------------------------
@@ -492,7 +495,7 @@ def _scalar(annotation: Any, rng: Stream) -> Any:
     if isinstance(annotation, typing.TypeVar):
         return number
     if annotation not in plain:
-        raise TypeError(f"{annotation!r} is no value")
+        raise TypeError(f"{annotation!r} is not a value type")
     return plain[annotation]
 
 
