@@ -515,14 +515,9 @@ class Cluster:
     def _observe(self, slot: NodeSlot, effect: Decide | Observe | Complete) -> None:
         if type(effect) is Complete:
             key = (slot.id, effect.op)
-            if key not in self.asked:
-                raise Violated(
-                    "every_operation_ends_exactly_once", f"{effect.op} was never asked", slot.id
-                )
-            if key in self.outcomes:
-                raise Violated(
-                    "every_operation_ends_exactly_once", f"{effect.op} ended again", slot.id
-                )
+            if key not in self.asked or key in self.outcomes:
+                why = "ended again" if key in self.asked else "was never asked"
+                raise Violated("every_operation_ends_exactly_once", f"{effect.op} {why}", slot.id)
             self.outcomes[key] = effect.outcome
             if self.on_complete is not None:
                 self.on_complete(slot.id, effect.op, effect.outcome)
@@ -548,14 +543,16 @@ class Cluster:
 
         Returns False if `steps_max` deliveries were not enough.
         """
-        for _ in range(steps_max):
-            for slot in self.slots.values():
-                self.end_turn(slot)
-            packet = next((one for one in self.in_flight if self.may_deliver(one)), None)
-            if packet is None:
-                return True
+        return any(not self._deliver_oldest() for _ in range(steps_max))
+
+    def _deliver_oldest(self) -> bool:
+        """End all open turns and deliver one message. Return False if none is deliverable."""
+        for slot in self.slots.values():
+            self.end_turn(slot)
+        packet = next((one for one in self.in_flight if self.may_deliver(one)), None)
+        if packet is not None:
             self.deliver(packet)
-        return False
+        return packet is not None
 
     def next_timer(self) -> tuple[NodeSlot, Key] | None:
         """Return the slot and key of the timer with the earliest deadline, or None."""
@@ -574,11 +571,7 @@ class Cluster:
 
         Returns False if there is no such message and no timer is due by `end`, in nanoseconds.
         """
-        for slot in self.slots.values():
-            self.end_turn(slot)
-        packet = next((one for one in self.in_flight if self.may_deliver(one)), None)
-        if packet is not None:
-            self.deliver(packet)
+        if self._deliver_oldest():
             return True
         timer = self.next_timer()
         if timer is None or (end is not None and timer[0].timers[timer[1]] > end):

@@ -104,21 +104,20 @@ class Renderer:
     # --- events -----------------------------------------------------------------------------------
 
     def event(self, node: str, event: Event) -> str:
-        kind = type(event)
-        if kind is Deliver:
-            at = f"{node}/{event.path}" if event.path else node  # type: ignore[union-attr]
-            return f"{at} receives {self.value(event.message)} from {event.source}"  # type: ignore[union-attr]
-        if kind is Start:
-            return f"{node} starts ({event.kind})"  # type: ignore[union-attr]
-        if kind is Timer:
-            return f"{node}: timer {self.timer(event.path, event.name)}"  # type: ignore[union-attr]
-        if kind is Invoke:
-            return f"{node} is asked to {self.body(event.body)}"  # type: ignore[union-attr]
-        if kind is SnapshotSaved:
-            return f"{node}: snapshot {event.index} is saved"  # type: ignore[union-attr]
-        if kind in (LinkDown, LinkUp):
-            how = "down" if kind is LinkDown else "up"
-            return f"{node}: link to {event.peer} is {how}"  # type: ignore[union-attr]
+        if isinstance(event, Deliver):
+            at = f"{node}/{event.path}" if event.path else node
+            return f"{at} receives {self.value(event.message)} from {event.source}"
+        if isinstance(event, Start):
+            return f"{node} starts ({event.kind})"
+        if isinstance(event, Timer):
+            return f"{node}: timer {self.timer(event.path, event.name)}"
+        if isinstance(event, Invoke):
+            return f"{node} is asked to {self.body(event.body)}"
+        if isinstance(event, SnapshotSaved):
+            return f"{node}: snapshot {event.index} is saved"
+        if isinstance(event, LinkDown | LinkUp):
+            how = "down" if isinstance(event, LinkDown) else "up"
+            return f"{node}: link to {event.peer} is {how}"
         return f"{node}: end of turn"
 
     def timer(self, path: str, name: Any) -> str:
@@ -129,24 +128,23 @@ class Renderer:
 
     def effect(self, effect: Effect) -> list[str]:
         """Return the lines for one effect. Timer effects have none; `timers` lists them."""
-        kind = type(effect)
-        if kind is Send:
-            return [f"-> {effect.to} {self.value(effect.message)}"]  # type: ignore[union-attr]
-        if kind is Multicast:
-            group = effect.group  # type: ignore[union-attr]
+        if isinstance(effect, Send):
+            return [f"-> {effect.to} {self.value(effect.message)}"]
+        if isinstance(effect, Multicast):
+            group = effect.group
             to = group if isinstance(group, str) else " ".join(group)
-            return [f"-> {to} {self.value(effect.message)}"] if to else []  # type: ignore[union-attr]
-        if kind is Persist:
-            return [f"persists {self.change(change)}" for change in effect.changes]  # type: ignore[union-attr]
-        if kind is Decide:
-            return [f"decides slot {effect.slot}: {self.command(effect.command)}"]  # type: ignore[union-attr]
-        if kind is Observe:
-            words = ["observes", str(effect.name), *map(self.value, effect.values)]  # type: ignore[union-attr]
+            return [f"-> {to} {self.value(effect.message)}"] if to else []
+        if isinstance(effect, Persist):
+            return [f"persists {self.change(change)}" for change in effect.changes]
+        if isinstance(effect, Decide):
+            return [f"decides slot {effect.slot}: {self.command(effect.command)}"]
+        if isinstance(effect, Observe):
+            words = ["observes", str(effect.name), *map(self.value, effect.values)]
             return [" ".join(words)]
-        if kind is SaveSnapshot:
-            return [f"saves snapshot {effect.snapshot.index}"]  # type: ignore[union-attr]
-        if kind is Complete:
-            return [f"completes {effect.op}: {self.outcome(effect.outcome)}"]  # type: ignore[union-attr]
+        if isinstance(effect, SaveSnapshot):
+            return [f"saves snapshot {effect.snapshot.index}"]
+        if isinstance(effect, Complete):
+            return [f"completes {effect.op}: {self.outcome(effect.outcome)}"]
         return []
 
     def outcome(self, outcome: Any) -> str:

@@ -36,7 +36,7 @@ from concur.base import Protocol, parse_parameter, parse_value
 from concur.effects import Complete, Decide, Effect, Event, TurnEnd
 from concur.errors import BadInput
 from concur.machines import machine
-from concur.manual.cluster import Cluster, InFlight, Key, NodeSlot, Violated
+from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated
 from concur.manual.reach import Reach
 from concur.manual.render import Renderer
 from concur.messages import encode
@@ -267,7 +267,7 @@ class Transcript:
         for slot in slots:
             for key, due in sorted(slot.timers.items(), key=lambda item: (item[1], str(item[0]))):
                 wait = (due - cluster.now) / 1e6
-                self._lines.append(f"{slot.id}: {self._timer(key)} in {wait:g} ms")
+                self._lines.append(f"{slot.id}: {self._renderer.timer(*key)} in {wait:g} ms")
 
     # --- helpers ----------------------------------------------------------------------------------
 
@@ -281,9 +281,6 @@ class Transcript:
         if name not in slots:
             raise BadInput(f"no node {name!r}, expected one of {', '.join(slots)}")
         return slots[name]
-
-    def _timer(self, key: Key) -> str:
-        return self._renderer.timer(*key)
 
     def _print_message(self, how: str, packet: InFlight) -> None:
         text = self._renderer.value(packet.message)
@@ -302,14 +299,13 @@ class Transcript:
                 f"selector {' '.join(selector)!r}: expected all, FROM TO, from FROM or to TO, "
                 "optionally followed by a message name"
             )
-        found = [
+        return [
             packet
             for packet in self._running.in_flight
             if (not source or packet.source == source)
             and (not to or packet.to == to)
             and (not kind or type(packet.message).__name__ == kind)
         ]
-        return found
 
     def _watch(
         self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any

@@ -16,97 +16,55 @@ import msgspec
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.protocols import as_protocol
-from concur.testing.checks.crashes import crashes_after_every_record_keep_the_properties
-from concur.testing.checks.hash_seeds import runs_are_the_same_under_two_hash_seeds
-from concur.testing.checks.model_check import every_order_within_small_bounds_is_safe
-from concur.testing.checks.simulation import (
-    duplication_is_tolerated,
-    every_machine_stays_linearizable,
-    loss_is_tolerated,
-    reordering_is_tolerated,
-    states_and_messages_stay_bounded,
-    wiped_replicas_recover,
-)
-from concur.testing.checks.static import (
-    description_says_what_it_is,
-    imports_bring_in_no_hidden_inputs,
-    messages_are_declared_right,
-    parameters_are_stored_as_given,
-    parameters_declare_their_constraints,
-    parameters_round_trip,
-    roles_are_well_formed,
-    wrong_parameters_are_refused,
-)
+from concur.testing.checks import crashes, hash_seeds, model_check, simulation, static, walks, wire
 from concur.testing.checks.subject import CheckFailed, Inapplicable, Places, Subject
-from concur.testing.checks.walks import (
-    commands_complete_after_healing,
-    every_handler_is_reached,
-    every_message_is_handled,
-    every_operation_ends_exactly_once,
-    fields_hold_only_values,
-    histories_of_walks_are_linearizable,
-    invariants_hold_in_every_state,
-    messages_survive_the_codec,
-    no_step_raises,
-    nodes_agree,
-    only_what_clients_asked_is_decided,
-    records_add_up_to_the_durable_fields,
-    states_survive_snapshot_and_restore,
-    steps_depend_on_state_event_and_inputs_alone,
-    values_are_never_edited_in_place,
-)
-from concur.testing.checks.wire import (
-    malformed_messages_are_refused,
-    messages_of_other_versions_are_understood,
-    strange_messages_stop_no_node,
-)
 from concur.testing.mutants import Mutant, alarms, caught_with, hunt
 
 Check = Callable[[Subject], None]
 
 STATIC_CHECKS: tuple[Check, ...] = (
-    parameters_are_stored_as_given,
-    parameters_round_trip,
-    parameters_declare_their_constraints,
-    wrong_parameters_are_refused,
-    description_says_what_it_is,
-    roles_are_well_formed,
-    messages_are_declared_right,
-    imports_bring_in_no_hidden_inputs,
+    static.parameters_are_stored_as_given,
+    static.parameters_round_trip,
+    static.parameters_declare_their_constraints,
+    static.wrong_parameters_are_refused,
+    static.description_says_what_it_is,
+    static.roles_are_well_formed,
+    static.messages_are_declared_right,
+    static.imports_bring_in_no_hidden_inputs,
 )
 """Checks of the protocol's description. They must pass before any node runs."""
 
 STEP_CHECKS: tuple[Check, ...] = (
-    no_step_raises,
-    fields_hold_only_values,
-    values_are_never_edited_in_place,
-    states_survive_snapshot_and_restore,
-    steps_depend_on_state_event_and_inputs_alone,
-    runs_are_the_same_under_two_hash_seeds,
-    records_add_up_to_the_durable_fields,
-    messages_survive_the_codec,
-    every_message_is_handled,
-    messages_of_other_versions_are_understood,
-    malformed_messages_are_refused,
-    strange_messages_stop_no_node,
+    walks.no_step_raises,
+    walks.fields_hold_only_values,
+    walks.values_are_never_edited_in_place,
+    walks.states_survive_snapshot_and_restore,
+    walks.steps_depend_on_state_event_and_inputs_alone,
+    hash_seeds.runs_are_the_same_under_two_hash_seeds,
+    walks.records_add_up_to_the_durable_fields,
+    walks.messages_survive_the_codec,
+    walks.every_message_is_handled,
+    wire.messages_of_other_versions_are_understood,
+    wire.malformed_messages_are_refused,
+    wire.strange_messages_stop_no_node,
 )
 
 BEHAVIOUR_CHECKS: tuple[Check, ...] = (
-    nodes_agree,
-    only_what_clients_asked_is_decided,
-    every_operation_ends_exactly_once,
-    invariants_hold_in_every_state,
-    histories_of_walks_are_linearizable,
-    commands_complete_after_healing,
-    crashes_after_every_record_keep_the_properties,
-    every_order_within_small_bounds_is_safe,
-    loss_is_tolerated,
-    duplication_is_tolerated,
-    reordering_is_tolerated,
-    every_machine_stays_linearizable,
-    wiped_replicas_recover,
-    states_and_messages_stay_bounded,
-    every_handler_is_reached,  # last, because it counts the handlers that the others ran
+    walks.nodes_agree,
+    walks.only_what_clients_asked_is_decided,
+    walks.every_operation_ends_exactly_once,
+    walks.invariants_hold_in_every_state,
+    walks.histories_of_walks_are_linearizable,
+    walks.commands_complete_after_healing,
+    crashes.crashes_after_every_record_keep_the_properties,
+    model_check.every_order_within_small_bounds_is_safe,
+    simulation.loss_is_tolerated,
+    simulation.duplication_is_tolerated,
+    simulation.reordering_is_tolerated,
+    simulation.every_machine_stays_linearizable,
+    simulation.wiped_replicas_recover,
+    simulation.states_and_messages_stay_bounded,
+    walks.every_handler_is_reached,  # last, because it counts the handlers that the others ran
 )
 
 CHECKS: tuple[Check, ...] = (*STATIC_CHECKS, *STEP_CHECKS, *BEHAVIOUR_CHECKS)

@@ -267,9 +267,8 @@ class Walk:
         cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
         for client, op in last.items():
             outcome = cluster.outcomes.get((client, op))
-            may_reject = (
-                refusals or not self.tags.runs_machine
-            )  # in single-value consensus, most proposals lose
+            # In single-value consensus, most proposals lose.
+            may_reject = refusals or not self.tags.runs_machine
             if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
                 got = "no reply" if outcome is None else f"{type(outcome).__name__}"
                 why = getattr(outcome, "error", "") or "timed out"

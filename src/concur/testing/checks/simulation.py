@@ -167,7 +167,7 @@ def _simulation(subject: Subject, machine: "Machine[Any, Any]", seed: int) -> Si
     )
 
 
-def _run(subject: Subject, machine: "Machine[Any, Any]", *, seed: int, faults: str) -> Simulation:
+def _run(subject: Subject, machine: "Machine[Any, Any]", *, seed: int, faults: str) -> None:
     run = _simulation(subject, machine, seed).run(_workload(machine), faults=faults, seconds=RUN_S)
     where = (
         f"Simulation(protocol, replicas={subject.replicas}, clients={CLIENTS}, "
@@ -175,7 +175,6 @@ def _run(subject: Subject, machine: "Machine[Any, Any]", *, seed: int, faults: s
         f'think time of {THINK_S} s, faults="{faults}", seconds={RUN_S})'
     )
     _check_run(subject, run, where)
-    return run
 
 
 def _check_run(subject: Subject, run: Simulation, where: str, fix: str = "") -> None:

@@ -4,14 +4,13 @@ The checker keeps the first finding for each rule, keyed by the name of the chec
 finding states what is wrong, where, and how to fix it.
 """
 
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec
 
 from concur.effects import Effect, Event, Multicast, Persist, Send
 from concur.logs import Log
-from concur.machines import Machine
 from concur.manual.cluster import Cluster, NodeSlot
 from concur.messages import Codec, Message, check_value, encode
 from concur.node import Config, Node
@@ -27,43 +26,22 @@ class Replayed:
     def __init__(self, tape: list[Any]) -> None:
         self._tape = list(tape)
 
-    def _next(self) -> Any:
+    def _next(self, *arguments: Any, **named: Any) -> Any:
         if not self._tape:
             raise LookupError("read more inputs than the first time")
         return self._tape.pop(0)
 
-    def now(self) -> int:
-        return int(self._next())
-
-    def uptime(self) -> int:
-        return int(self._next())
-
-    def interval(self) -> tuple[int, int]:
-        pair: tuple[int, int] = self._next()
-        return pair
-
-    def jitter(self, low_ns: int, high_ns: int) -> int:
-        return int(self._next())
-
-    def choose(self, options: int) -> int:
-        return int(self._next())
-
-    def peek(self, node: str, address: Any) -> Any:
-        return self._next()
+    now = uptime = interval = jitter = choose = peek = _next
 
 
 class StepChecker:
     """A cluster watcher that checks values, messages, journal records and determinism."""
 
-    def __init__(self, machine: "Machine[Any, Any]", every: int = 1) -> None:
-        self.machine = machine
-        self.every = every
-        self.steps = 0
+    def __init__(self) -> None:
         self.findings: dict[str, str] = {}
         self.seen: dict[type[Message], Message] = {}
         """The first message of each type that was sent."""
-        self._held: dict[Any, tuple[tuple[Any, ...], bytes]] = {}
-        self._journal: dict[Any, dict[tuple[str, str], Any]] = {}
+        self._held: dict[NodeSlot, tuple[tuple[Any, ...], bytes]] = {}
 
     def report(self, check: str, what: str, fix: str) -> None:
         self.findings.setdefault(check, f"{what}\n  -> {fix}")
@@ -73,14 +51,12 @@ class StepChecker:
     ) -> None:
         node = slot.node
         assert node is not None
-        self.steps += 1
         where = f"{type(node).__name__} {slot.id} in {_short(event)}"
         self._check_values(node, where)
-        self._check_messages(cluster, slot, event, effects, where)
+        self._check_messages(slot, event, effects, where)
         self._check_journal(slot, node, where)
-        if self.steps % self.every == 0:
-            self._check_determinism(slot, node, event, effects, before, where)
-            self._check_immutability(cluster, slot, node, where)
+        self._check_determinism(slot, node, event, effects, before, where)
+        self._check_immutability(slot, node, where)
 
     # --- values in fields (rules 2, 3) ------------------------------------------------------------
 
@@ -107,12 +83,9 @@ class StepChecker:
                     "must survive a crash",
                 )
 
-    def _check_immutability(
-        self, cluster: Cluster, slot: NodeSlot, node: Node[Any], where: str
-    ) -> None:
+    def _check_immutability(self, slot: NodeSlot, node: Node[Any], where: str) -> None:
         """Check that the values held after the node's previous step still encode the same."""
-        key = (id(cluster), slot.id)
-        held = self._held.get(key)
+        held = self._held.get(slot)
         if held is not None:
             values, then = held
             if _encoded(values) != then:
@@ -124,7 +97,7 @@ class StepChecker:
                     "rebind the field to a new value: `self.votes = self.votes.put(...)`",
                 )
         values = node.snapshot()[0]
-        self._held[key] = (values, _encoded(values))
+        self._held[slot] = (values, _encoded(values))
 
     # --- determinism (rules 1, 12) ----------------------------------------------------------------
 
@@ -175,10 +148,9 @@ class StepChecker:
             )
             self.report(check, f"{where}: two runs of the step gave {differing}", advice)
         elif copy.snapshot() != after:
-            wrong_fields = [f for f in node.fields_ if getattr(node, f) != getattr(copy, f)] or [
-                "a child"
-            ]
-            self.report(check, f"{where}: two runs of the step differ in {wrong_fields}", advice)
+            changed = [f for f in node.fields_ if getattr(node, f) != getattr(copy, f)]
+            culprit = ", ".join(changed) or "a child"
+            self.report(check, f"{where}: two runs of the step differ in {culprit}", advice)
 
     # --- the journal (rule 4) ---------------------------------------------------------------------
 
@@ -205,7 +177,7 @@ class StepChecker:
     # --- messages (rules 2, 17) -------------------------------------------------------------------
 
     def _check_messages(
-        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], where: str
+        self, slot: NodeSlot, event: Event, effects: list[Effect], where: str
     ) -> None:
         for effect in effects:
             kind = type(effect)
@@ -240,7 +212,7 @@ class StepChecker:
         try:
             check_value(message, name)
             data = encode(message)
-            back = Codec([kind]).decode(data)
+            back = _codec_of(kind).decode(data)
         except Exception as error:
             self.report(
                 check,
@@ -268,15 +240,16 @@ def same(a: Any, b: Any) -> bool:
         return False
     if isinstance(a, msgspec.Struct):
         return all(same(getattr(a, f), getattr(b, f)) for f in a.__struct_fields__)
-    if isinstance(a, tuple):
-        return len(a) == len(b) and all(map(same, a, b))
     if isinstance(a, Map):
-        return len(a) == len(b) and all(
-            same(x, y) for x, y in zip(a.items(), b.items(), strict=True)
-        )
-    if isinstance(a, Set | Log):
+        return same(tuple(a.items()), tuple(b.items()))
+    if isinstance(a, tuple | Set | Log):
         return len(a) == len(b) and all(map(same, a, b))
     return bool(a == b)
+
+
+@lru_cache(maxsize=256)
+def _codec_of(kind: type[Message]) -> Codec:
+    return Codec([kind])
 
 
 def _encoded(values: tuple[Any, ...]) -> bytes:
@@ -295,6 +268,7 @@ def _short(value: Any, most: int = 160) -> str:
     return text if len(text) <= most else f"{text[:most]}..."
 
 
+@lru_cache(maxsize=256)
 def _cached_properties(kind: type) -> set[str]:
     """Return the names of cached properties, which derive from parameters and configuration."""
     return {

@@ -178,7 +178,7 @@ class Subject:
         return next((why for name, why in self._broken.items() if chosen(name)), "")
 
     def _run_walks(self) -> None:
-        checker = self._step_checker = StepChecker(machine("register"))
+        checker = self._step_checker = StepChecker()
         for seed in range(self.times(WALKS)):
             watched = seed < self.times(WATCHED)
             tight = seed % TIGHT_EVERY == TIGHT_EVERY - 1

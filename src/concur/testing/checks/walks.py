@@ -123,11 +123,7 @@ def histories_of_walks_are_linearizable(subject: Subject) -> None:
 
 def commands_complete_after_healing(subject: Subject) -> None:
     """Once all nodes are up and no more messages are lost, every command completes."""
-    _hold(
-        subject,
-        LIVE,
-        "use a timer to resend lost messages, and set it again in @on(Start)",
-    )
+    _hold(subject, LIVE, "use a timer to resend lost messages, and set it again in @on(Start)")
 
 
 def _hold(subject: Subject, names: tuple[str, ...], fix: str) -> None:

@@ -10,6 +10,7 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Any, Union
 
 import msgspec
@@ -187,7 +188,7 @@ class _Fuzzer:
         if isinstance(inside, tuple | msgspec.Struct) and self.rng.chance(0.7):
             mutated = self._mutate(inside)
         else:
-            mutated = generate(typing.get_type_hints(kind, include_extras=True)[name], self.rng)
+            mutated = generate(_hints(kind)[name], self.rng)
         fields = {n: getattr(value, n) for n in kind.__struct_fields__}
         return kind(**(fields | {name: mutated}))
 
@@ -331,7 +332,7 @@ def _next_version(annotation: Any, made: dict[Any, Any]) -> Any:
     if not (isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)):
         return annotation
     made[annotation] = annotation  # a recursive Struct keeps its old type inside itself
-    hints = typing.get_type_hints(annotation, include_extras=True)
+    hints = _hints(annotation)
     fields: list[Any] = []
     for field in msgspec.structs.fields(annotation):
         kind = _next_version(hints[field.name], made)
@@ -353,6 +354,11 @@ def _next_version(annotation: Any, made: dict[Any, Any]) -> Any:
         tag_field=config.tag_field,
     )
     return later
+
+
+@lru_cache(maxsize=1024)
+def _hints(kind: type) -> dict[str, Any]:
+    return typing.get_type_hints(kind, include_extras=True)
 
 
 def _always(value: Any) -> Callable[[], Any]:
@@ -472,7 +478,7 @@ def generate(annotation: Any, rng: Stream, depth: int = 0) -> Any:
         return (origin or annotation)([generate(item, rng, depth + 1) for _ in range(many)])
     kind = origin or annotation
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        hints = typing.get_type_hints(kind, include_extras=True)
+        hints = _hints(kind)
         names = kind.__struct_fields__
         return kind(**{name: generate(hints[name], rng, depth + 1) for name in names})
     return _scalar(annotation, rng)
