@@ -35,6 +35,14 @@ def test_a_clock_in_the_module_is_found() -> None:
         check_protocol(BAD["no_step_raises"], only=["imports_bring_in_no_hidden_inputs"])
 
 
+@pytest.mark.parametrize("module", ["simulate", "manual.cluster", "_internal.rng"])
+def test_importing_a_driver_or_its_randomness_is_found(module: str, tmp_path: Path) -> None:
+    file = tmp_path / "mine.py"
+    file.write_text(f"import concur.{module}\n\nclass Mine(concur.Raft):\n    name = 'mine'\n")
+    with pytest.raises(CheckFailed, match=f"line 1: imports concur.{module}"):
+        check_protocol(f"{file}:Mine", only=["imports_bring_in_no_hidden_inputs"])
+
+
 def test_what_does_not_apply_is_said() -> None:
     with pytest.warns(CheckSkipped, match="wiped"):
         report = check_protocol(PrimaryBackup, only=["wiped_replicas_recover"])

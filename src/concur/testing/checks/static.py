@@ -34,7 +34,7 @@ HIDDEN_INPUTS = {
 """Modules that read clocks, randomness, disks, sockets or the state of the process."""
 DRIVERS = {
     "chance", "cli", "faults", "histories", "plot", "score", "search", "serve", "simulate",
-    "testing", "verify", "watch", "workloads",
+    "testing", "verify", "watch", "workloads", "manual", "_internal.rng",
 }  # fmt: skip
 """The parts of Concur that run protocols. A protocol must not import them."""
 IMPURE_BUILTINS = {"open", "input", "print", "id", "hash", "globals", "eval", "exec", "__import__"}
@@ -319,10 +319,9 @@ def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:
         elif isinstance(node, ast.ImportFrom) and not node.level:
             names = [f"{node.module}.{alias.name}" for alias in node.names]
         for name in names:
-            parts = name.split(".")
-            if parts[0] in HIDDEN_INPUTS:
+            if name.partition(".")[0] in HIDDEN_INPUTS:
                 yield line, f"imports {name}", advice
-            if parts[0] == "concur" and len(parts) > 1 and parts[1] in DRIVERS and not testing:
+            if not testing and any(f"{name}.".startswith(f"concur.{d}.") for d in DRIVERS):
                 yield line, f"imports {name}", "a protocol must not depend on a driver"
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             called = node.func.id
