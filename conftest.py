@@ -1,4 +1,4 @@
-"""Switches on golden transcripts for all tests, and pytest's own tools for testing a plugin."""
+"""Enable golden transcripts and pytester, group tests for xdist, and define shared fixtures."""
 
 import pytest
 
@@ -7,13 +7,23 @@ pytest_plugins = ["concur.testing.plugin", "pytester"]
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Tests that run clusters of processes come last, one after the other: they need the machine
-    for themselves, and their group is one worker's. So are the checks of one protocol, which share
-    their walks."""
+    """Keep each protocol's checks on one worker, since they share walks. Run the tests of real
+    processes last and one at a time, since they need the whole machine."""
     for item in items:
         if item.path.name == "test_every_protocol.py":
             item.add_marker(pytest.mark.xdist_group(item.callspec.params["protocol"].name))
     items.sort(key=lambda item: any(mark.args == ("processes",) for mark in _groups(item)))
+
+
+@pytest.fixture
+def short_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In the short suite, shorten the simulated runs of `check_protocol`, as `effort` does not."""
+    from concur.testing.checks import simulation
+    from tests.scale import LONG
+
+    if not LONG:
+        for name, value in {"THINK_S": 0.1, "RUN_S": 2.0, "LASTS_S": 4.0, "GROWTH_S": 1.5}.items():
+            monkeypatch.setattr(simulation, name, value)
 
 
 def _groups(item: pytest.Item) -> list[pytest.Mark]:

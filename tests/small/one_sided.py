@@ -1,7 +1,7 @@
 """A writer takes the permission on a majority of memories and replicates by writing into them.
 
 A miniature of Mu (M. Aguilera and others, OSDI 2020), made to show what the core can express:
-passive memory beside a replica, permissions, stream links, reading the memory next door.
+passive memory beside a replica, permissions, stream links, reading co-located memory.
 
 Taking the permission is the promise: a memory has one permitted writer, so of two competing
 writers at most one can still write to a majority. A new writer takes a majority of permissions,
@@ -34,7 +34,7 @@ from concur.parts.parameters import LogProtocol
 from concur.values import Map, Set
 
 Proposal = tuple[int, str]
-NOBODY: Proposal = (0, "")
+NO_PROPOSAL: Proposal = (0, "")
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True):
@@ -48,7 +48,7 @@ class Writer(Node["OneSided"]):
     waiting: Set[str] = Set()
     confirmed: Set[str] = Set()
     answers: Map[str, bytes | None] = Map()
-    proposal: Proposal = NOBODY
+    proposal: Proposal = NO_PROPOSAL
     value: Command | None = None
     queue: tuple[tuple[str, Command], ...] = ()
 
@@ -140,7 +140,7 @@ class Writer(Node["OneSided"]):
         self.write(phase, slot_cell(self.executed + 1), value)
 
     def chosen(self) -> None:
-        """Every confirmed memory, a majority, took the value while we held the permission: whoever
+        """Every confirmed memory, a majority, took the value while we held the permission: who
         takes the permission of a majority from us meets one of them, and reads it."""
         command = self.value
         assert command is not None
@@ -167,7 +167,7 @@ class Writer(Node["OneSided"]):
             self.write_slot("write")
 
     def give_up(self, why: str) -> None:
-        """Somebody else may be in charge. Our last write may have succeeded: nobody knows."""
+        """Another writer may have taken over. The outcome of our last write is unknown."""
         if self.phase == "idle":
             return
         self.observe("gave_up", why)
@@ -185,12 +185,12 @@ class Writer(Node["OneSided"]):
 
     @on(LinkDown)
     def lose_link(self, peer: str) -> None:
-        """What was under way to that memory is lost, or not: nobody knows."""
+        """Requests in flight to that memory may or may not have been applied."""
         if peer in self.waiting and self.phase != "permit":
             self.give_up("link down")
 
     @on(Timer("follow"))
-    def look_next_door(self) -> None:
+    def poll_local_memory(self) -> None:
         self.set_timer("follow", seconds(self.params.follow_s))
         while self.phase == "idle":
             here = self.peek(self.memory, slot_cell(self.executed + 1))
@@ -225,7 +225,7 @@ class OneSided(LogProtocol):
         default=0.5, above=0, doc="after which a silent memory counts as gone"
     )
     follow_s: float = parameter(
-        default=0.05, above=0, doc="between two looks into the memory next door"
+        default=0.05, above=0, doc="time between polls of co-located memory"
     )
     queue_max: int = parameter(default=1000, at_least=1, doc="requests that wait; more are refused")
 

@@ -6,7 +6,7 @@ costs line rate, a multicast, a client that collects a quorum itself, datagram l
 
 A client sends its request to the sequencer, which numbers it and multicasts it. A replica that
 receives number n after n-1 stores the request; one that finds a gap asks the others, and the leader
-gives a slot up that nobody can fill. The client is done when the leader and one more have stored
+skips a slot that no replica can fill. The client is done when the leader and one more have stored
 its request in the same slot. A sequencer that restarts begins a new epoch, with stamps from 1 on;
 the leader says where it begins in the log. The leader's durable log is the truth, so it must come
 back after a crash; the others follow what it says, told by `Sync`.
@@ -156,7 +156,7 @@ class Replica(Node["Sequenced"]):
 
     @on(Timer("gap"))
     def give_up(self) -> None:
-        """Nobody has it: the leader alone decides, and it has not got it."""
+        """Skip a slot whose request the leader lacks; only the leader may decide that."""
         slot = self.log.last_index + 1
         if self.gap == slot - self.base and self.early:
             self.store(slot, Entry(self.epoch, "", NOOP))

@@ -10,6 +10,8 @@ from concur.verify import Counterexample, Scenario, verify, verify_scenario
 from tests.cli.helpers import concur as cli
 from tests.small.gossip import Gossip, Replica
 
+pytestmark = pytest.mark.usefixtures("short_checks")
+
 WORKLOAD = "ycsb-a:keys=5,rate_total=100"
 
 

@@ -37,7 +37,7 @@ def ask(node: Memory, source: str, message: object) -> object:
     return answer.message
 
 
-def test_a_write_without_permission_is_refused() -> None:
+def test_a_write_without_permission_is_rejected() -> None:
     node = memory()
     assert ask(node, "r1", WriteCell(1, "x", b"a")) == CellWritten(1, False)
     assert ask(node, "r1", ReadCell(2, "x")) == CellValue(2, None)
@@ -52,7 +52,7 @@ def test_permission_moves_from_one_writer_to_the_next() -> None:
     assert ask(node, "r1", ReadCell(4, "x")) == CellValue(4, b"a")
 
 
-def test_nobody_hands_the_permission_to_others_by_default() -> None:
+def test_the_permission_cannot_be_granted_to_others_by_default() -> None:
     assert ask(memory(), "r1", Permit(1, ("r1", "r2"))) == Permitted(1, False)
 
 

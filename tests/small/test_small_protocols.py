@@ -1,4 +1,4 @@
-"""Three small protocols do what later ones need, without a change to the core."""
+"""Three small protocols use sequencers, one-sided memory and child nodes on the unchanged core."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -15,6 +15,7 @@ from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 from concur.testing import Walk
 from concur.workloads import Workload, workload
+from tests.scale import scaled
 from tests.small.one_sided import OneSided
 from tests.small.sequencer import Sequenced
 from tests.small.virtual_log import Replica, VirtualLog
@@ -35,7 +36,7 @@ def each_walk(protocol: Protocol, count: int) -> Iterator[Walk]:
 
 
 @pytest.mark.parametrize("protocol", SMALL, ids=lambda protocol: protocol.name)
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(1, 3)))
 def test_clients_see_one_order_under_all_faults(protocol: Protocol, seed: int) -> None:
     run = Simulation(protocol, replicas=3, clients=4, seed=seed).run(
         load(), faults="all", seconds=8
@@ -48,7 +49,7 @@ def test_clients_see_one_order_under_all_faults(protocol: Protocol, seed: int) -
 
 @pytest.mark.parametrize("protocol", SMALL, ids=lambda protocol: protocol.name)
 def test_random_walks_break_no_property(protocol: Protocol) -> None:
-    assert all(walk.judge().valid is True for walk in each_walk(protocol, 8))
+    assert all(walk.judge().valid is True for walk in each_walk(protocol, scaled(3, 8)))
 
 
 def test_receivers_notice_gaps_and_agree_on_the_stamped_order() -> None:
@@ -90,7 +91,7 @@ def test_memory_is_served_while_its_cpu_is_paused() -> None:
     assert len(meanwhile) > 50, "a majority needs the memory of r2, whose CPU stood still"
 
 
-def test_a_broken_stream_is_announced_and_mends() -> None:
+def test_a_broken_stream_is_reported_and_reconnects() -> None:
     cut = Schedule((Partition(at_s=1.0, for_s=1.0, groups=(("r1",), ("r2", "r3"))),), 3.0)
     run = Simulation(OneSided(), replicas=3, clients=4).run(load(), faults=cut, seconds=6)
     assert run.violations_ == ()
@@ -112,7 +113,7 @@ class Connections:
     def end(self, *_: object) -> None: ...
 
 
-def test_a_stream_that_is_broken_for_two_reasons_mends_when_the_last_has_gone() -> None:
+def test_a_stream_that_is_broken_for_two_reasons_reconnects_when_both_end() -> None:
     both = Schedule(
         (
             Crash(at_s=1.0, for_s=1.0, host="r2"),

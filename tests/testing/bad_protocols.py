@@ -252,7 +252,7 @@ class WaitsForIt(Replica):
 
 
 class Unreached(With):
-    """One of its handlers answers to what nobody says."""
+    """Has a handler for a message that is never sent."""
 
     replica = WaitsForIt
 

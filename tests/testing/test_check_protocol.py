@@ -1,4 +1,4 @@
-"""The checks find what they are for, say so in words that help, and pass what is right."""
+"""Each check rejects a protocol that breaks its rule, and accepts a correct one."""
 
 import warnings
 from pathlib import Path
@@ -11,12 +11,15 @@ from concur.parts.membership import OPERATOR
 from concur.testing import CHECKS, CheckFailed, CheckSkipped, check_protocol
 from concur.testing.check import Check, parametrize_with_checks
 from examples.primary_backup import PrimaryBackup
+from tests.scale import scaled
 from tests.testing.bad_protocols import BAD
+
+pytestmark = pytest.mark.usefixtures("short_checks")
 
 TRANSCRIPTS = Path(__file__).parent / "transcripts"
 
 
-@parametrize_with_checks([PrimaryBackup], effort=0.3, transcripts=TRANSCRIPTS)
+@parametrize_with_checks([PrimaryBackup], effort=scaled(0.1, 0.3), transcripts=TRANSCRIPTS)
 def test_the_example_of_the_docs_keeps_the_contract(protocol: Protocol, check: Check) -> None:
     check(protocol)  # type: ignore[arg-type]
 
@@ -24,7 +27,7 @@ def test_the_example_of_the_docs_keeps_the_contract(protocol: Protocol, check: C
 @pytest.mark.parametrize("name", sorted(BAD))
 def test_each_check_finds_the_protocol_that_breaks_it(name: str) -> None:
     with pytest.raises(CheckFailed) as failed:
-        check_protocol(BAD[name], effort=0.3, only=[name], transcripts=TRANSCRIPTS)
+        check_protocol(BAD[name], effort=scaled(0.1, 0.3), only=[name], transcripts=TRANSCRIPTS)
     text = str(failed.value)
     assert name in text
     assert len(text) < 3000
@@ -43,13 +46,13 @@ def test_importing_a_driver_or_its_randomness_is_found(module: str, tmp_path: Pa
         check_protocol(f"{file}:Mine", only=["imports_bring_in_no_hidden_inputs"])
 
 
-def test_what_does_not_apply_is_said() -> None:
+def test_what_does_not_apply_is_reported() -> None:
     with pytest.warns(CheckSkipped, match="wiped"):
         report = check_protocol(PrimaryBackup, only=["wiped_replicas_recover"])
     assert list(report.skipped) == ["wiped_replicas_recover"]
 
 
-def test_an_unknown_check_is_refused() -> None:
+def test_an_unknown_check_is_rejected() -> None:
     with pytest.raises(BadInput, match="no_such_check"):
         check_protocol(PrimaryBackup, only=["no_such_check"])
 
@@ -72,7 +75,8 @@ def test_every_check_has_a_protocol_that_breaks_it() -> None:
 def test_a_report_names_what_passed() -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        report = check_protocol(PrimaryBackup, only=["roles_are_well_formed", "nodes_agree"])
+        only = ["roles_are_well_formed", "nodes_agree"]
+        report = check_protocol(PrimaryBackup, effort=scaled(0.02, 1), only=only)
     assert report.passed == ("roles_are_well_formed", "nodes_agree")
 
 
@@ -85,7 +89,7 @@ class HasAnOperator(PrimaryBackup):
         return (*super().roles(), OPERATOR)
 
 
-class Deaf(ClaimsMembership, HasAnOperator):
+class NoHandler(ClaimsMembership, HasAnOperator):
     pass
 
 
@@ -94,7 +98,7 @@ class Deaf(ClaimsMembership, HasAnOperator):
     [
         (ClaimsMembership, "there is no operator role"),
         (HasAnOperator, "tags.membership is False, but there is an operator role"),
-        (Deaf, "Replica does not handle ChangeMembers"),
+        (NoHandler, "Replica does not handle ChangeMembers"),
     ],
 )
 def test_members_that_change_need_an_operator(protocol: type[Protocol], words: str) -> None:

@@ -1,4 +1,4 @@
-"""The guides show code that runs: every block of docs/testing.md, and the example of the other."""
+"""The examples in docs/testing.md run, and docs/add-a-protocol.md shows the tested protocol."""
 
 import re
 import shlex
@@ -12,11 +12,13 @@ from concur.manual.transcripts import replay
 from concur.testing import CHECKS
 from tests.cli.helpers import concur
 
+pytestmark = pytest.mark.usefixtures("short_checks")
+
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "docs" / "testing.md"
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.M | re.S)
 PARAMETERS_MAX = 6
-"""Of a parametrised test that a block defines, so many cases are run; other tests run them all."""
+"""The number of cases to run of a parametrised test in the guide. Other tests run them all."""
 
 
 def blocks(kind: str) -> list[str]:
@@ -55,7 +57,7 @@ def test_every_command_runs(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", blocks("text"))
-def test_every_transcript_tells_what_happens(text: str) -> None:
+def test_every_transcript_is_current(text: str) -> None:
     assert replay(text) == text
 
 
@@ -66,7 +68,7 @@ def test_no_block_is_left_out() -> None:
 
 def test_the_table_names_every_check_once() -> None:
     text = GUIDE.read_text("utf-8")
-    table = "\n".join(line for line in text.splitlines() if line.startswith("| "))
+    table = text.partition("| subject | checks |")[2].partition("\n\n")[0]
     named = re.findall(r"`(\w+)`", table)
     assert sorted(named) == sorted(check.__name__ for check in CHECKS)
 

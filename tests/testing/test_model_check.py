@@ -1,4 +1,4 @@
-"""The check that hands a protocol to the model checker: what it finds, tells, and leaves alone."""
+"""The conformance check that runs the model checker: its findings, messages and skips."""
 
 import re
 from typing import Any
@@ -20,8 +20,9 @@ from tests.mutants.raft import R3Term
 NAME = every_order_within_small_bounds_is_safe.__name__
 
 
+@pytest.mark.long  # tests/test_every_protocol.py asserts this with less effort
 @pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
-def test_it_applies_to_every_protocol_of_the_house(kind: type[Protocol]) -> None:
+def test_it_applies_to_every_shipped_protocol(kind: type[Protocol]) -> None:
     report = check_protocol(kind, only=[NAME])
     assert report.passed == (NAME,)
 
@@ -46,7 +47,9 @@ def test_a_mutant_fails_it_with_a_trace(mutant: Protocol, property: str) -> None
     assert 5 <= len(events) <= 20
 
 
-def test_the_line_that_it_prints_shows_it_again(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_line_that_it_prints_reproduces_the_violation(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     with pytest.raises(CheckFailed) as failed:
         check_protocol(R3Term, only=[NAME])
     (line,) = [text for text in str(failed.value).splitlines() if "from tests.mutants" in text]
@@ -58,7 +61,7 @@ class NeedsClocks(PrimaryBackup):
     tags = Tags(leader=True, crash_tolerant=False, needs=("tea_leaves",))
 
 
-def test_what_the_checker_refuses_is_skipped_with_its_reason() -> None:
+def test_what_the_checker_rejects_is_skipped_with_its_reason() -> None:
     why = "needs tea_leaves"
     with pytest.warns(CheckSkipped, match=why):
         report = check_protocol(NeedsClocks, only=[NAME])
@@ -70,20 +73,20 @@ def test_bounds_that_cannot_be_exhausted_prove_nothing() -> None:
         check_protocol(PrimaryBackup, effort=0.0002, only=[NAME])
 
 
-class BearsLittle(PrimaryBackup):
+class ToleratesNothing(PrimaryBackup):
     tags = Tags(leader=True, crash_tolerant=False, recovers_wiped=False, tolerates=())
 
 
 @pytest.mark.parametrize(
     ("protocol", "faults"),
     [
-        (BearsLittle(), {"", "crash=1"}),
+        (ToleratesNothing(), {"", "crash=1"}),
         (PrimaryBackup(), {"", "crash=1", "duplicate=1"}),
         (MultiPaxos(), {"", "crash=1", "wipe=1,duplicate=1"}),
     ],
-    ids=["BearsLittle", "PrimaryBackup", "MultiPaxos"],
+    ids=["ToleratesNothing", "PrimaryBackup", "MultiPaxos"],
 )
-def test_disks_are_lost_and_messages_doubled_where_the_tags_say_that_it_bears_that(
+def test_wipes_and_duplicates_are_explored_if_the_tags_allow_them(
     protocol: Protocol, faults: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tried: list[Any] = []

@@ -1,4 +1,4 @@
-"""`check_protocol(..., mutants=...)` and its parts: who kills a mutant, and what nobody kills."""
+"""Mutation testing: what kills a mutant, and how a surviving one is reported."""
 
 import pytest
 
@@ -6,6 +6,8 @@ from concur.testing import CHECKS, CheckFailed, Mutant, check_protocol, hunt, ki
 from concur.testing.mutants import alarms, caught_with
 from examples.primary_backup import PrimaryBackup, Replica
 from tests.testing.bad_protocols import BAD, With
+
+pytestmark = pytest.mark.usefixtures("short_checks")
 
 ONLY = ("roles_are_well_formed",)
 
@@ -16,7 +18,7 @@ class AnswersEarly(Replica):
 
 
 class Early(With):
-    """The primary commits what nobody else holds; nobody takes its place, so nobody notices."""
+    """Commits without waiting for backups, which is harmless because there is no failover."""
 
     name = "mutant-early"
     replica = AnswersEarly
@@ -41,13 +43,13 @@ def test_the_report_says_what_killed_each_mutant() -> None:
     assert list(report.killed) == [FORGETFUL.name]
 
 
-def test_what_nothing_kills_is_a_failure_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_surviving_mutant_is_a_failure_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("concur.testing.check.killed_by", lambda *_, **__: ())  # takes seconds
     with pytest.raises(CheckFailed, match=r"mutant-early survives(.|\n)*-> hunt\(mutant\)"):
         check_protocol(PrimaryBackup, effort=0.05, only=ONLY, mutants=[HARMLESS])
 
 
-def test_a_campaign_that_alarms_on_what_is_right_is_a_failure() -> None:
+def test_a_campaign_that_fails_the_unbroken_protocol_is_a_failure() -> None:
     swapped = Mutant(
         PrimaryBackup(), breaks=("agreement",), unbroken=FORGETFUL.protocol, unbroken_seeds=(0, 1),
         seconds=2.0,
@@ -57,10 +59,10 @@ def test_a_campaign_that_alarms_on_what_is_right_is_a_failure() -> None:
         check_protocol(PrimaryBackup, effort=0.1, only=ONLY, mutants=[swapped])
 
 
-def test_a_hunt_gives_up_after_so_many_runs() -> None:
-    told: list[int] = []
-    assert hunt(HARMLESS, 3, progress=told.append) is None
-    assert told == [3]
+def test_a_hunt_gives_up_after_runs_max() -> None:
+    progress: list[int] = []
+    assert hunt(HARMLESS, 3, progress=progress.append) is None
+    assert progress == [3]
 
 
 def test_a_directed_campaign_runs_its_own_faults() -> None:

@@ -1,4 +1,4 @@
-"""What was reached is counted where it happens, by walks and by transcripts, and named in words."""
+"""Handler coverage: what walks and transcripts count, and how missing handlers are reported."""
 
 from pathlib import Path
 from typing import Any
@@ -13,6 +13,7 @@ from concur.testing import CheckFailed, Cluster, Reach, Walk, check_protocol
 from concur.testing.checks.subject import Subject, tightened
 from examples.primary_backup import PrimaryBackup
 from examples.primary_backup import Replica as Backup
+from tests.scale import scaled
 from tests.small.virtual_log import VirtualLog
 from tests.testing.bad_protocols import Unreached
 
@@ -92,14 +93,14 @@ def test_transcripts_count_for_the_protocol_that_they_start() -> None:
     assert reached_by(MultiPaxos, files).times() == {}
 
 
-def test_places_without_transcripts_are_refused(tmp_path: Path) -> None:
+def test_places_without_transcripts_are_rejected(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match=r"transcripts/\*\.txt"):
         check_protocol(PrimaryBackup, transcripts=tmp_path)
 
 
 def test_a_handler_that_nothing_reaches_is_listed_with_its_mark() -> None:
     with pytest.raises(CheckFailed) as failed:
-        check_protocol(Unreached(), effort=0.1, only=ONLY, transcripts=TRANSCRIPTS)
+        check_protocol(Unreached(), effort=scaled(0.02, 0.1), only=ONLY, transcripts=TRANSCRIPTS)
     text = str(failed.value)
     assert "Replica on NeverHappens" not in text
     assert "WaitsForIt on NeverHappens (be_amazed, paper 'section 9')" in text
@@ -108,20 +109,21 @@ def test_a_handler_that_nothing_reaches_is_listed_with_its_mark() -> None:
 
 
 def test_a_reason_excuses_it_for_as_long_as_it_is_needed() -> None:
-    walks = Subject(Unreached(), 0.2)
+    effort = scaled(0.02, 0.2)
+    walks = Subject(Unreached(), effort)
     reasons = {handler.name: "a test of the excuse" for handler in walks.reach.missing(Unreached())}
     passed = check_protocol(
-        Unreached(), effort=0.2, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
+        Unreached(), effort=effort, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
     )
     assert passed.passed == ONLY
     reasons["WaitsForIt on Append"] = "it is reached all the time"
     with pytest.raises(CheckFailed, match=r"WaitsForIt on Append: listed as unreachable"):
         check_protocol(
-            Unreached(), effort=0.2, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
+            Unreached(), effort=effort, only=ONLY, transcripts=TRANSCRIPTS, unreachable=reasons
         )
 
 
-def test_limits_are_near_on_tight_walks() -> None:
+def test_limits_are_small_on_tight_walks() -> None:
     tight = tightened(MultiPaxos(), 3)
     assert (tight.snapshot_every, tight.queue_max, tight.chunk_bytes_max) == (4, 4, 64)
     assert tight.log_entries_max == 8  # at least snapshot_every + lag_max

@@ -1,4 +1,4 @@
-"""The strategies give what they promise, and what they give breaks nothing that is right."""
+"""The Hypothesis strategies generate valid examples, which correct protocols survive."""
 
 from itertools import combinations
 
@@ -16,25 +16,27 @@ from concur.quorums import Quorums
 from concur.simulate.case import Case, failures
 from concur.testing import Walk, strategies
 from concur.workloads import default_workload
+from tests.scale import scaled
 
 SECONDS = 3.0
 REPEATABLE = settings(
     derandomize=True, deadline=None, database=None, suppress_health_check=list(HealthCheck)
 )
+SHRINKS = settings(REPEATABLE, phases=[Phase.generate, Phase.shrink])
 QUICK = settings(REPEATABLE, phases=[Phase.generate])
 LOAD = msgspec.structs.replace(default_workload("kv"), think_s=0.02)
 SCHEDULES = strategies.schedules(MultiPaxos(), clients=2, seconds=SECONDS)
 
 
 @given(faults=SCHEDULES)
-@settings(REPEATABLE, max_examples=40)
+@settings(REPEATABLE, max_examples=scaled(8, 40))
 def test_no_schedule_breaks_multi_paxos(faults: Schedule) -> None:
     case = Case(protocol=MultiPaxos(), clients=2, faults=faults, seconds=SECONDS, workload=LOAD)
     assert failures(case.run()) == ()
 
 
 @given(faults=SCHEDULES)
-@settings(REPEATABLE, max_examples=100)
+@settings(REPEATABLE, max_examples=scaled(30, 100))
 def test_schedules_are_healed_within_the_run(faults: Schedule) -> None:
     assert len(faults.faults) <= strategies.FAULTS_MAX
     for fault in faults.faults:
@@ -42,7 +44,7 @@ def test_schedules_are_healed_within_the_run(faults: Schedule) -> None:
         assert round(fault.at_s + fault.for_s, 3) <= faults.heal_at_s <= SECONDS
 
 
-def test_schedules_have_every_kind_that_the_protocol_bears() -> None:
+def test_schedules_have_every_kind_that_the_protocol_tolerates() -> None:
     for name in KINDS:
         if name in ("membership-change", "leadership-transfer", "switch-crash", "slow-switch"):
             continue  # its members cannot be changed, and nothing of it is in the network
@@ -51,7 +53,7 @@ def test_schedules_have_every_kind_that_the_protocol_bears() -> None:
 
 
 def test_schedules_shrink_to_one_short_early_fault() -> None:
-    found = find(SCHEDULES, lambda schedule: len(schedule.faults) >= 1, settings=REPEATABLE)
+    found = find(SCHEDULES, lambda schedule: len(schedule.faults) >= 1, settings=SHRINKS)
     (fault,) = found.faults
     assert (fault.at_s, fault.for_s) == (0.0, 0.001)
     assert str(fault).startswith("crash of")
@@ -60,13 +62,13 @@ def test_schedules_shrink_to_one_short_early_fault() -> None:
 @pytest.mark.parametrize(
     ("kinds", "hint"), [(["rain"], "expected some of"), (["wipe"], "cannot come back|no replica")]
 )
-def test_a_kind_that_cannot_be_is_refused(kinds: list[str], hint: str) -> None:
+def test_an_unknown_or_inapplicable_kind_is_rejected(kinds: list[str], hint: str) -> None:
     with pytest.raises(BadInput, match=hint):
         strategies.schedules(Unreplicated(), replicas=1, kinds=kinds)
 
 
 @given(system=strategies.quorum_systems(members_max=5))
-@settings(REPEATABLE, max_examples=150)
+@settings(REPEATABLE, max_examples=scaled(40, 150))
 def test_a_new_leader_meets_every_quorum_that_chose(system: Quorums) -> None:
     subsets = [
         frozenset(some)
@@ -81,7 +83,7 @@ def test_a_new_leader_meets_every_quorum_that_chose(system: Quorums) -> None:
 
 
 @given(data=st.data())
-@settings(REPEATABLE, max_examples=50)
+@settings(REPEATABLE, max_examples=scaled(20, 50))
 def test_more_votes_never_make_less_of_a_quorum(data: st.DataObject) -> None:
     system = data.draw(strategies.quorum_systems())
     some, more = data.draw(strategies.votes(system)), data.draw(strategies.votes(system))
@@ -100,7 +102,7 @@ def test_quorum_systems_are_of_the_kinds_asked_for() -> None:
 
 
 @given(protocol=strategies.descriptions(MultiPaxos))
-@settings(REPEATABLE, max_examples=30)
+@settings(REPEATABLE, max_examples=scaled(8, 30))
 def test_no_parameters_break_multi_paxos(protocol: MultiPaxos) -> None:
     walk = Walk(protocol, 1)
     walk.run(150)
@@ -115,4 +117,7 @@ def test_descriptions_shrink_to_the_defaults() -> None:
 
 def test_fixed_parameters_stay() -> None:
     made = strategies.descriptions(MultiPaxos, reads="log")
-    assert find(made, lambda p: p.snapshot_every != 1000, settings=REPEATABLE).reads == "log"
+    assert (
+        find(made, lambda p: p.snapshot_every != 1000, settings=scaled(QUICK, SHRINKS)).reads
+        == "log"
+    )

@@ -6,6 +6,7 @@ import pytest
 
 from concur.errors import BadInput
 from concur.manual.transcripts import Transcript, parse, replay, run_transcript
+from tests.scale import scaled
 
 START = "quiet start unreplicated replicas=1 clients=1 machine=register"
 
@@ -15,7 +16,7 @@ def output_of(*commands: str) -> str:
     return [session.do(command) for command in (START, *commands)][-1]
 
 
-def test_a_command_is_shown_in_the_words_of_the_machine() -> None:
+def test_a_command_is_shown_as_the_machine_decodes_it() -> None:
     assert "write hello" in output_of("invoke c1 write hello", "stabilize")
 
 
@@ -31,7 +32,7 @@ def test_a_restart_keeps_what_is_durable_and_a_wipe_does_not() -> None:
     assert "machine_state" not in output_of("invoke c1 write 1", "stabilize", "wipe r1", "show r1")
 
 
-def test_letters_can_be_lost_and_doubled() -> None:
+def test_messages_can_be_dropped_and_duplicated() -> None:
     assert output_of("invoke c1 write 1", "drop c1 r1").startswith("lost: c1 -> r1 Request")
     assert output_of("invoke c1 write 1", "drop all", "pending") == ""
     assert (
@@ -39,7 +40,7 @@ def test_letters_can_be_lost_and_doubled() -> None:
     )
 
 
-def test_a_timer_rings_when_it_is_told_to() -> None:
+def test_a_timer_fires_on_command() -> None:
     assert output_of("invoke c1 write 1", "drop all", "timer c1 retry -1").startswith(
         "c1: timer retry"
     )
@@ -68,7 +69,7 @@ def test_a_wrong_command_gets_one_clear_line(command: str, hint: str) -> None:
     assert "\n" not in str(refused.value)
 
 
-def test_a_block_without_a_rule_is_refused_with_its_line() -> None:
+def test_a_block_without_a_rule_is_rejected_with_its_line() -> None:
     with pytest.raises(BadInput, match="mine, line 3"):
         parse("# one\nstart paxos\nstabilize\n", "mine")
 
@@ -79,7 +80,7 @@ def test_comments_and_empty_lines_stay() -> None:
 
 
 def test_a_difference_is_shown_and_rewriting_settles_it(tmp_path: Path) -> None:
-    file = tmp_path / "story.txt"
+    file = tmp_path / "case.txt"
     file.write_text(f"{START}\n----\nsomething else\n")
     with pytest.raises(AssertionError, match=r"-something else(.|\n)*--rewrite-transcripts"):
         run_transcript(file)
@@ -90,9 +91,10 @@ def test_a_difference_is_shown_and_rewriting_settles_it(tmp_path: Path) -> None:
 def test_the_plugin_collects_and_rewrites(pytester: pytest.Pytester) -> None:
     pytester.makeconftest('pytest_plugins = ["concur.testing.plugin"]')
     folder = pytester.mkdir("transcripts")
-    (folder / "a_story.txt").write_text(f"{START}\n----\nwrong\n")
-    pytester.mkdir("other").joinpath("not_a_story.txt").write_text("nothing")
-    assert pytester.runpytest_subprocess("-p", "no:cacheprovider").ret == 1
-    rewritten = pytester.runpytest_subprocess("-p", "no:cacheprovider", "--rewrite-transcripts")
+    (folder / "a_case.txt").write_text(f"{START}\n----\nwrong\n")
+    pytester.mkdir("other").joinpath("not_a_case.txt").write_text("nothing")
+    run = scaled(pytester.runpytest_inprocess, pytester.runpytest_subprocess)
+    assert run("-p", "no:cacheprovider").ret == 1
+    rewritten = run("-p", "no:cacheprovider", "--rewrite-transcripts")
     rewritten.assert_outcomes(passed=1)
-    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=1)
+    run("-p", "no:cacheprovider").assert_outcomes(passed=1)

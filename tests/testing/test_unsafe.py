@@ -1,4 +1,4 @@
-"""What breaks the rules on purpose is marked on the class and not on its base."""
+"""The unsafe decorators mark a node class, and not its base class."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def test_marks_add_up() -> None:
     assert Mutant.unsafe_ == {"send_before_durable", "persist_separately"}
 
 
-def test_a_class_that_is_no_node_is_refused() -> None:
+def test_a_class_that_is_no_node_is_rejected() -> None:
     with pytest.raises(TypeError, match="expected a Node class"):
         unsafe.send_before_durable(PrimaryBackup)  # type: ignore[type-var]
 

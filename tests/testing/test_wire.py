@@ -1,4 +1,4 @@
-"""What the codec makes of other versions and of noise: the table in `concur.messages`."""
+"""The codec and the wire checks, on other versions, corrupt bytes and unknown senders."""
 
 import typing
 from typing import Any, Literal
@@ -31,6 +31,7 @@ from concur.testing.checks.wire import (
 )
 from concur.values import Map, Set
 from examples.primary_backup import Ack, Append, Replica
+from tests.scale import scaled
 from tests.testing.bad_protocols import BAD, With
 
 
@@ -65,13 +66,13 @@ def test_a_newer_peer_fills_in_what_is_lacking() -> None:
     assert back == LATER(3, (LATER_ENTRY(1, "none"),), 5)
 
 
-def test_a_kind_that_nobody_knows_is_refused_by_its_name() -> None:
+def test_an_unknown_message_type_is_rejected_by_name() -> None:
     with pytest.raises(BadInput, match=r"kind 'FromTheFuture', expected one of Update"):
         Codec([Update]).decode(encode(FromTheFuture(1)))
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x91\xc0", b"\x92\xa6Update\xc0"])
-def test_noise_is_refused_and_named_after_its_size(data: bytes) -> None:
+def test_noise_is_rejected_with_its_size(data: bytes) -> None:
     with pytest.raises(BadInput, match=f"in {len(data)} bytes"):
         Codec([Update]).decode(data)
 
@@ -82,7 +83,7 @@ def test_a_long_name_is_not_repeated_in_full() -> None:
     assert len(str(refused.value)) < 200
 
 
-def test_made_up_messages_are_valid_and_survive_the_wire() -> None:
+def test_generated_messages_are_valid_and_survive_the_wire() -> None:
     kinds = {kind for protocol in all_protocols() for kind in protocol().messages()}
     for kind in sorted(kinds, key=lambda kind: kind.__name__):
         for seed in range(20):
@@ -99,13 +100,13 @@ def test_made_up_messages_are_valid_and_survive_the_wire() -> None:
         tuple[tuple[int, ...] | None, ...],
     ],
 )  # fmt: skip
-def test_values_are_made_up_for_every_kind_of_annotation(annotation: Any) -> None:
+def test_values_are_generated_for_every_kind_of_annotation(annotation: Any) -> None:
     for seed in range(20):
         value = generate(annotation, Stream(seed, "any"))
         assert decode(encode(value), annotation) == value
 
 
-def test_what_is_no_value_is_not_made_up() -> None:
+def test_only_value_types_are_generated() -> None:
     with pytest.raises(TypeError, match="is not a value type"):
         generate(dict[str, int], Stream(0))
 
@@ -120,7 +121,7 @@ def test_what_is_no_value_is_not_made_up() -> None:
 )
 def test_a_finding_says_what_is_wrong(check: str, words: str) -> None:
     with pytest.raises(CheckFailed, match=words):
-        check_protocol(BAD[check], effort=0.1, only=[check])
+        check_protocol(BAD[check], effort=scaled(0.02, 0.1), only=[check])
 
 
 # --- Structs inside -------------------------------------------------------------------------------
@@ -175,7 +176,7 @@ def handling(kind: type[Message]) -> Protocol:
     return Taking()
 
 
-def failing(protocol: Protocol, check: str, effort: float = 0.2) -> str:
+def failing(protocol: Protocol, check: str, effort: float = scaled(0.02, 0.2)) -> str:
     with pytest.raises(CheckFailed) as failed:
         check_protocol(protocol, effort=effort, only=[check])
     return str(failed.value)
@@ -236,7 +237,7 @@ def test_a_later_version_differs_at_every_depth() -> None:
     assert _on_the_wire(told, _without_the_last) == _on_the_wire(WHOLE, lambda _, fields: fields)
 
 
-# --- strangers ------------------------------------------------------------------------------------
+# --- unknown senders ------------------------------------------------------------------------------
 
 
 class LooksUpTheSender(Replica):
@@ -254,8 +255,8 @@ class CountsUp(Replica):
         super().handle_append(source, m)
 
 
-class Believes(Replica):
-    """What it hears first stays, and breaks it when a timer rings."""
+class TrustsAcks(Replica):
+    """Stores an unchecked number, and fails on it when a timer fires."""
 
     heard: int = 0
 
@@ -271,7 +272,7 @@ class Believes(Replica):
         super().on_repeat_timer()
 
 
-class KeepsWhatItHears(Replica):
+class StoresAnyAck(Replica):
     heard: int = 0
 
     @on(Ack)
@@ -280,7 +281,7 @@ class KeepsWhatItHears(Replica):
         super().handle_ack(source, m)
 
     @invariant
-    def nobody_has_more_than_there_is(self) -> bool:
+    def acks_are_within_the_log(self) -> bool:
         return self.id != self.primary or self.heard <= self.log.last_index
 
 
@@ -304,13 +305,13 @@ def with_replica(kind: type[Replica]) -> Protocol:
     [
         (LooksUpTheSender, "raises ValueError: tuple.index(x): x not in tuple on Ack"),
         (CountsUp, "raises _Unbounded: the step does not end"),
-        (Believes, "on Timer(name='repeat', path='')"),
-        (KeepsWhatItHears, "breaks nobody_has_more_than_there_is on Ack"),
+        (TrustsAcks, "on Timer(name='repeat', path='')"),
+        (StoresAnyAck, "breaks acks_are_within_the_log on Ack"),
         (ExecutesAnything, "on Request"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_node_that_a_stranger_can_stop_is_found(kind: type[Replica], words: str) -> None:
+def test_a_node_that_an_unknown_sender_can_stop_is_found(kind: type[Replica], words: str) -> None:
     text = failing(with_replica(kind), "strange_messages_stop_no_node")
     assert words in text
     assert len(text) < 1500
