@@ -140,8 +140,8 @@ class Writer(Node["OneSided"]):
         self.write(phase, slot_cell(self.executed + 1), value)
 
     def chosen(self) -> None:
-        """Every confirmed memory, a majority, took the value while we held the permission: who
-        takes the permission of a majority from us meets one of them, and reads it."""
+        """Learn the value: a majority of memories stored it while we held their permission, so any
+        writer that later takes a majority of permissions will read it."""
         command = self.value
         assert command is not None
         self.learn(command)

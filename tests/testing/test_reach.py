@@ -29,16 +29,16 @@ def started(protocol: Any, reach: Reach) -> Cluster:
 
 def test_handlers_have_their_trigger_method_and_mark() -> None:
     found = {handler.trigger: handler for handler in handlers_of(Replica)}
-    assert str(found["Accept"]) == "Replica on Accept (accept, paper 'PMS 2.2 2(b)')"
-    assert found["timer election"].method == "campaign"
+    assert str(found["Accept"]) == "Replica on Accept (handle_accept, paper 'PMS 2.2 2(b)')"
+    assert found["timer election"].method == "become_candidate"
     assert found["FetchSnapshot"].name == "Replica on FetchSnapshot"  # of concur.parts.transfer
     assert "Start" in found
 
 
 def test_a_mark_stays_when_the_method_is_overridden() -> None:
     class Louder(Replica):
-        def accept(self, source: str, m: Any) -> None:
-            super().accept(source, m)
+        def handle_accept(self, source: str, m: Any) -> None:
+            super().handle_accept(source, m)
 
     marks = {handler.trigger: handler.paper for handler in handlers_of(Louder)}
     assert marks["Accept"] == "PMS 2.2 2(b)"
@@ -100,7 +100,7 @@ def test_places_without_transcripts_are_rejected(tmp_path: Path) -> None:
 
 def test_a_handler_that_nothing_reaches_is_listed_with_its_mark() -> None:
     with pytest.raises(CheckFailed) as failed:
-        check_protocol(Unreached(), effort=scaled(0.02, 0.1), only=ONLY, transcripts=TRANSCRIPTS)
+        check_protocol(Unreached(), effort=0.1, only=ONLY, transcripts=TRANSCRIPTS)
     text = str(failed.value)
     assert "Replica on NeverHappens" not in text
     assert "WaitsForIt on NeverHappens (be_amazed, paper 'section 9')" in text
