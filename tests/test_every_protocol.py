@@ -70,8 +70,13 @@ UNREACHABLE = {
 EFFORT = scaled(0.1, 1.0)
 # What the short suite needs beyond EFFORT for the checks to reach their conclusions.
 WALKS = {"jit-paxos": 8, "nezha": 8, "mrtom": 12, "mu": 20}  # until a snapshot transfer times out
-GROWTH_S = {"hydra": 4.0, "mu": 4.0}  # until the log is compacted in the first half of the run
-LARGE_MODELS = {"mrtom", "nopaxos", "viewstamped-replication", "viewstamped-replication-on-disk"}
+GROWTH_S = {"hydra": 3.2, "mu": 2.4}  # until the log is compacted in the first half of the run
+STATES = {  # until the smallest bounds are exhausted
+    "mrtom": 10_000,
+    "nopaxos": 10_000,
+    "viewstamped-replication": 5000,
+    "viewstamped-replication-on-disk": 5000,
+}
 
 
 @pytest.fixture(autouse=True)
@@ -82,8 +87,8 @@ def minimum_effort(protocol: Protocol, short_checks: None, monkeypatch: pytest.M
         monkeypatch.setattr(subject, "WALKS", WALKS[protocol.name] / EFFORT)
     if protocol.name in GROWTH_S:
         monkeypatch.setattr(simulation, "GROWTH_S", GROWTH_S[protocol.name])
-    if protocol.name in LARGE_MODELS:
-        monkeypatch.setattr(model_check, "STATES", model_check.STATES / EFFORT)
+    if protocol.name in STATES:
+        monkeypatch.setattr(model_check, "STATES", STATES[protocol.name] / EFFORT)
 
 
 @parametrize_with_checks(

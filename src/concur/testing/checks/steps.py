@@ -73,7 +73,8 @@ class StepChecker:
                         f"{error} ({where})",
                         "convert it to one of these types before assigning the field",
                     )
-            stray = set(vars(one)) - _CORE - set(one.fields_) - _cached_properties(type(one))
+            kind: type = type(one)
+            stray = set(vars(one)) - _CORE - set(one.fields_) - _cached_properties(kind)
             if stray:
                 self.report(
                     "fields_hold_only_values",
