@@ -14,8 +14,8 @@ import trustme
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from tests.cli.helpers import concur, concur_json, refused
+from tests.serve.endpoints import InMemoryServers
 from tests.serve.memory import GENEROUS_S
-from tests.serve.standing import InMemoryServers
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
@@ -36,19 +36,19 @@ class Running:
     async def _main(self) -> None:
         self.loop = asyncio.get_running_loop()
         self._end = asyncio.Event()
-        self.standing = InMemoryServers(self._protocol, self.folder, **self._listen)
+        self.servers = InMemoryServers(self._protocol, self.folder, **self._listen)
         for at in range(3):
             await self._open(at)
         self._started.set()
         await self._end.wait()
-        await self.standing.close()
+        await self.servers.close()
 
     async def _open(self, at: int) -> None:
         """Each node has a folder and a token of its own."""
         folder = self.folder / f"r{at + 1}"
         (folder / "storage").mkdir(parents=True)
-        self.standing.config = _based(self.standing.config, folder)
-        _, address = await self.standing.open(at)
+        self.servers.config = _based(self.servers.config, folder)
+        _, address = await self.servers.open(at)
         self.addresses.append(address)
         nodes = "".join(f'r{i} = "127.0.0.1:{7100 + i}"\n' for i in (1, 2, 3))
         (folder / "node.toml").write_text(
@@ -57,14 +57,14 @@ class Running:
             f'[listen]\nadmin = "{address}"\n[security]\n'
             + "".join(f'{name} = "{file}"\n' for name, file in self._listen.items())
         )
-        while await self.standing.admins[at].readiness.why_not():
+        while await self.servers.admins[at].readiness.why_not():
             await asyncio.sleep(0)
 
     def token(self, at: int) -> Path:
         return self.folder / f"r{at + 1}" / "storage" / "admin-token"
 
     def stop_admin(self, at: int) -> None:
-        endpoint = self.standing.admins[at]
+        endpoint = self.servers.admins[at]
         asyncio.run_coroutine_threadsafe(endpoint.stop(), self.loop).result(GENEROUS_S)
 
     def stop(self) -> None:

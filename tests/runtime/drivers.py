@@ -134,7 +134,7 @@ class RealCluster(Driver):
         self.runner.run(server.start())
 
     def node(self, id):
-        return self.nodes.servers[id].host.places[id].node
+        return self.nodes.servers[id].host.slots[id].node
 
     def deliver(self, message):
         self.nodes.servers["r1"].host.receive("r2", "r1", "", message)

@@ -1,4 +1,4 @@
-"""Hosts joined by a network and with disks that are both memory: no sockets, no files."""
+"""Hosts with an in-memory network and in-memory disks: no sockets, no files."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,11 +15,11 @@ GENEROUS_S = 60.0
 """A deadline of tests, and no measure of anything."""
 
 
-class Memory:
-    """A disk: what was synced, what was not yet, and in which order who did what."""
+class MemoryDisk:
+    """A disk that separates synced from pending records, and logs each sync in `events`."""
 
-    def __init__(self, story: list[Any]) -> None:
-        self.story = story
+    def __init__(self, events: list[Any]) -> None:
+        self.events = events
         self.images: dict[str, dict[tuple[str, str], Any]] = {}
         self.saved: dict[str, dict[str, Snapshot]] = {}
         self.waiting: list[tuple[str, Persist]] = []
@@ -37,7 +37,7 @@ class Memory:
             raise OSError(5, "Input/output error")
         for place, persist in self.waiting:
             patch(self.images.setdefault(place, {}), persist)
-        self.story.append(("sync", len(self.waiting)))
+        self.events.append(("sync", len(self.waiting)))
         self.waiting = []
 
     def save(self, place: str, save: SaveSnapshot, done: Callable[[], None]) -> None:
@@ -48,22 +48,22 @@ class Memory:
         asyncio.get_running_loop().call_soon(later)
 
 
-class Wires:
-    """A transport: frames reach whoever lives at the other end, in order, in a later turn."""
+class MemoryNetwork:
+    """A transport that delivers frames in order, in a later turn."""
 
     def __init__(self, cluster: "Cluster") -> None:
         self.cluster = cluster
         self.frames: list[tuple[str, str, str, bytes]] = []
 
     def send(self, group: str, source: str, to: str, path: str, message: bytes) -> bool:
-        self.cluster.story.append(("send", source, to))
+        self.cluster.events.append(("send", source, to))
         self.frames.append((source, to, path, message))
         return to in self.cluster.homes
 
     def flush(self) -> None:
         frames, self.frames = self.frames, []
         if frames:
-            self.cluster.story.append("flush")
+            self.cluster.events.append("flush")
             asyncio.get_running_loop().call_soon(self._deliver, frames)
 
     def _deliver(self, frames: list[tuple[str, str, str, bytes]]) -> None:
@@ -87,25 +87,25 @@ class Cluster:
         self.protocol = protocol.validate(replicas)
         self.machine = machine
         self.codec = Codec(protocol.messages())
-        self.story: list[Any] = []
+        self.events: list[Any] = []
         self.homes: dict[str, Host] = {}
         self.hosts: list[Host] = []
-        self.disks = [Memory(self.story) for _ in range(replicas)]
-        self.everyone = universe(protocol, replicas)
+        self.disks = [MemoryDisk(self.events) for _ in range(replicas)]
+        self.topology = universe(protocol, replicas)
         for at in range(replicas):
             self.hosts.append(self.begin(at, "new", 1))
 
     def begin(self, at: int, kind: str, incarnation: int) -> Host:
         disk = self.disks[at]
-        host = Host(Wires(self), disk, seed=at, thrifty_s=self.thrifty_s)
+        host = Host(MemoryNetwork(self), disk, seed=at, thrifty_s=self.thrifty_s)
         for role in self.protocol.roles():
-            ids = self.everyone.role(role.name)
+            ids = self.topology.role(role.name)
             if at < len(ids):
                 saved = disk.saved.get(ids[at], {})
                 start = Start(kind, incarnation, saved.get(""))
                 image = disk.images.get(ids[at])
                 host.add(
-                    ids[at], role, self.protocol, self.everyone, self.machine, start, image, saved
+                    ids[at], role, self.protocol, self.topology, self.machine, start, image, saved
                 )
                 self.homes[ids[at]] = host
         return host
@@ -119,9 +119,9 @@ class Cluster:
         self.hosts[at] = self.begin(at, "restart", incarnation)
 
     async def ask(self, at: int, command: Any) -> Outcome:
-        """How a command ended that the client on host `at` was asked for."""
+        """Submit a command to the client on host `at`, and return its outcome."""
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        client = self.everyone.role("client")[at]
+        client = self.topology.role("client")[at]
         self.hosts[at].invoke(client, self.machine.encode(command), done.set_result)
         return await asyncio.wait_for(done, GENEROUS_S)
 

@@ -35,9 +35,9 @@ class Nodes:
     async def leader(self) -> str:
         """The node that leads, once most agree who does."""
         while True:
-            said = [server.status()["leader"] for server in self.servers.values()]
+            leaders = [server.status()["leader"] for server in self.servers.values()]
             for name in self.servers:
-                if said.count(name) * 2 > len(self.configs):
+                if leaders.count(name) * 2 > len(self.configs):
                     return name
             await asyncio.sleep(0.01)
 

@@ -1,4 +1,4 @@
-"""The admin door: what it says, who may do what, and whom garbage hurts."""
+"""The admin endpoint: responses, authorisation, and robustness against malformed requests."""
 
 import asyncio
 import json
@@ -28,26 +28,26 @@ from concur.serve.ops.admin import Admin
 from concur.serve.ops.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from concur.serve.server import Server
 from concur.sessions import IN_FLIGHT_MAX
+from tests.serve.endpoints import InMemoryServers, ask, bearer, parsed, send
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
-from tests.serve.standing import InMemoryServers, ask, bearer, parsed, send
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
 
-def door(
+def with_admin(
     main: Callable[[InMemoryServers, Admin, str], Coroutine[Any, Any, None]],
     folder: Path,
     protocol: Any = None,
     **named: Any,
 ) -> None:
     async def whole() -> None:
-        standing = InMemoryServers(protocol or Raft(**QUICK), folder)
+        servers = InMemoryServers(protocol or Raft(**QUICK), folder)
         try:
-            made, address = await standing.open(**named)
-            await asyncio.wait_for(main(standing, made, address), GENEROUS_S)
+            made, address = await servers.open(**named)
+            await asyncio.wait_for(main(servers, made, address), GENEROUS_S)
         finally:
-            await standing.close()
+            await servers.close()
 
     asyncio.run(whole())
 
@@ -57,26 +57,26 @@ async def until_ready(address: str) -> None:
         await asyncio.sleep(0)
 
 
-# --- looking --------------------------------------------------------------------------------------
+# --- GET ------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("protocol", [Raft(**QUICK), MultiPaxos(**QUICK), Unreplicated()],
                          ids=lambda p: p.name)  # fmt: skip
 def test_a_node_is_ready_when_it_has_caught_up(tmp_path: Path, protocol: Any) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         assert await ask(address, "GET /health") == (200, b'{\n  "healthy": true\n}\n')
         await until_ready(address)
         assert admin.readiness.caught_up
-        session = standing.cluster.hosts[0].places["c1"].node.session  # type: ignore[attr-defined]
-        assert session in standing.cluster.hosts[0].places["r1"].node.sessions.table
+        session = servers.cluster.hosts[0].slots["c1"].node.session  # type: ignore[attr-defined]
+        assert session in servers.cluster.hosts[0].slots["r1"].node.sessions.table
 
-    door(main, tmp_path, protocol)
+    with_admin(main, tmp_path, protocol)
 
 
-def test_who_asks_a_follower_first_hears_that_it_is_ready(
+def test_a_follower_is_ready_on_the_first_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(readiness, "ANSWER_S_MAX", 30.0)
+    monkeypatch.setattr(readiness, "PROBE_S_MAX", 30.0)
 
     async def main() -> None:
         async with nodes(tmp_path, Raft()) as cluster:
@@ -86,15 +86,13 @@ def test_who_asks_a_follower_first_hears_that_it_is_ready(
     asyncio.run(main())
 
 
-def test_a_question_whose_request_is_lost_fails_no_write(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_lost_probe_fails_no_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It shares its session with the gateway, and only so many commands may pass a late one."""
     receive, lost = Server._receive, []
 
     def lossy(server: Server, *arrived: Any) -> None:
         m = server.codec.decode(arrived[-1])
-        if isinstance(m, Request) and not m.again and m.command.body == readiness.NO_COMMAND:
+        if isinstance(m, Request) and not m.again and m.command.body == readiness.PROBE:
             lost.append(m)
         else:
             receive(server, *arrived)
@@ -115,164 +113,168 @@ def test_a_question_whose_request_is_lost_fails_no_write(
     assert lost
 
 
-def test_to_ask_whether_a_node_is_ready_decides_nothing(tmp_path: Path) -> None:
+def test_a_readiness_check_decides_no_value(tmp_path: Path) -> None:
     """Where there is one decision for ever, a question that asks for a command would be it."""
 
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
-        client: Any = standing.cluster.hosts[0].places["c1"].node
+        client: Any = servers.cluster.hosts[0].slots["c1"].node
         assert not client.operations
-        for host, replica in zip(standing.cluster.hosts, ("r1", "r2", "r3"), strict=True):
-            asked: Any = host.places[replica].node
+        for host, replica in zip(servers.cluster.hosts, ("r1", "r2", "r3"), strict=True):
+            asked: Any = host.slots[replica].node
             assert (asked.chosen, asked.vote, asked.waiting) == (None, None, ())
-        said = json.loads((await ask(address, "GET /status"))[1])
-        assert (said["why_not_ready"], said["executed"]) == ("", 0)
+        reported = json.loads((await ask(address, "GET /status"))[1])
+        assert (reported["why_not_ready"], reported["executed"]) == ("", 0)
         assert (await ask(address, "GET /metrics"))[0] == 200
-        assert isinstance(await standing.cluster.ask(0, (Put("x", 1),)), Ok)
+        assert isinstance(await servers.cluster.ask(0, (Put("x", 1),)), Ok)
 
-    door(main, tmp_path, Paxos())
+    with_admin(main, tmp_path, Paxos())
 
 
-def test_a_clock_that_was_ahead_is_told_of_once_while_it_does_harm(
+def test_a_clock_that_is_ahead_is_logged_once_while_keys_have_ttls(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
-        server, replica = admin.server, standing.cluster.hosts[0].places["r1"].node
-        calm = Keyspace(now_ms=10**12)
-        spoilt = bind(calm, b"a", b"", 2 * 10**12)
-        told = []
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        server, replica = admin.server, servers.cluster.hosts[0].slots["r1"].node
+        no_ttls = Keyspace(now_ms=10**12)
+        with_ttl = bind(no_ttls, b"a", b"", 2 * 10**12)
+        warnings = []
         for space, now_ms in [
-            (calm, 10**11), (spoilt, 10**12 - 50_000), (spoilt, 10**11), (spoilt, 10**11),
-            (calm, 10**11), (spoilt, 10**11),
+            (no_ttls, 10**11), (with_ttl, 10**12 - 50_000), (with_ttl, 10**11), (with_ttl, 10**11),
+            (no_ttls, 10**11), (with_ttl, 10**11),
         ]:  # fmt: skip
             stand_in: Any = SimpleNamespace(id=replica.id, machine_state=space)
-            assert not server._due(stand_in, now_ms)
-            told.append(caplog.text.count("900000000 s ahead of this node's clock"))
-        assert told == [0, 0, 1, 1, 1, 2]
+            assert not server._tick_due(stand_in, now_ms)
+            warnings.append(caplog.text.count("900000000 s ahead of this node's clock"))
+        assert warnings == [0, 0, 1, 1, 1, 2]
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_a_node_that_nobody_answers_is_not_ready_and_says_why(
+def test_an_isolated_node_is_not_ready_and_reports_why(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(readiness, "ANSWER_S_MAX", 0.1)
+    monkeypatch.setattr(readiness, "PROBE_S_MAX", 0.1)
 
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for at in (1, 2):
-            standing.cluster.kill(at)
+            servers.cluster.kill(at)
         status, body = await ask(address, "GET /ready")
         assert status == 503
         assert "nothing that it asked was answered" in json.loads(body)["why"]
         assert (await ask(address, "GET /health"))[0] == 200
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_a_node_that_lost_its_leader_is_ready_no_more(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_a_node_that_lost_its_leader_is_not_ready(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         for at in (1, 2):
-            standing.cluster.kill(at)
+            servers.cluster.kill(at)
         while (await ask(address, "GET /ready"))[0] == 200:
             await asyncio.sleep(0)
         assert json.loads((await ask(address, "GET /ready"))[1])["why"] == "it knows no leader"
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
 def test_a_node_that_has_failed_is_not_healthy(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
-        standing.cluster.hosts[0].fail(OSError(5, "Input/output error"))
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        servers.cluster.hosts[0].fail(OSError(5, "Input/output error"))
         for path in ("/health", "/ready"):
             assert (await ask(address, f"GET {path}"))[0] == 503
-        standing.cluster.hosts[0].failed.exception()
+        servers.cluster.hosts[0].failed.exception()
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_status_tells_what_a_person_asks_first(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_status_reports_identity_leader_and_progress(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
-        await standing.put("x", 1)
+        await servers.put("x", 1)
         status, body = await ask(address, "GET /status")
-        said = json.loads(body)
+        reported = json.loads(body)
         assert status == 200
-        assert (said["cluster"], said["node"], said["protocol"]) == ("orders", "r1", "raft")
-        assert said["leader"] in ("r1", "r2", "r3")
-        assert said["is_leader"] == (said["leader"] == "r1")
-        assert said["executed"] >= 1
-        assert said["why_not_ready"] == ""
-        assert said["uptime_s"] > 0
-        assert said["sync_ms_p50"] > 0
-        assert said["links"][0]["id"] == "r2"
+        assert (reported["cluster"], reported["node"], reported["protocol"]) == (
+            "orders",
+            "r1",
+            "raft",
+        )
+        assert reported["leader"] in ("r1", "r2", "r3")
+        assert reported["is_leader"] == (reported["leader"] == "r1")
+        assert reported["executed"] >= 1
+        assert reported["why_not_ready"] == ""
+        assert reported["uptime_s"] > 0
+        assert reported["sync_ms_p50"] > 0
+        assert reported["links"][0]["id"] == "r2"
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
 def test_head_is_get_without_a_body(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         assert await ask(address, "HEAD /health") == (200, b"")
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-# --- acting ---------------------------------------------------------------------------------------
+# --- POST -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("protocol", [Raft(**QUICK), MultiPaxos(**QUICK), Unreplicated(),
                                       ViewstampedReplication()], ids=lambda p: p.name)  # fmt: skip
-def test_a_snapshot_is_taken_when_somebody_asks(tmp_path: Path, protocol: Any) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_a_snapshot_is_taken_on_request(tmp_path: Path, protocol: Any) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         for number in range(3):
-            await standing.put("x", number)
-        while standing.cluster.hosts[0].places["r1"].node.executed < 3:
+            await servers.put("x", number)
+        while servers.cluster.hosts[0].slots["r1"].node.executed < 3:
             await asyncio.sleep(0)
-        may = bearer(standing.token)
-        status, body = await ask(address, "POST /snapshot", may)
+        token = bearer(servers.token)
+        status, body = await ask(address, "POST /snapshot", token)
         taken = json.loads(body)["snapshot"]
         assert (status, taken >= 3) == (200, True)
-        assert await ask(address, "POST /snapshot", may) == (status, body)  # nothing new to save
-        counters = standing.cluster.hosts[0].counters
+        assert await ask(address, "POST /snapshot", token) == (status, body)  # nothing new to save
+        counters = servers.cluster.hosts[0].counters
         assert counters["snapshots"] <= 1
 
-    door(main, tmp_path, protocol)
+    with_admin(main, tmp_path, protocol)
 
 
 def test_leadership_is_handed_over(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         for to in ("r2", "r3"):
-            answer = await ask(address, f"POST /leader?to={to}", bearer(standing.token))
+            answer = await ask(address, f"POST /leader?to={to}", bearer(servers.token))
             assert answer == (200, f'{{\n  "outcome": "ok",\n  "leader": "{to}"\n}}\n'.encode())
             at = int(to[1]) - 1
-            assert standing.cluster.hosts[at].places[to].node.leads()  # type: ignore[attr-defined]
+            assert servers.cluster.hosts[at].slots[to].node.leads()  # type: ignore[attr-defined]
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_nobody_knows_what_becomes_of_an_order_without_an_answer(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_an_unanswered_command_is_indefinite(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for at in (1, 2):
-            standing.cluster.kill(at)
-        status, body = await ask(address, "POST /leader?to=r2", bearer(standing.token))
+            servers.cluster.kill(at)
+        status, body = await ask(address, "POST /leader?to=r2", bearer(servers.token))
         assert (status, json.loads(body)["outcome"]) == (504, "indefinite")
 
-    door(main, tmp_path, Raft(**QUICK, deadline_s=0.3))
+    with_admin(main, tmp_path, Raft(**QUICK, deadline_s=0.3))
 
 
-def test_who_hangs_up_after_an_order_hurts_nobody(tmp_path: Path) -> None:
-    """What becomes of the order has nobody to tell it to, and must not stop the node."""
+def test_a_disconnect_during_a_command_is_harmless(tmp_path: Path) -> None:
+    """The outcome arrives after the client has gone, which must not stop the node."""
 
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for at in (1, 2):
-            standing.cluster.kill(at)
+            servers.cluster.kill(at)
         host, _, port = address.rpartition(":")
         _, writer = await asyncio.open_connection(host, int(port))
-        head = f"Host: {address}\r\nAuthorization: Bearer {standing.token}\r\n\r\n"
+        head = f"Host: {address}\r\nAuthorization: Bearer {servers.token}\r\n\r\n"
         writer.write(f"POST /leader?to=r2 HTTP/1.1\r\n{head}".encode())
-        operator = standing.cluster.hosts[0].places["o1"]
+        operator = servers.cluster.hosts[0].slots["o1"]
         while not operator.waiting:
             await asyncio.sleep(0)
         writer.transport.abort()
@@ -280,30 +282,30 @@ def test_who_hangs_up_after_an_order_hurts_nobody(tmp_path: Path) -> None:
             await asyncio.sleep(0)
         assert (await ask(address, "GET /health"))[0] == 200
 
-    door(main, tmp_path, Raft(**QUICK, deadline_s=0.3))
+    with_admin(main, tmp_path, Raft(**QUICK, deadline_s=0.3))
 
 
-def test_what_a_protocol_cannot_do_is_said(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
-        status, body = await ask(address, "POST /leader?to=r2", bearer(standing.token))
+def test_an_unsupported_command_gets_501(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        status, body = await ask(address, "POST /leader?to=r2", bearer(servers.token))
         assert status == 501
         assert "multi-paxos" in json.loads(body)["error"]
 
-    door(main, tmp_path, MultiPaxos(**QUICK))
+    with_admin(main, tmp_path, MultiPaxos(**QUICK))
 
 
-def test_a_leader_that_does_not_exist_is_refused(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_an_unknown_leader_is_rejected(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for query in ("", "?to=", "?to=r9", "?leader=r2"):
-            status, body = await ask(address, f"POST /leader{query}", bearer(standing.token))
+            status, body = await ask(address, f"POST /leader{query}", bearer(servers.token))
             assert status == 400
             assert "expected one of r1, r2, r3" in json.loads(body)["error"]
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_other_members_that_cannot_be_are_refused(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_invalid_members_are_rejected(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for query, words in [
             ("", "expected some of r1, r2, r3"),
             ("?to=r1,r9", "expected some of r1, r2, r3"),
@@ -311,12 +313,12 @@ def test_other_members_that_cannot_be_are_refused(tmp_path: Path) -> None:
             ("?to=r1,r1", "named twice"),
             ("?to=r1,r2&learners=r2", "named twice"),
         ]:
-            status, body = await ask(address, f"POST /members{query}", bearer(standing.token))
+            status, body = await ask(address, f"POST /members{query}", bearer(servers.token))
             assert (status, words in json.loads(body)["error"]) == (400, True), query
-        status, body = await ask(address, "POST /members?to=r1,r2,r3", bearer(standing.token))
+        status, body = await ask(address, "POST /members?to=r1,r2,r3", bearer(servers.token))
         assert (status, json.loads(body)["members"]) == (200, ["r1", "r2", "r3"])
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -327,18 +329,16 @@ def test_other_members_that_cannot_be_are_refused(tmp_path: Path) -> None:
     ],
     ids=lambda each: getattr(each, "name", ""),
 )
-def test_members_that_a_protocol_cannot_have_are_refused(
-    tmp_path: Path, protocol: Any, words: str
-) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_unsupported_membership_changes_get_501(tmp_path: Path, protocol: Any, words: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         line = "POST /members?to=r1,r2&learners=r3"
-        status, body = await ask(address, line, bearer(standing.token))
+        status, body = await ask(address, line, bearer(servers.token))
         assert (status, words in json.loads(body)["error"]) == (501, True)
 
-    door(main, tmp_path, protocol)
+    with_admin(main, tmp_path, protocol)
 
 
-# --- who may --------------------------------------------------------------------------------------
+# --- authorisation --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -354,21 +354,21 @@ def test_members_that_a_protocol_cannot_have_are_refused(
     ids=str,
 )
 def test_nothing_is_changed_without_the_token(tmp_path: Path, headers: dict[str, str]) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for path in ("/snapshot", "/leader?to=r2", "/members?to=r2"):
             assert (await ask(address, f"POST {path}", headers))[0] == 401
-        assert not standing.cluster.hosts[0].places["o1"].waiting
+        assert not servers.cluster.hosts[0].slots["o1"].waiting
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_two_tokens_are_none(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
-        both = f"Authorization: Bearer {standing.token}\r\nAuthorization: Bearer x\r\n"
+def test_a_repeated_authorization_header_is_rejected(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        both = f"Authorization: Bearer {servers.token}\r\nAuthorization: Bearer x\r\n"
         data = f"POST /snapshot HTTP/1.1\r\nHost: {address}\r\n{both}\r\n".encode()
         assert parsed(await send(address, data))[0] == 401
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -384,84 +384,84 @@ def test_two_tokens_are_none(tmp_path: Path) -> None:
         "\xff",
     ],
 )
-def test_a_page_whose_name_was_made_to_lead_here_is_not_heard(tmp_path: Path, host: str) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
-        may = bearer(standing.token)
+def test_a_foreign_host_header_is_rejected(tmp_path: Path, host: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        token = bearer(servers.token)
         for line in ("POST /snapshot", "GET /status"):
-            status, _ = await ask(address, line, may, host=host)
+            status, _ = await ask(address, line, token, host=host)
             assert status in (400, 421)
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_this_door_has_several_names(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_loopback_host_headers_are_accepted(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         for host in ("localhost", "LOCALHOST:1", "127.0.0.1", "[::1]", "[::1]:8001"):
             assert (await ask(address, "GET /health", host=host))[0] == 200
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_a_token_is_made_for_its_owner_alone(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_a_generated_token_is_private_and_new_at_each_start(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         path = tmp_path / "storage" / "admin-token"
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
-        first = standing.token
+        first = servers.token
         assert len(first) >= 40
-        _, other = await standing.open()
-        assert standing.token != first
+        _, other = await servers.open()
+        assert servers.token != first
         assert (await ask(other, "POST /snapshot", bearer(first)))[0] == 401
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
 def test_a_configured_token_is_used(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("a secret of mine\n")
 
     async def main() -> None:
-        standing = InMemoryServers(Raft(**QUICK), tmp_path, token_file="token")
-        _, address = await standing.open()
+        servers = InMemoryServers(Raft(**QUICK), tmp_path, token_file="token")
+        _, address = await servers.open()
         assert (await ask(address, "POST /leader?to=r9", bearer("a secret of mine")))[0] == 400
         assert not (tmp_path / "storage" / "admin-token").exists()
-        await standing.close()
+        await servers.close()
 
     asyncio.run(main())
 
 
 def test_beyond_loopback_there_must_be_tls_and_a_token(tmp_path: Path) -> None:
     async def main() -> None:
-        standing = InMemoryServers(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
+        servers = InMemoryServers(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
         with pytest.raises(BadInput, match="TLS and a token_file"):
-            await standing.open()
-        standing.cluster.stop()
+            await servers.open()
+        servers.cluster.stop()
 
     asyncio.run(main())
 
 
-def test_beyond_loopback_looking_needs_the_token_too(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_beyond_loopback_status_and_metrics_need_the_token(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         guarded = {path for path, (_, guard, _) in admin._routes.items() if guard}
         assert guarded == {"/snapshot", "/leader", "/members"}
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
     async def exposed() -> None:
         import msgspec
 
-        standing = InMemoryServers(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
-        insecure = msgspec.structs.replace(standing.config.security, insecure=True)
-        standing.config = msgspec.structs.replace(standing.config, security=insecure)
-        _, address = await standing.open()
+        servers = InMemoryServers(Raft(**QUICK), tmp_path, admin="0.0.0.0:0")
+        insecure = msgspec.structs.replace(servers.config.security, insecure=True)
+        servers.config = msgspec.structs.replace(servers.config, security=insecure)
+        _, address = await servers.open()
         here = address.replace("0.0.0.0", "127.0.0.1")
         for path, status in (("/status", 401), ("/metrics", 401), ("/health", 200)):
             assert (await ask(here, f"GET {path}"))[0] == status
-        assert (await ask(here, "GET /metrics", bearer(standing.token)))[0] == 200
-        await standing.close()
+        assert (await ask(here, "GET /metrics", bearer(servers.token)))[0] == 200
+        await servers.close()
 
     asyncio.run(exposed())
 
 
-# --- what is not a request ------------------------------------------------------------------------
+# --- malformed requests ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -478,15 +478,15 @@ def test_beyond_loopback_looking_needs_the_token_too(tmp_path: Path) -> None:
         ("GET /" + "x" * HEAD_BYTES_MAX * 2, 431),
     ],
 )
-def test_what_makes_no_sense_is_answered_so(tmp_path: Path, line: str, status: int) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_invalid_requests_get_the_right_status(tmp_path: Path, line: str, status: int) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         assert (await ask(address, line))[0] == status
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
 def test_bodies_and_heads_are_bounded(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         much = "x" * (BODY_BYTES_MAX + 1)
         head = f"POST /snapshot HTTP/1.1\r\nHost: {address}\r\n"
         long = f"{head}Content-Length: {len(much)}\r\n\r\n{much}".encode()
@@ -496,21 +496,21 @@ def test_bodies_and_heads_are_bounded(tmp_path: Path) -> None:
         endless = f"{head}X: {'y' * HEAD_BYTES_MAX}".encode()
         assert parsed(await send(address, endless))[0] == 431
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_who_asks_too_slowly_or_not_at_all_is_cut_off(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_slow_and_silent_clients_are_disconnected(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         assert await send(address, b"") == b""
         assert await send(address, b"GET /health HTTP/1.1\r\nHost: loc") == b""
         assert admin.http.counters["dropped: too slow"] == 2
         assert not admin.http.connections
 
-    door(main, tmp_path, limits=Limits(request_s=0.05))
+    with_admin(main, tmp_path, limits=Limits(request_s=0.05))
 
 
-def test_who_does_not_go_is_cut_off(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_a_client_that_does_not_close_is_disconnected(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         host, _, port = address.rpartition(":")
         reader, writer = await asyncio.open_connection(host, int(port))
         writer.write(f"GET /health HTTP/1.1\r\nHost: {address}\r\n\r\n".encode())
@@ -519,11 +519,11 @@ def test_who_does_not_go_is_cut_off(tmp_path: Path) -> None:
             await asyncio.sleep(0)
         writer.close()
 
-    door(main, tmp_path, limits=Limits(response_s=0.05))
+    with_admin(main, tmp_path, limits=Limits(response_s=0.05))
 
 
-def test_connections_are_bounded_and_the_longest_idle_gives_way(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_the_oldest_idle_connection_is_closed_at_the_limit(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         host, _, port = address.rpartition(":")
         idle = [await asyncio.open_connection(host, int(port)) for _ in range(2)]
         while len(admin.http.connections) < 2:
@@ -538,37 +538,37 @@ def test_connections_are_bounded_and_the_longest_idle_gives_way(tmp_path: Path) 
             await asyncio.sleep(0)
         assert (await ask(address, "GET /health"))[0] == 200
 
-    door(main, tmp_path, limits=Limits(connections_max=2))
+    with_admin(main, tmp_path, limits=Limits(connections_max=2))
 
 
-def test_who_waits_for_an_answer_does_not_give_way(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
-        answer, meeting = admin.http.answer, asyncio.Barrier(2)
+def test_a_connection_awaiting_a_response_is_kept_at_the_limit(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        answer, meeting = admin.http.handler, asyncio.Barrier(2)
 
         async def slow(request: Any) -> Any:
             await meeting.wait()
             await meeting.wait()
             return await answer(request)
 
-        admin.http.answer = slow
+        admin.http.handler = slow
         first = asyncio.create_task(ask(address, "GET /health"))
         await meeting.wait()
         assert await send(address, b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n") == b""
         await meeting.wait()
         assert (await first)[0] == 200
 
-    door(main, tmp_path, limits=Limits(connections_max=1))
+    with_admin(main, tmp_path, limits=Limits(connections_max=1))
 
 
-def test_who_has_said_all_still_gets_an_answer(tmp_path: Path) -> None:
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+def test_a_half_closed_connection_gets_its_response(tmp_path: Path) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         data = f"GET /ready HTTP/1.1\r\nHost: {address}\r\n\r\n".encode()
         assert parsed(await send(address, data, end=True))[0] in (200, 503)
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)
 
 
-def test_garbage_hurts_nobody(tmp_path: Path) -> None:
+def test_malformed_input_affects_no_other_request(tmp_path: Path) -> None:
     """Whatever is sent, the answer is none or a refusal, and the next one is answered."""
     whole = b"POST /snapshot HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc"
     cut = st.integers(0, len(whole)).map(lambda at: whole[:at])
@@ -577,7 +577,7 @@ def test_garbage_hurts_nobody(tmp_path: Path) -> None:
     )
     garbage = st.one_of(st.binary(max_size=200), cut, spoiled)
 
-    async def main(standing: InMemoryServers, admin: Admin, address: str) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         loop = asyncio.get_running_loop()
 
         def serve() -> None:
@@ -594,6 +594,6 @@ def test_garbage_hurts_nobody(tmp_path: Path) -> None:
             throw()
 
         await asyncio.to_thread(serve)
-        assert not standing.cluster.hosts[0].failed.done()
+        assert not servers.cluster.hosts[0].failed.done()
 
-    door(main, tmp_path)
+    with_admin(main, tmp_path)

@@ -93,7 +93,7 @@ def test_storage_of_an_earlier_cluster_is_rejected(tmp_path, name, old_first):
     play(main)
 
 
-def test_without_a_majority_neither_cluster_hears_the_other(tmp_path):
+def test_without_a_majority_the_clusters_ignore_each_other(tmp_path):
     async def main():
         async with nodes(tmp_path) as cluster:
             await agreed_id(cluster)
@@ -119,7 +119,7 @@ def test_a_wiped_node_adopts_the_id_after_its_session_has_expired(tmp_path, name
             id = await agreed_id(cluster)
             for value in range(4):
                 await put(cluster, "x", value)
-            replica = cluster.servers["r1"].host.places["r1"].node
+            replica = cluster.servers["r1"].host.slots["r1"].node
             await until(lambda: replica.saved and not committed_id(replica.saved.sessions))
             await cluster.crash("r3")
             shutil.rmtree(storage(cluster, "r3"))
@@ -276,5 +276,5 @@ def test_a_node_that_has_recovered_from_a_wipe_completes_an_upgrade(tmp_path, na
             await agreed_id(cluster)
             assert await get(cluster, "x") == 1
 
-    monkeypatch.setattr(Peers, "_can_draw", lambda self: False)  # as beside a version without IDs
+    monkeypatch.setattr(Peers, "_can_generate", lambda self: False)  # as with an old peer
     play(main)

@@ -1,4 +1,4 @@
-"""What a node is told wrongly is said in one line: where, what, and what there is."""
+"""An invalid configuration gets a one-line error with its location and the valid choices."""
 
 from pathlib import Path
 
@@ -35,17 +35,17 @@ redis = "127.0.0.1:6379"
         ('directory = "r1"', "", "Object missing required field `directory`"),
     ],
 )
-def test_a_wrong_field_is_refused_with_those_that_there_are(
+def test_an_invalid_field_is_rejected_with_the_valid_ones(
     tmp_path: Path, right: str, wrong: str, words: str
 ) -> None:
     path = tmp_path / "r1.toml"
     path.write_text(RIGHT)
     assert read(path).cluster == "orders"
     path.write_text(RIGHT.replace(right, wrong))
-    with pytest.raises(BadInput) as refused:
+    with pytest.raises(BadInput) as rejected:
         read(path)
-    assert str(refused.value).startswith(f"{path}: {words}")
-    assert "\n" not in str(refused.value)
+    assert str(rejected.value).startswith(f"{path}: {words}")
+    assert "\n" not in str(rejected.value)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

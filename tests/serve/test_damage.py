@@ -67,7 +67,7 @@ def test_one_damaged_disk_after_the_other_loses_nothing(
                 await cluster.crash(name)
                 damage(cluster, name, draws, ("flipped", "cut", "zeroed")[(first + number) % 3])
                 server = await cluster.start(name)
-                assert server.host.places[name].node.began == "wiped"
+                assert server.host.slots[name].node.began == "wiped"
                 await c.propose(Put("newest", number))
                 while (
                     await c.read(Get("newest"), consistency="local", node=name) != number

@@ -102,7 +102,7 @@ def test_a_group_is_added_node_by_node_while_the_first_serves(tmp_path: Path) ->
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def test_the_storage_of_one_group_is_rejected_to_another(tmp_path: Path) -> None:
+def test_a_group_rejects_the_storage_of_another(tmp_path: Path) -> None:
     first = Server(read(write(tmp_path, free_ports(3), 1)))
     first.make_store()
     moved = tmp_path / "moved"

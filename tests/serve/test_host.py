@@ -1,4 +1,4 @@
-"""The host: turns, release, timers and endings, without sockets and files."""
+"""The host: turns, release of effects, timers and fail-stop, without sockets and files."""
 
 import asyncio
 import socket
@@ -21,7 +21,7 @@ from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.config import runs_on_tcp
 from concur.serve.host import Host, Stopped
-from tests.serve.memory import GENEROUS_S, Cluster, Memory, Wires
+from tests.serve.memory import GENEROUS_S, Cluster, MemoryDisk, MemoryNetwork
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
@@ -31,7 +31,7 @@ def runs(main: Callable[[], Coroutine[Any, Any, None]]) -> None:
 
 
 def quick(kind: type[Protocol]) -> Protocol:
-    """A protocol that loses patience soon: tests kill leaders."""
+    """Return the protocol with short timeouts, because the tests kill leaders."""
     return kind(**{k: v for k, v in QUICK.items() if k in kind.parameters})
 
 
@@ -69,7 +69,7 @@ def test_what_one_client_puts_another_reads(kind: type[Protocol]) -> None:
 @pytest.mark.parametrize(
     "kind", [k for k in LOGS if k.tags.crash_tolerant], ids=lambda kind: kind.name
 )
-def test_the_others_go_on_without_the_leader_and_it_comes_back(kind: type[Protocol]) -> None:
+def test_the_cluster_survives_a_leader_crash_and_restart(kind: type[Protocol]) -> None:
     async def main() -> None:
         cluster = Cluster(quick(kind), machine("kv"))
         await cluster.ask(0, Put("x", "a"))
@@ -92,16 +92,16 @@ def test_the_others_go_on_without_the_leader_and_it_comes_back(kind: type[Protoc
 # --- one node, step by step -----------------------------------------------------------------------
 
 
-class Told(Message, frozen=True):
+class Note(Message, frozen=True):
     what: str
 
 
-class Diary(Node[Any]):
-    """Writes down what it is asked for, and tells r2 and itself, in two steps."""
+class Writer(Node[Any]):
+    """Persists each `write` request, notifies r2 and completes the request."""
 
     pages: tuple[int, ...] = durable(())
     turns: int = 0
-    rang: tuple[str, ...] = ()
+    fired: tuple[str, ...] = ()
 
     @on(Invoke)
     def write(self, op: int, body: bytes) -> None:
@@ -111,12 +111,12 @@ class Diary(Node[Any]):
             raise ValueError("no")
         elif body == b"break":
             self.turns = -10
-        self.send("r2", Told(f"{body.decode()} {op}"))
+        self.send("r2", Note(f"{body.decode()} {op}"))
         self.complete(op, Ok(body))
 
     @on(Timer("again"))
-    def ring(self, name: str) -> None:
-        self.rang = (*self.rang, name)
+    def on_timer(self, name: str) -> None:
+        self.fired = (*self.fired, name)
 
     @on(TurnEnd)
     def end(self) -> None:
@@ -126,59 +126,59 @@ class Diary(Node[Any]):
         return ["turns_are_counted"] if self.turns < 0 else []
 
 
-class Alone:
+class SingleHost:
     """A host with one node, and what it did, in order."""
 
     def __init__(self, kind: type[Node[Any]]) -> None:
         cluster = Cluster(Unreplicated(), machine("kv"), 1)
         cluster.stop()
-        cluster.story.clear()
-        self.story = cluster.story
-        self.disk = Memory(self.story)
-        self.host = Host(Wires(cluster), self.disk, seed=0)
+        cluster.events.clear()
+        self.events = cluster.events
+        self.disk = MemoryDisk(self.events)
+        self.host = Host(MemoryNetwork(cluster), self.disk, seed=0)
         config = Config(("r1",), (("replica", ("r1",)),))
         role = Role("replica", kind, "r")
-        self.place = self.host.add("r1", role, Unreplicated(), config, None, Start("new", 1))
+        self.slot = self.host.add("r1", role, Unreplicated(), config, None, Start("new", 1))
 
     async def ask(self, *bodies: bytes) -> None:
         """Have the node asked for all of these in one turn, and wait until that is over."""
         turns = self.host.counters["turns"]
         for body in bodies:
-            self.host.invoke("r1", body, lambda _, body=body: self.story.append(("done", body)))  # type: ignore[misc]
+            self.host.invoke("r1", body, lambda _, body=body: self.events.append(("done", body)))  # type: ignore[misc]
         while self.host.counters["turns"] == turns and not self.host.failed.done():
             await asyncio.sleep(0)
 
 
-def test_nothing_leaves_before_what_was_persisted_before_it() -> None:
+def test_effects_wait_for_all_earlier_persists() -> None:
     async def main() -> None:
-        alone = Alone(Diary)
-        await alone.ask(b"read", b"write", b"read", b"write")
+        single = SingleHost(Writer)
+        await single.ask(b"read", b"write", b"read", b"write")
         sent = ("send", "r1", "r2")
-        assert alone.story == [
+        assert single.events == [
             sent, ("done", b"read"), "flush", ("sync", 2), sent, ("done", b"write"), sent,
             ("done", b"read"), sent, ("done", b"write"), "flush",
         ]  # fmt: skip
-        assert alone.disk.images["r1"]["", "pages"] == (2, 4)
-        alone.host.stop()
+        assert single.disk.images["r1"]["", "pages"] == (2, 4)
+        single.host.stop()
 
     runs(main)
 
 
-def test_peers_hear_of_a_proposal_before_the_sync_and_clients_of_its_end_after_it() -> None:
+def test_a_proposal_is_sent_before_the_sync_and_the_reply_after_it() -> None:
     async def main() -> None:
         cluster = Cluster(quick(Raft), machine("kv"))
         await cluster.ask(0, Put("x", "a"))
         leader = next(i for i, h in enumerate(cluster.hosts) if h.counters["leader"])
         for at in {0, 1, 2} - {leader}:
-            cluster.kill(at)  # nobody answers
-        cluster.story.clear()
+            cluster.kill(at)  # so that no follower replies
+        cluster.events.clear()
         done = asyncio.ensure_future(cluster.ask(leader, Put("x", "b")))
-        while ("sync", 1) not in cluster.story:
+        while ("sync", 1) not in cluster.events:
             await asyncio.sleep(0)
-        before = cluster.story[: cluster.story.index(("sync", 1))]
+        before = cluster.events[: cluster.events.index(("sync", 1))]
         me = f"r{leader + 1}"
         left = before.index("flush")
-        assert {("send", me, other) for other in cluster.everyone.members if other != me} <= set(
+        assert {("send", me, other) for other in cluster.topology.members if other != me} <= set(
             before[:left]
         )
         assert not done.done()
@@ -190,55 +190,55 @@ def test_peers_hear_of_a_proposal_before_the_sync_and_clients_of_its_end_after_i
 
 def test_a_turn_shares_one_sync_and_ends_once() -> None:
     async def main() -> None:
-        alone = Alone(Diary)
-        await alone.ask(*[b"write"] * 100)
-        assert alone.host.counters["syncs"] == 1
-        assert alone.place.node.turns == 1
-        alone.host.stop()
+        single = SingleHost(Writer)
+        await single.ask(*[b"write"] * 100)
+        assert single.host.counters["syncs"] == 1
+        assert single.slot.node.turns == 1
+        single.host.stop()
 
     runs(main)
 
 
-def test_a_failed_sync_stops_the_host_and_nothing_is_said() -> None:
+def test_a_failed_sync_stops_the_host_and_nothing_is_sent() -> None:
     async def main() -> None:
-        alone = Alone(Diary)
-        await alone.ask(b"read")
-        alone.disk.fails = True
-        told = len(alone.story)
-        await alone.ask(b"write", b"read")
-        assert alone.story[told:] == []
-        assert isinstance(alone.host.failed.exception(), OSError)
-        alone.disk.fails = False
-        alone.host.invoke("r1", b"read", lambda _: alone.story.append("too late"))
+        single = SingleHost(Writer)
+        await single.ask(b"read")
+        single.disk.fails = True
+        count = len(single.events)
+        await single.ask(b"write", b"read")
+        assert single.events[count:] == []
+        assert isinstance(single.host.failed.exception(), OSError)
+        single.disk.fails = False
+        single.host.invoke("r1", b"read", lambda _: single.events.append("too late"))
         for _ in range(10):
             await asyncio.sleep(0)
-        assert alone.story[told:] == []
+        assert single.events[count:] == []
 
     runs(main)
 
 
 def test_a_step_that_raises_stops_the_host_and_nothing_of_the_turn_is_released() -> None:
     async def main() -> None:
-        alone = Alone(Diary)
-        await alone.ask(b"write", b"raise")
-        assert alone.story == []
-        assert alone.disk.images == {}
-        assert isinstance(alone.host.failed.exception(), ValueError)
+        single = SingleHost(Writer)
+        await single.ask(b"write", b"raise")
+        assert single.events == []
+        assert single.disk.images == {}
+        assert isinstance(single.host.failed.exception(), ValueError)
 
     runs(main)
 
 
 def test_an_invariant_that_does_not_hold_stops_the_host() -> None:
     async def main() -> None:
-        alone = Alone(Diary)
-        await alone.ask(b"break")
+        single = SingleHost(Writer)
+        await single.ask(b"break")
         with pytest.raises(Stopped, match="r1: invariant turns_are_counted does not hold"):
-            await asyncio.wait_for(asyncio.shield(alone.host.failed), GENEROUS_S)
+            await asyncio.wait_for(asyncio.shield(single.host.failed), GENEROUS_S)
 
     runs(main)
 
 
-class Alarm(Diary):
+class Timers(Writer):
     @on(Start)
     def start(self, event: Start) -> None:
         self.set_timer(("again", "replaced"), 1_000_000)
@@ -250,23 +250,23 @@ class Alarm(Diary):
         self.set_timer(("again", "last"), 100_000_000)
 
 
-def test_timers_ring_once_in_order_unless_cancelled_or_replaced() -> None:
+def test_timers_fire_once_in_order_unless_cancelled_or_replaced() -> None:
     async def main() -> None:
-        alone = Alone(Alarm)
+        single = SingleHost(Timers)
 
-        async def rung() -> None:
-            while "last" not in alone.place.node.rang:
+        async def wait_for_timer() -> None:
+            while "last" not in single.slot.node.fired:
                 await asyncio.sleep(0.001)
 
-        await asyncio.wait_for(rung(), GENEROUS_S)
-        assert alone.place.node.rang == ("sooner", "replaced", "last")
-        assert alone.place.timers == {}
-        alone.host.stop()
+        await asyncio.wait_for(wait_for_timer(), GENEROUS_S)
+        assert single.slot.node.fired == ("sooner", "replaced", "last")
+        assert single.slot.timers == {}
+        single.host.stop()
 
     runs(main)
 
 
-class Restless(Diary):
+class Busy(Writer):
     @on(Start)
     def start(self, event: Start) -> None:
         self.set_timer(("again", "put off"), 1_000_000)
@@ -277,35 +277,35 @@ class Restless(Diary):
 
     @on(Timer("busy"))
     def go_on(self) -> None:
-        if not self.rang:
+        if not self.fired:
             self.set_timer("busy", 0)
 
 
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_a_timer_that_was_put_off_rings_at_its_new_time_though_others_keep_the_host_busy(
+def test_a_postponed_timer_fires_at_its_new_time_on_a_busy_host(
     loop: Callable[[], Any],
 ) -> None:
     async def main() -> None:
-        began_s, alone = time.monotonic(), Alone(Restless)
+        began_s, single = time.monotonic(), SingleHost(Busy)
         async with asyncio.timeout(GENEROUS_S):
-            while not alone.place.node.rang:
+            while not single.slot.node.fired:
                 await asyncio.sleep(0)
         assert time.monotonic() - began_s > 0.05
-        assert alone.place.node.rang == ("put off",)
-        alone.host.stop()
+        assert single.slot.node.fired == ("put off",)
+        single.host.stop()
 
     with asyncio.Runner(loop_factory=loop) as runner:
         runner.run(main())
 
 
-class Patient(Diary):
+class Follower(Writer):
     @on(Start)
     def start(self, event: Start) -> None:
-        self.set_timer(("again", "nobody there"), 50_000_000)
+        self.set_timer(("again", "no heartbeat"), 50_000_000)
 
-    @on(Told)
-    def hear(self, source: str, m: Told) -> None:
-        self.cancel_timer(("again", "nobody there"))
+    @on(Note)
+    def handle_note(self, source: str, m: Note) -> None:
+        self.cancel_timer(("again", "no heartbeat"))
         self.set_timer(("again", "last"), 0)
 
 
@@ -315,64 +315,64 @@ def test_leases_end_while_the_machine_sleeps(monkeypatch: pytest.MonkeyPatch) ->
     slept_ns = {getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC): 3600 * 10**9}
 
     async def main() -> None:
-        place = Alone(Diary).place
-        before = place.uptime()
+        slot = SingleHost(Writer).slot
+        before = slot.uptime()
         monkeypatch.setattr(time, "clock_gettime_ns", lambda id: clock(id) + slept_ns.get(id, 0))
-        assert place.uptime() - before > 3600 * 10**9
+        assert slot.uptime() - before > 3600 * 10**9
 
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_after_a_standstill_what_has_arrived_comes_before_timers(loop: Callable[[], Any]) -> None:
+def test_after_a_stall_messages_come_before_timers(loop: Callable[[], Any]) -> None:
     """Else a follower that was held up for long would miss a leader whose heartbeats are there."""
 
     async def main() -> None:
-        alone = Alone(Patient)
-        await alone.ask(b"read")
+        single = SingleHost(Follower)
+        await single.ask(b"read")
         here, there = socket.socketpair()
 
         def receive() -> None:
             here.recv(1)
-            alone.host.receive("r2", "r1", "", Told("hello"))
+            single.host.receive("r2", "r1", "", Note("hello"))
 
         asyncio.get_running_loop().add_reader(here, receive)
         await asyncio.sleep(0)
         there.send(b"!")
         time.sleep(0.1)
 
-        async def rung() -> None:
-            while not alone.place.node.rang:
+        async def wait_for_timer() -> None:
+            while not single.slot.node.fired:
                 await asyncio.sleep(0.001)
 
-        await asyncio.wait_for(rung(), GENEROUS_S)
-        assert alone.place.node.rang == ("last",)
+        await asyncio.wait_for(wait_for_timer(), GENEROUS_S)
+        assert single.slot.node.fired == ("last",)
         asyncio.get_running_loop().remove_reader(here)
         here.close()
         there.close()
-        alone.host.stop()
+        single.host.stop()
 
     with asyncio.Runner(loop_factory=loop) as runner:
         runner.run(main())
 
 
-def test_a_message_for_nobody_and_one_too_many_are_dropped_and_counted(
+def test_misaddressed_and_excess_messages_are_dropped_and_counted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def main() -> None:
-        alone = Alone(Diary)
-        alone.host.receive("r2", "r9", "", Told("hello"))
-        assert alone.host.counters["dropped: no such node"] == 1
+        single = SingleHost(Writer)
+        single.host.receive("r2", "r9", "", Note("hello"))
+        assert single.host.counters["dropped: no such node"] == 1
         monkeypatch.setattr("concur.serve.host.INBOX_MAX", 3)
         for _ in range(5):
-            alone.host.receive("r2", "r1", "", Told("hello"))
-        assert alone.host.counters["dropped: inbox full"] == 3  # the Start was there already
-        alone.host.stop()
+            single.host.receive("r2", "r1", "", Note("hello"))
+        assert single.host.counters["dropped: inbox full"] == 3  # the Start was there already
+        single.host.stop()
 
     runs(main)
 
 
-def test_what_needs_more_than_sockets_is_refused() -> None:
+def test_a_protocol_that_needs_more_than_tcp_is_rejected() -> None:
     class Clocked(Raft):
         tags = type(Raft.tags)(needs=("synchronized_clock",))
 

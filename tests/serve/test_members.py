@@ -18,9 +18,9 @@ from concur.serve.client import AsyncClient, Description
 from concur.serve.local import free_ports, make
 from concur.serve.server import Server
 from concur.serve.storage.disk import Mismatch
+from tests.serve.endpoints import ask, bearer
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import Nodes
-from tests.serve.standing import ask, bearer
 
 
 async def work(client: AsyncClient, recorder: Recorder, number: int, enough: asyncio.Event) -> None:
@@ -45,8 +45,10 @@ async def members(server: Server, *names: str) -> None:
 
 
 @pytest.mark.parametrize("protocol", [Raft(), ViewstampedReplicationOnDisk()], ids=lambda p: p.name)
-def test_three_become_four_and_another_three_under_load(tmp_path: Path, protocol: Protocol) -> None:
-    """As a person would do it: tell each node of the new one, restart it, and give orders."""
+def test_a_member_is_added_and_another_removed_under_load(
+    tmp_path: Path, protocol: Protocol
+) -> None:
+    """Follow the manual: add the node to each configuration, restart, and change the members."""
 
     async def main() -> None:
         cluster = Nodes(tmp_path / "cluster", protocol, 3, "kv")
@@ -56,10 +58,10 @@ def test_three_become_four_and_another_three_under_load(tmp_path: Path, protocol
         first = cluster.configs[0]
         known = msgspec.structs.replace(first, nodes=first.nodes | {"r4": f"127.0.0.1:{port}"})
         recorder, enough = Recorder("kv"), asyncio.Event()
-        everyone = Description(
+        description = Description(
             known.cluster, known.protocol, known.machine, known.nodes, known.parameters
         )
-        clients = [AsyncClient(everyone) for _ in range(3)]
+        clients = [AsyncClient(description) for _ in range(3)]
         tasks = [
             asyncio.create_task(work(client, recorder, number, enough))
             for number, client in enumerate(clients)
@@ -101,13 +103,13 @@ def test_three_become_four_and_another_three_under_load(tmp_path: Path, protocol
 
 
 async def ready(server: Server) -> bytes:
-    """Why it is not; nothing if it is."""
+    """Return why the node is not ready, or nothing if it is."""
     status, body = await ask(server.addresses["admin"], "GET /ready")
     return b"" if status == 200 else body
 
 
-def test_who_voted_at_first_never_changes(tmp_path: Path) -> None:
-    """A log without a change of members is counted by it: two counts could make two majorities."""
+def test_the_initial_number_of_members_cannot_change(tmp_path: Path) -> None:
+    """Quorums are computed from this number, so two values could give two disjoint majorities."""
     cluster = Nodes(tmp_path / "cluster", Raft(), 3, "kv")
     other = msgspec.structs.replace(cluster.configs[0], members=2)
     with pytest.raises(Mismatch, match="storage of members 3, expected 2"):
@@ -117,7 +119,7 @@ def test_who_voted_at_first_never_changes(tmp_path: Path) -> None:
 def test_spares_run_beside_the_members_and_are_remembered(tmp_path: Path) -> None:
     configs = make(tmp_path / "cluster", Raft(), 3, "kv", 0, 1)
     assert [config.node for config in configs] == ["r1", "r2", "r3", "r4"]
-    assert {Server(config).everyone.members for config in configs} == {("r1", "r2", "r3")}
+    assert {Server(config).topology.members for config in configs} == {("r1", "r2", "r3")}
     assert make(tmp_path / "cluster", Raft(), 3, "kv", 0, 1) == configs
     with pytest.raises(BadInput, match="spares 0, but it was made with 1"):
         make(tmp_path / "cluster", Raft(), 3, "kv", 0)
@@ -125,7 +127,7 @@ def test_spares_run_beside_the_members_and_are_remembered(tmp_path: Path) -> Non
         make(tmp_path / "other", MultiPaxos(), 3, "kv", 0, 1)
 
 
-def test_what_suits_a_local_cluster_gives_way_to_what_is_asked_for(tmp_path: Path) -> None:
+def test_explicit_parameters_override_local_defaults(tmp_path: Path) -> None:
     def parameters(folder: str, protocol: Raft, *named: str) -> dict[str, object]:
         return make(tmp_path / folder, protocol, 3, "kv", 0, named=named)[0].parameters
 

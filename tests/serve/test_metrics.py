@@ -1,4 +1,4 @@
-"""Metrics are those of the node, and are read when somebody asks."""
+"""Prometheus metrics, the duration histogram and the watchdog."""
 
 import asyncio
 import logging
@@ -12,10 +12,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
-from concur.serve.ops import watchdog as lookout
-from concur.serve.ops.histogram import Durations
-from concur.serve.ops.watchdog import Lookout
-from tests.serve.standing import InMemoryServers, ask
+from concur.serve.ops import watchdog
+from concur.serve.ops.histogram import DurationHistogram
+from concur.serve.ops.watchdog import Watchdog
+from tests.serve.endpoints import InMemoryServers, ask
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
 
@@ -38,11 +38,11 @@ def value(samples: Samples, name: str, **labels: str) -> float:
 
 @pytest.mark.parametrize("protocol", [Raft(**QUICK), MultiPaxos(**QUICK), Unreplicated()],
                          ids=lambda p: p.name)  # fmt: skip
-def test_metrics_say_what_a_node_did(tmp_path: Path, protocol: Any) -> None:
+def test_metrics_reflect_the_activity_of_a_node(tmp_path: Path, protocol: Any) -> None:
     async def main() -> None:
-        standing = InMemoryServers(protocol, tmp_path)
-        admins = [(await standing.open(at))[1] for at in range(len(standing.cluster.hosts))]
-        await standing.put("x", 1)
+        servers = InMemoryServers(protocol, tmp_path)
+        admins = [(await servers.open(at))[1] for at in range(len(servers.cluster.hosts))]
+        await servers.put("x", 1)
         nodes = [await scraped(address) for address in admins]
         assert sum(value(n, "is_leader") for n in nodes) == 1
         leader = max(nodes, key=lambda n: value(n, "is_leader"))
@@ -67,7 +67,7 @@ def test_metrics_say_what_a_node_did(tmp_path: Path, protocol: Any) -> None:
         assert any(name.startswith("python_gc_") for name, _ in leader)
         assert value(leader, "node_info", cluster="orders", machine="kv", node=_who(leader),
                      protocol=protocol.name) == 1  # fmt: skip
-        await standing.close()
+        await servers.close()
 
     asyncio.run(main())
 
@@ -78,14 +78,14 @@ def _who(samples: Samples) -> str:
 
 def test_a_scrape_sees_what_happened_since_the_last_one(tmp_path: Path) -> None:
     async def main() -> None:
-        standing = InMemoryServers(Unreplicated(), tmp_path)
-        _, address = await standing.open()
+        servers = InMemoryServers(Unreplicated(), tmp_path)
+        _, address = await servers.open()
         seen = []
         for number in range(3):
-            await standing.put("x", number)
+            await servers.put("x", number)
             seen.append(value(await scraped(address), "executed_commands"))
         assert seen == [2, 3, 4]  # a session was opened first
-        await standing.close()
+        await servers.close()
 
     asyncio.run(main())
 
@@ -96,15 +96,15 @@ def test_another_leader_is_counted_and_logged(
     caplog.set_level(logging.INFO, "concur.serve.host")
 
     async def main() -> None:
-        standing = InMemoryServers(Raft(**QUICK), tmp_path)
-        _, address = await standing.open()
-        await standing.put("x", 1)
-        node: Any = standing.cluster.hosts[0].places["r1"].node
+        servers = InMemoryServers(Raft(**QUICK), tmp_path)
+        _, address = await servers.open()
+        await servers.put("x", 1)
+        node: Any = servers.cluster.hosts[0].slots["r1"].node
         while not node.leader:
             await asyncio.sleep(0)
-        await standing.put("x", 2)
+        await servers.put("x", 2)
         assert value(await scraped(address), "leader_changes_total") >= 1
-        await standing.close()
+        await servers.close()
 
     asyncio.run(main())
     assert any(f"{id}: leads" in line for line in caplog.messages for id in ("r1", "r2", "r3"))
@@ -115,9 +115,9 @@ def test_another_leader_is_counted_and_logged(
 
 
 def test_durations_are_counted_in_buckets_that_double() -> None:
-    times = Durations()
+    times = DurationHistogram()
     for duration_ns in (0, 999, 1000, 3_000_000, 10**12):
-        times.note(duration_ns)
+        times.record(duration_ns)
     assert times.count == 5
     assert times.total_ns == 10**12 + 3_001_999
     bounds = dict(times.buckets())
@@ -128,17 +128,17 @@ def test_durations_are_counted_in_buckets_that_double() -> None:
 
 
 def test_quantiles_are_right_to_within_their_bucket() -> None:
-    times = Durations()
+    times = DurationHistogram()
     assert times.quantile_s(0.5) is None
     for ms in range(1, 101):
-        times.note(ms * 1_000_000)
+        times.record(ms * 1_000_000)
     for share in (0.1, 0.5, 0.9, 0.99):
         found = times.quantile_s(share)
         assert found is not None
         assert share * 0.1 / 2 <= found <= share * 0.1 * 2
 
 
-# --- lookout --------------------------------------------------------------------------------------
+# --- watchdog--------------------------------------------------------------------------------------
 
 
 class Clock:
@@ -160,16 +160,18 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     made = Clock()
-    monkeypatch.setattr(lookout, "time", made)
+    monkeypatch.setattr(watchdog, "time", made)
     return made
 
 
-def test_slow_syncs_are_logged_now_and_then(clock: Clock, caplog: pytest.LogCaptureFixture) -> None:
+def test_slow_sync_warnings_are_rate_limited(
+    clock: Clock, caplog: pytest.LogCaptureFixture
+) -> None:
     counters: Counter[str] = Counter()
-    watch = Lookout(logging.getLogger("concur.serve.host"), counters)
+    watch = Watchdog(logging.getLogger("concur.serve.host"), counters)
     for _ in range(100):
-        watch.synced(150_000_000)
-        watch.synced(1_000_000)
+        watch.record_sync(150_000_000)
+        watch.record_sync(1_000_000)
         clock.passes(0.15)
     assert counters == {"syncs": 200, "slow syncs": 100}
     assert caplog.messages == [
@@ -182,7 +184,7 @@ def test_clocks_that_jump_and_a_loop_that_stalls_are_logged(
     clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     counters: Counter[str] = Counter()
-    watch = Lookout(logging.getLogger("concur.serve.host"), counters)
+    watch = Watchdog(logging.getLogger("concur.serve.host"), counters)
     for passed_s, jump_s in ((1.0, 0.0), (1.1, 0.1), (1.0, -30.0), (20.0, 0.0), (1.0, 0.0)):
         clock.passes(passed_s, jump_s)
         watch.compare_clocks(1.0)

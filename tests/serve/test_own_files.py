@@ -13,9 +13,9 @@ from concur.serve.client import AsyncClient
 from concur.serve.storage import disk
 from concur.serve.storage.store import Store
 from concur.testing.storage import IDENTITY, KINDS, MACHINE
+from tests.serve.endpoints import ask, bearer
 from tests.serve.servers import nodes
 from tests.serve.sites import playing_on
-from tests.serve.standing import ask, bearer
 
 LOOKALIKES = ["notes.txt", "video.part", "journal-2024.txt", "snapshot-db-202401011200"]
 

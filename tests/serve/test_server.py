@@ -1,4 +1,4 @@
-"""What a whole node does besides its protocol: links that nodes hear of, goodbyes, first words."""
+"""A whole node, apart from its protocol: link events, graceful shutdown and file limits."""
 
 import asyncio
 import logging
@@ -22,20 +22,20 @@ from tests.serve.servers import nodes
 
 
 class Listener(Replica):
-    """Writes down what it hears of links."""
+    """Records its link events."""
 
-    heard: tuple[str, ...] = ()
+    link_events: tuple[str, ...] = ()
 
     @on(LinkUp)
     def note_up(self, peer: str) -> None:
-        self.heard = (*self.heard, f"{peer} up")
+        self.link_events = (*self.link_events, f"{peer} up")
 
     @on(LinkDown)
     def note_down(self, peer: str) -> None:
-        self.heard = (*self.heard, f"{peer} down")
+        self.link_events = (*self.link_events, f"{peer} down")
 
 
-class Attentive(Raft):
+class StreamRaft(Raft):
     """A Raft whose replicas need streams."""
 
     name = "attentive"
@@ -46,27 +46,27 @@ class Attentive(Raft):
         return (msgspec.structs.replace(replica, links="stream"), *others)
 
 
-def test_nodes_that_need_streams_hear_when_one_breaks_and_is_back(tmp_path: Path) -> None:
+def test_nodes_with_stream_links_receive_link_events(tmp_path: Path) -> None:
     async def main() -> None:
-        async with nodes(tmp_path, Attentive()) as cluster:
-            replica = cluster.servers["r1"].host.places["r1"].node
+        async with nodes(tmp_path, StreamRaft()) as cluster:
+            replica = cluster.servers["r1"].host.slots["r1"].node
             assert isinstance(replica, Listener)
 
-            def heard() -> list[str]:
-                return [each for each in replica.heard if each.startswith("r2")]
+            def link_events() -> list[str]:
+                return [each for each in replica.link_events if each.startswith("r2")]
 
-            while heard() != ["r2 up"]:
+            while link_events() != ["r2 up"]:
                 await asyncio.sleep(0.01)
             await cluster.crash("r2")
             await cluster.start("r2")
-            while heard() != ["r2 up", "r2 down", "r2 up"]:
+            while link_events() != ["r2 up", "r2 down", "r2 up"]:
                 await asyncio.sleep(0.01)
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
 def test_the_first_command_of_a_client_needs_no_second_attempt(tmp_path: Path) -> None:
-    """There is a link to every node before the first word, so nothing waits for `retry_s`."""
+    """The client connects to every node first, so no command waits for `retry_s`."""
 
     async def main() -> None:
         async with nodes(tmp_path, Raft(retry_s=GENEROUS_S / 2)):
@@ -78,7 +78,7 @@ def test_the_first_command_of_a_client_needs_no_second_attempt(tmp_path: Path) -
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def test_who_retires_answers_its_clients_and_lets_another_lead(tmp_path: Path) -> None:
+def test_draining_answers_clients_and_transfers_leadership(tmp_path: Path) -> None:
     async def main() -> None:
         async with nodes(tmp_path, Raft(election_timeout_s=(5.0, 6.0)), machine="redis") as cluster:
             leader = await cluster.leader()
@@ -88,17 +88,17 @@ def test_who_retires_answers_its_clients_and_lets_another_lead(tmp_path: Path) -
             idle, _ = await asyncio.open_connection(host, int(port))
             writer.write(b"INCR n\r\n" * 3000)
             answers = await reader.readline()
-            await server.retire()
+            await server.drain()
             assert await idle.read() == b""
             answers += await reader.read()
-            told = answers.split(b"\r\n")
-            assert told == [*(b":%d" % n for n in range(1, len(told))), b""]
-            replica = server.host.places[leader].node
+            replies = answers.split(b"\r\n")
+            assert replies == [*(b":%d" % n for n in range(1, len(replies))), b""]
+            replica = server.host.slots[leader].node
             assert replica.leader not in ("", leader)  # type: ignore[attr-defined]
             await server.stop()
             assert await cluster.leader() == replica.leader  # type: ignore[attr-defined]
             async with await AsyncClient.connect(tmp_path / "cluster") as client:
-                assert int(await client.read(redis.Get(b"n"))) == len(told) - 1
+                assert int(await client.read(redis.Get(b"n"))) == len(replies) - 1
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
@@ -118,7 +118,7 @@ def test_clients_get_a_share_of_the_files_that_a_process_may_open(
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def test_who_is_stopped_in_order_alarms_nobody(
+def test_a_graceful_stop_causes_no_warning_on_peers(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -133,12 +133,12 @@ def test_who_is_stopped_in_order_alarms_nobody(
                 await asyncio.sleep(0.01)
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
-    goodbyes = [record for record in caplog.records if "the peer shut down" in record.getMessage()]
-    assert goodbyes
-    assert {record.levelno for record in goodbyes} == {logging.INFO}
+    shutdowns = [record for record in caplog.records if "the peer shut down" in record.getMessage()]
+    assert shutdowns
+    assert {record.levelno for record in shutdowns} == {logging.INFO}
 
 
-def test_every_node_takes_writes_and_says_who_leads(tmp_path: Path) -> None:
+def test_every_node_takes_writes_and_reports_the_leader(tmp_path: Path) -> None:
     async def main() -> None:
         async with nodes(tmp_path, Raft(), machine="redis") as cluster:
             leader = await cluster.leader()
@@ -147,8 +147,12 @@ def test_every_node_takes_writes_and_says_who_leads(tmp_path: Path) -> None:
                 client = Redis(host=host, port=int(port), retry=None)
                 await client.set(name, "written here")
                 assert (await client.role())[0] == b"master"
-                said = await client.info()
-                assert (said["role"], said["node"], said["leader"]) == ("master", name, leader)
+                reported = await client.info()
+                assert (reported["role"], reported["node"], reported["leader"]) == (
+                    "master",
+                    name,
+                    leader,
+                )
                 await client.aclose()
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))

@@ -386,14 +386,14 @@ def test_the_records_of_a_replica_add_up_to_its_fields(protocol: Protocol, tmp_p
             tmp_path / id, identity, kinds, replicated, segment_bytes_max=4096, **how
         )
 
-    def note(cluster: Cluster, seat: NodeSlot, event: Event, effects: list[Effect], _: Any) -> None:
-        for effect in effects if seat.id in stores else ():
+    def note(cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], _: Any) -> None:
+        for effect in effects if slot.id in stores else ():
             if type(effect) is Persist:
-                stores[seat.id].append(seat.id, effect)
-                stores[seat.id].sync()
+                stores[slot.id].append(slot.id, effect)
+                stores[slot.id].sync()
             elif type(effect) is SaveSnapshot:
-                stores[seat.id].save(seat.id, effect, lambda: None)
-                wait(stores[seat.id])
+                stores[slot.id].save(slot.id, effect, lambda: None)
+                wait(stores[slot.id])
 
     for id in replicas:
         open_for(id, initialise=True)
@@ -412,16 +412,16 @@ def test_the_records_of_a_replica_add_up_to_its_fields(protocol: Protocol, tmp_p
             stores[id].close()
             open_for(id)
             assert stores[id].kind == "restart"
-            seat = cluster.slots[id]
+            slot = cluster.slots[id]
             found = stores[id].images[id]
-            assert found.keys() == seat.image.keys()
-            for key, value in seat.image.items():
+            assert found.keys() == slot.image.keys()
+            for key, value in slot.image.items():
                 assert same(found[key], value), key
-            if "" in seat.saved:
-                assert same(stores[id].snapshots[id][""], seat.saved[""])
+            if "" in slot.saved:
+                assert same(stores[id].snapshots[id][""], slot.saved[""])
                 saved = True
             # From here on it goes on with what the store read.
-            seat.image = dict(found)
+            slot.image = dict(found)
             cluster.restart(id)
     assert saved
     for store in stores.values():

@@ -286,7 +286,7 @@ def test_loopback_needs_nothing(host: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]", "10.0.0.1", "example", "localhost.example"])
-def test_what_others_can_reach_needs_a_guard(host: str) -> None:
+def test_an_exposed_listener_needs_protection(host: str) -> None:
     check_exposure(f"{host}:7000", True)
     check_exposure(f"{host}:7000", False, insecure=True)
     with pytest.raises(BadInput, match=r"clients at .* it lacks TLS and AUTH; .* insecure = true"):

@@ -119,8 +119,8 @@ async def _caught_up(client: AsyncClient, node: str, number: int) -> None:
 
 async def _leader(client: AsyncClient, names: Sequence[str]) -> str:
     """Return the leader as of the client's last reply."""
-    (place,) = client._host.places.values()
-    return getattr(place.node, "leader", "") or names[0]
+    (slot,) = client._host.slots.values()
+    return getattr(slot.node, "leader", "") or names[0]
 
 
 async def _work(

@@ -1,51 +1,51 @@
 cimport cython
 
 from concur.node cimport Node
-from concur.serve.thrifty cimport Thrift
+from concur.serve.thrifty cimport ThriftySender
 
 @cython.final
-cdef class Ringing:
+cdef class ArmedTimer:
     cdef double deadline_s
 
 @cython.final
-cdef class Place:
+cdef class NodeSlot:
     cdef readonly Host host
     cdef readonly Node node
-    cdef readonly Thrift thrift
+    cdef readonly ThriftySender thrifty
     cdef readonly object id, role, leader
     cdef readonly dict timers, routes, waiting
     cdef object last_op, _jitter, _choices
 
 @cython.final
 cdef class Host:
-    cdef readonly object network, disk, group, began, clock_error_ns, counters, lookout, leader
+    cdef readonly object network, disk, group, started_ns, clock_error_ns, counters, watchdog, leader
     cdef readonly object loop, failed
-    cdef readonly dict places
+    cdef readonly dict slots
     cdef readonly Py_ssize_t sent
-    cdef object _observe, _thrifty_s, _seed, _inbox, _watching, _alarm, _framed_turn
+    cdef object _observe, _thrifty_s, _seed, _inbox, _check_timer, _alarm, _framed_turn
     cdef list _held, _replicas
     cdef tuple _encoded
     cdef bint _waking, _dirty, _stopped
     cdef double _alarm_s
 
-    @cython.locals(place=Place)
+    @cython.locals(slot=NodeSlot)
     cpdef invoke(self, id, body, done)
-    @cython.locals(place=Place)
+    @cython.locals(slot=NodeSlot)
     cpdef receive(self, source, target, path, message)
-    @cython.locals(place=Place)
+    @cython.locals(slot=NodeSlot)
     cpdef stop(self)
-    cdef _put(self, Place place, source, what, detail)
+    cdef _enqueue(self, NodeSlot slot, source, event, detail)
     cdef _wake(self)
-    @cython.locals(place=Place, held=list)
+    @cython.locals(slot=NodeSlot, held=list)
     cpdef _turn(self)
-    @cython.locals(place=Place, node=Node, left=Py_ssize_t)
+    @cython.locals(slot=NodeSlot, node=Node, left=Py_ssize_t)
     cdef _steps(self)
-    cdef _carry_out(self, Place place, list effects)
-    cdef _release(self, Place place, effect)
-    cpdef _send(self, Place place, to, effect)
-    cdef _follows(self, Place place, leader)
-    @cython.locals(timer=Ringing)
-    cdef _set_timer(self, Place place, effect)
+    cdef _apply_effects(self, NodeSlot slot, list effects)
+    cdef _release(self, NodeSlot slot, effect)
+    cpdef _send(self, NodeSlot slot, to, effect)
+    cdef _on_leader_change(self, NodeSlot slot, leader)
+    @cython.locals(timer=ArmedTimer)
+    cdef _set_timer(self, NodeSlot slot, effect)
     cdef _set_alarm(self, double at_s)
-    @cython.locals(place=Place, timer=Ringing)
-    cpdef _look_at_timers(self)
+    @cython.locals(slot=NodeSlot, timer=ArmedTimer)
+    cpdef _on_alarm(self)

@@ -277,8 +277,8 @@ class AsyncClient:
         for name, address in new.items():
             split_address(address, name)
         self.description = msgspec.structs.replace(self.description, nodes=known | new)
-        place = self._host.places[self._id]
-        place.node.config = self._config(place.role.name)
+        slot = self._host.slots[self._id]
+        slot.node.config = self._config(slot.role.name)
         for name, address in new.items():
             self._transport.connect(name, address)
 
@@ -538,8 +538,8 @@ class AsyncClient:
             if not request.future.done():
                 request.future.set_exception(DefiniteError("the client was closed"))
         self._host.stop()
-        for place in self._host.places.values():
-            for done in list(place.waiting.values()):
+        for slot in self._host.slots.values():
+            for done in list(slot.waiting.values()):
                 done(Indefinite("the client was closed"))
         await self._transport.close()
 

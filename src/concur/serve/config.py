@@ -56,7 +56,7 @@ NODES_MAX = 100
 SECRET_BYTES_MAX = 4096
 
 
-UNWRITTEN = ("group", "base")
+DERIVED_FIELDS = ("group", "base")
 """Fields of `NodeConfig` that are derived, and cannot be set in a file."""
 
 
@@ -143,8 +143,8 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def tls_files(self) -> tuple[Path, Path, Path] | None:
         """Return the certificate, key and authority, or None. Raises BadInput if incomplete."""
-        said = self.security
-        names = (said.certificate, said.key, said.authority)
+        security = self.security
+        names = (security.certificate, security.key, security.authority)
         if not any(names):
             return None
         if not all(names):
@@ -166,7 +166,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         return made
 
 
-OFFERED: frozenset[str] = frozenset()
+NEEDS_MET: frozenset[str] = frozenset()
 """The entries of `Tags.needs` that sockets and a disk can satisfy."""
 
 
@@ -177,7 +177,7 @@ def runs_on_tcp(protocol: Protocol) -> None:
             f"protocol {protocol.label}: an exhibit, which is known to be wrong, expected a "
             "protocol to deploy; concur simulate and concur verify show its faults"
         )
-    missing = [need for need in protocol.tags.needs if need not in OFFERED]
+    missing = [need for need in protocol.tags.needs if need not in NEEDS_MET]
     if missing:
         raise BadInput(
             f"protocol {protocol.label}: needs {', '.join(missing)}, which a cluster on TCP does "
@@ -201,33 +201,33 @@ def read(path: str | Path) -> NodeConfig:
     """Read and validate a configuration file. Raises BadInput, naming the file and the key."""
     path = expand(path)
     plain = read_toml(path, str(path), FILE_BYTES_MAX)
-    refuse_unknown(plain, str(path))
+    check_fields(plain, str(path))
     try:
         made = msgspec.convert(plain, NodeConfig)
     except msgspec.ValidationError as error:
-        words, _, place = str(error).partition(" - at ")
-        where = f"{path}: {place.strip('`$.')}" if place else path
-        raise BadInput(f"{where}: {words}") from None
+        problem, _, key = str(error).partition(" - at ")
+        where = f"{path}: {key.strip('`$.')}" if key else path
+        raise BadInput(f"{where}: {problem}") from None
     made = msgspec.structs.replace(made, base=str(Path(path).parent))
     check(made, str(path))
     check_groups(made, str(path))
     return made
 
 
-def refuse_unknown(plain: dict[str, Any], where: str) -> None:
+def check_fields(plain: dict[str, Any], where: str) -> None:
     """Raise BadInput for an unknown field, listing the valid ones."""
-    further = plain.get("groups")
+    groups = plain.get("groups")
     tables = [
         (where, plain, NodeConfig),
         (f"{where}: listen", plain.get("listen"), Listen),
         (f"{where}: security", plain.get("security"), Security),
         *(
             (f"{where}: groups.{name}", table, Group)
-            for name, table in (further.items() if isinstance(further, dict) else ())
+            for name, table in (groups.items() if isinstance(groups, dict) else ())
         ),
     ]
     for here, table, kind in tables:
-        known = [field for field in kind.__struct_fields__ if field not in UNWRITTEN]
+        known = [field for field in kind.__struct_fields__ if field not in DERIVED_FIELDS]
         for field in table if isinstance(table, dict) else ():
             if field not in known:
                 raise BadInput(

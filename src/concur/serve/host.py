@@ -57,9 +57,9 @@ from concur.node import Config, Node
 from concur.runtime.addresses import recipients
 from concur.runtime.durable import restored
 from concur.serve.ops.profiler import framed
-from concur.serve.ops.watchdog import Lookout
+from concur.serve.ops.watchdog import Watchdog
 from concur.serve.system.uptime import uptime_ns
-from concur.serve.thrifty import Thrift
+from concur.serve.thrifty import ThriftySender
 from concur.status import LEADER, OVERLOADED
 
 log = logging.getLogger("concur.serve.host")
@@ -71,7 +71,7 @@ INBOX_MAX = 100_000
 """Inbox capacity. Further messages are dropped (docs/contract.md, rule 21)."""
 LATE_S = 0.02
 """A timer that is overdue by more than this fires after the messages that arrived meanwhile."""
-WATCH_S = 1.0
+CHECK_S = 1.0
 """Interval at which the host evaluates all invariants and checks the clocks."""
 
 
@@ -101,7 +101,7 @@ class Network(Protocol):
     def flush(self) -> None: ...
 
 
-class Ringing:
+class ArmedTimer:
     """A timer that is set and has not yet been cancelled, replaced or delivered.
 
     `deadline_s` is on the event loop's clock, and becomes infinite when the timer fires.
@@ -113,7 +113,7 @@ class Ringing:
         self.deadline_s = deadline_s
 
 
-class Place:
+class NodeSlot:
     """The host's state for one node: its timers, its step inputs and its completion callbacks."""
 
     def __init__(self, host: "Host", node: Node[Any], role: Role, seed: int) -> None:
@@ -121,12 +121,12 @@ class Place:
         self.id = node.id
         self.node = node
         self.role = role
-        self.timers: dict[tuple[str, TimerName], Ringing] = {}
-        self.routes: dict[str, tuple[Place | None, str, str]] = {}
+        self.timers: dict[tuple[str, TimerName], ArmedTimer] = {}
+        self.routes: dict[str, tuple[NodeSlot | None, str, str]] = {}
         self.waiting: dict[int, Callable[[Outcome], None]] = {}
         self.last_op = 0
         self.leader = ""  # as of the end of the last turn
-        self.thrift: Thrift | None = None
+        self.thrifty: ThriftySender | None = None
         self._jitter = Stream(seed, "jitter", self.id)
         self._choices = Stream(seed, "choose", self.id)
 
@@ -136,7 +136,7 @@ class Place:
         return time.time_ns()
 
     def uptime(self) -> int:
-        return uptime_ns() - self.host.began
+        return uptime_ns() - self.host.started_ns
 
     def interval(self) -> tuple[int, int]:
         now, error = time.time_ns(), self.host.clock_error_ns
@@ -149,7 +149,7 @@ class Place:
         return self._choices.below(options)
 
     def peek(self, node: str, address: Any) -> Any:
-        memory: Any = self.host.places[node].node
+        memory: Any = self.host.slots[node].node
         return memory.cells.get(address)
 
 
@@ -176,20 +176,20 @@ class Host:
         self.network = network
         self.disk = disk
         self.group = group
-        self.places: dict[str, Place] = {}
-        self.began = uptime_ns()
+        self.slots: dict[str, NodeSlot] = {}
+        self.started_ns = uptime_ns()
         self.clock_error_ns = clock_error_ns
         self.counters: Counter[str] = Counter()
         self.sent = 0
-        self.lookout = Lookout(log, self.counters)
+        self.watchdog = Watchdog(log, self.counters)
         self.leader: tuple[Any, ...] = ()
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
         self._observe = observe
         self._thrifty_s = thrifty_s
         self._seed = secrets.randbits(62) if seed is None else seed
-        self._inbox: deque[tuple[Place, str, Any, Any]] = deque()
-        self._held: list[tuple[Place, Effect]] = []
+        self._inbox: deque[tuple[NodeSlot, str, Any, Any]] = deque()
+        self._held: list[tuple[NodeSlot, Effect]] = []
         self._waking = False
         self._dirty = False  # whether this turn needs a sync
         self._stopped = False
@@ -197,8 +197,8 @@ class Host:
         self._alarm_s = math.inf
         self._framed_turn = framed(self._turn, __name__)
         self._encoded: tuple[Message | None, bytes] = (None, b"")
-        self._replicas: list[Place] = []
-        self._watching = self.loop.call_later(WATCH_S, self._watch)
+        self._replicas: list[NodeSlot] = []
+        self._check_timer = self.loop.call_later(CHECK_S, self._check)
 
     # --- nodes and their input --------------------------------------------------------------------
 
@@ -212,48 +212,48 @@ class Host:
         start: Start,
         durable: "Mapping[tuple[str, str], Any] | None" = None,
         saved: "Mapping[str, Snapshot] | None" = None,
-    ) -> Place:
+    ) -> NodeSlot:
         """Restore a node from its durable fields and snapshots, and queue its `start` event."""
-        image = restored(durable or {}, saved or {})
-        node = role.node(id, protocol, config, machine, durable=image)
-        place = self.places[id] = Place(self, node, role, self._seed)
+        state = restored(durable or {}, saved or {})
+        node = role.node(id, protocol, config, machine, durable=state)
+        slot = self.slots[id] = NodeSlot(self, node, role, self._seed)
         if role.place == "replica" and node.replica_status().leader is not None:
-            self._replicas.append(place)
+            self._replicas.append(slot)
             if self._thrifty_s:
-                place.thrift = Thrift(
+                slot.thrifty = ThriftySender(
                     config.universe,
                     self._thrifty_s,
-                    lambda send: self._send(place, send.to, send),
+                    lambda send: self._send(slot, send.to, send),
                     self.network.flush,
                 )
-        node.bind(place)
-        self._put(place, "", start, None)
-        return place
+        node.bind(slot)
+        self._enqueue(slot, "", start, None)
+        return slot
 
     def invoke(self, id: str, body: bytes, done: Callable[[Outcome], None]) -> None:
         """Submit `body` to the client node `id`. `done` is called once, with the outcome."""
-        place = self.places[id]
-        place.last_op += 1
-        place.waiting[place.last_op] = done
-        self._put(place, "", Invoke(place.last_op, body), None)
+        slot = self.slots[id]
+        slot.last_op += 1
+        slot.waiting[slot.last_op] = done
+        self._enqueue(slot, "", Invoke(slot.last_op, body), None)
 
     def receive(self, source: str, target: str, path: str, message: Message) -> None:
         """Queue a message from another process."""
-        place = self.places.get(target)
-        if place is None:
+        slot = self.slots.get(target)
+        if slot is None:
             self.counters["dropped: no such node"] += 1
         elif len(self._inbox) >= INBOX_MAX:
             self.counters["dropped: inbox full"] += 1
         else:
-            if place.thrift is not None:
-                place.thrift.hear(source)
-            self._put(place, source, message, path)
+            if slot.thrifty is not None:
+                slot.thrifty.on_message(source)
+            self._enqueue(slot, source, message, path)
 
-    def hear(self, event: Event) -> None:
+    def notify_link(self, event: Event) -> None:
         """Queue a `LinkUp` or `LinkDown` event for every node whose role uses stream links."""
-        for place in self.places.values():
-            if place.role.links == "stream":
-                self._put(place, "", event, None)
+        for slot in self.slots.values():
+            if slot.role.links == "stream":
+                self._enqueue(slot, "", event, None)
 
     @property
     def inbox_length(self) -> int:
@@ -263,16 +263,16 @@ class Host:
     def stop(self) -> None:
         """Stop running turns. Effects that are still held back are lost, as in a crash."""
         self._stopped = True
-        self._watching.cancel()
+        self._check_timer.cancel()
         self._set_alarm(math.inf)
-        for place in self.places.values():
-            place.timers.clear()
-            if place.thrift is not None:
-                place.thrift.stop()
+        for slot in self.slots.values():
+            slot.timers.clear()
+            if slot.thrifty is not None:
+                slot.thrifty.stop()
 
-    def _put(self, place: Place, source: str, what: Any, detail: Any) -> None:
+    def _enqueue(self, slot: NodeSlot, source: str, event: Any, detail: Any) -> None:
         """Queue an event. `detail` is a message's path, or the timer that fired."""
-        self._inbox.append((place, source, what, detail))
+        self._inbox.append((slot, source, event, detail))
         self._wake()
 
     def _wake(self) -> None:
@@ -290,23 +290,23 @@ class Host:
             self._dirty = self.disk.dirty
             self._steps()
             if self._dirty:
-                began = time.perf_counter_ns()
+                start_ns = time.perf_counter_ns()
                 self.disk.sync()
-                took_ns = time.perf_counter_ns() - began
+                took_ns = time.perf_counter_ns() - start_ns
             held, self._held = self._held, []
-            for place, effect in held:
-                self._release(place, effect)
+            for slot, effect in held:
+                self._release(slot, effect)
             self.network.flush()
         except Exception as error:  # fail-stop: nothing more leaves this host
             self.fail(error)
             return
         self.counters["turns"] += 1
         if self._dirty:
-            self.lookout.synced(took_ns)
-        for place in self._replicas:
-            leader = place.node.replica_status().leader or ""
-            if leader != place.leader:
-                self._follows(place, leader)
+            self.watchdog.record_sync(took_ns)
+        for slot in self._replicas:
+            leader = slot.node.replica_status().leader or ""
+            if leader != slot.leader:
+                self._on_leader_change(slot, leader)
         if self._inbox:
             self._wake()
 
@@ -318,124 +318,124 @@ class Host:
         left = TURN_EVENTS_MAX
         while True:
             while inbox and left:
-                place, source, what, detail = inbox.popleft()
+                slot, source, event, detail = inbox.popleft()
                 left -= 1
                 if source:
-                    effects = place.node.deliver(source, what, detail)
+                    effects = slot.node.deliver(source, event, detail)
                 else:
-                    if type(what) is Timer:
-                        key = what.path, what.name
-                        if place.timers.get(key) is not detail:
+                    if type(event) is Timer:
+                        key = event.path, event.name
+                        if slot.timers.get(key) is not detail:
                             continue  # cancelled or replaced while it waited for the turn
-                        del place.timers[key]
-                    effects = place.node.deliver("", what)
+                        del slot.timers[key]
+                    effects = slot.node.deliver("", event)
                 if effects:
-                    self._carry_out(place, effects)
-            for place in self.places.values():
-                node = place.node
+                    self._apply_effects(slot, effects)
+            for slot in self.slots.values():
+                node = slot.node
                 if node.needs_turn_end():
-                    self._carry_out(place, node.deliver("", TURN_END))
+                    self._apply_effects(slot, node.deliver("", TURN_END))
             if not inbox or not left or self._dirty:
                 self.counters["steps"] += TURN_EVENTS_MAX - left
                 return
 
-    def _carry_out(self, place: Place, effects: list[Effect]) -> None:
+    def _apply_effects(self, slot: NodeSlot, effects: list[Effect]) -> None:
         held = self._held
-        if place.thrift is not None and not self._dirty:
-            effects = place.thrift.spare(effects)
+        if slot.thrifty is not None and not self._dirty:
+            effects = slot.thrifty.defer(effects)
         for effect in effects:
             kind = type(effect)
             if kind is Persist:
                 if not self._dirty:  # nothing more leaves before the sync
                     self._dirty = True
                     self.network.flush()
-                self.disk.append(place.id, effect)  # type: ignore[arg-type]
+                self.disk.append(slot.id, effect)  # type: ignore[arg-type]
             elif kind is SetTimer:
-                self._set_timer(place, effect)  # type: ignore[arg-type]
+                self._set_timer(slot, effect)  # type: ignore[arg-type]
             elif kind is CancelTimer:
-                place.timers.pop((effect.path, effect.name), None)  # type: ignore[union-attr]
+                slot.timers.pop((effect.path, effect.name), None)  # type: ignore[union-attr]
             elif self._dirty:
-                held.append((place, effect))
+                held.append((slot, effect))
             else:
-                self._release(place, effect)
+                self._release(slot, effect)
 
-    def _release(self, place: Place, effect: Effect) -> None:
+    def _release(self, slot: NodeSlot, effect: Effect) -> None:
         """Make an effect visible."""
         kind = type(effect)
         if kind is Send:
-            self._send(place, effect.to, effect)  # type: ignore[union-attr,arg-type]
+            self._send(slot, effect.to, effect)  # type: ignore[union-attr,arg-type]
         elif kind is Complete:
-            done = place.waiting.pop(effect.op, None)  # type: ignore[union-attr]
+            done = slot.waiting.pop(effect.op, None)  # type: ignore[union-attr]
             if done is not None:
                 done(effect.outcome)  # type: ignore[union-attr]
         elif kind is Decide:
             if self._observe is not None:
-                self._observe(place.id, effect)  # type: ignore[arg-type]
+                self._observe(slot.id, effect)  # type: ignore[arg-type]
         elif kind is Observe:
-            self._note(place, effect)  # type: ignore[arg-type]
+            self._record_observation(slot, effect)  # type: ignore[arg-type]
         elif kind is Multicast:
-            for to in recipients(place.node.config, place.id, effect):  # type: ignore[arg-type]
-                self._send(place, to, effect)  # type: ignore[arg-type]
+            for to in recipients(slot.node.config, slot.id, effect):  # type: ignore[arg-type]
+                self._send(slot, to, effect)  # type: ignore[arg-type]
         else:
-            self._save(place, effect)  # type: ignore[arg-type]
+            self._save(slot, effect)  # type: ignore[arg-type]
 
-    def _send(self, place: Place, to: str, effect: Send | Multicast) -> None:
-        route = place.routes.get(to)
+    def _send(self, slot: NodeSlot, to: str, effect: Send | Multicast) -> None:
+        route = slot.routes.get(to)
         if route is None:
-            name, _, below = to.partition("/")
-            route = place.routes[to] = self.places.get(name), name, below
-        target, name, below = route
-        source = f"{place.id}/{effect.path}" if effect.path else place.id
+            name, _, path = to.partition("/")
+            route = slot.routes[to] = self.slots.get(name), name, path
+        target, name, path = route
+        source = f"{slot.id}/{effect.path}" if effect.path else slot.id
         message = effect.message
         if target is not None:
-            self._inbox.append((target, source, message, below))
+            self._inbox.append((target, source, message, path))
             return
-        if place.thrift is not None and to in place.thrift.waiting:
-            place.thrift.catch_up(to)
+        if slot.thrifty is not None and to in slot.thrifty.deferred:
+            slot.thrifty.release(to)
         self.sent += 1
-        known, data = self._encoded
-        if message is not known:
+        last, data = self._encoded
+        if message is not last:
             data = encode(message)
             self._encoded = message, data
-        if not self.network.send(self.group, source, name, below, data):
+        if not self.network.send(self.group, source, name, path, data):
             self.counters["dropped: no link, or it is full"] += 1
 
-    def _save(self, place: Place, save: SaveSnapshot) -> None:
+    def _save(self, slot: NodeSlot, save: SaveSnapshot) -> None:
         self.counters["snapshots"] += 1
         saved = SnapshotSaved(save.snapshot.index, save.path)
-        began_s = time.monotonic()
+        start_s = time.monotonic()
 
         def done() -> None:
             self.counters["snapshots saved"] += 1
-            took_s = time.monotonic() - began_s
-            log.info("%s: snapshot of %d commands saved in %.2f s", place.id, saved.index, took_s)
-            self._put(place, "", saved, None)
+            took_s = time.monotonic() - start_s
+            log.info("%s: snapshot of %d commands saved in %.2f s", slot.id, saved.index, took_s)
+            self._enqueue(slot, "", saved, None)
 
-        self.disk.save(place.id, save, done)
+        self.disk.save(slot.id, save, done)
 
-    def _note(self, place: Place, effect: Observe) -> None:
+    def _record_observation(self, slot: NodeSlot, effect: Observe) -> None:
         self.counters[effect.name] += 1
         if effect.name not in ("accepted", "voted", OVERLOADED):
-            words = " ".join(map(str, effect.values))
-            log.info("%s: %s%s", place.id, effect.name, f" {words}" if words else "")
+            values = " ".join(map(str, effect.values))
+            log.info("%s: %s%s", slot.id, effect.name, f" {values}" if values else "")
         if effect.name == LEADER:
             self.leader = effect.values
         if self._observe is not None:
-            self._observe(place.id, effect)
+            self._observe(slot.id, effect)
 
-    def _follows(self, place: Place, leader: str) -> None:
+    def _on_leader_change(self, slot: NodeSlot, leader: str) -> None:
         """Record and log that the node follows a different leader, or none."""
-        before, place.leader = place.leader, leader
+        before, slot.leader = slot.leader, leader
         if leader:
             self.counters["leader changes"] += 1
-            does = "leads" if leader == place.id else f"follows {leader}"
-            log.info("%s: %s%s", place.id, does, f", after {before}" if before else "")
+            change = "leads" if leader == slot.id else f"follows {leader}"
+            log.info("%s: %s%s", slot.id, change, f", after {before}" if before else "")
         else:
-            log.info("%s: knows no leader any more; it was %s", place.id, before)
+            log.info("%s: knows no leader any more; it was %s", slot.id, before)
 
     # --- timers ---------------------------------------------------------------------------------
 
-    def _set_timer(self, place: Place, effect: SetTimer) -> None:
+    def _set_timer(self, slot: NodeSlot, effect: SetTimer) -> None:
         """Set or replace a timer.
 
         Most timers are replaced or cancelled long before they expire. The event loop therefore
@@ -443,10 +443,10 @@ class Host:
         """
         key = effect.path, effect.name
         if effect.after_ns <= 0:
-            timer = place.timers[key] = Ringing(math.inf)
-            self.loop.call_soon(self._rings, place, key, timer)
+            timer = slot.timers[key] = ArmedTimer(math.inf)
+            self.loop.call_soon(self._fire, slot, key, timer)
             return
-        timer = place.timers[key] = Ringing(self.loop.time() + effect.after_ns * 1e-9)
+        timer = slot.timers[key] = ArmedTimer(self.loop.time() + effect.after_ns * 1e-9)
         if timer.deadline_s < self._alarm_s:
             self._set_alarm(timer.deadline_s)
 
@@ -454,41 +454,41 @@ class Host:
         if self._alarm is not None:
             self._alarm.cancel()
         self._alarm_s = at_s
-        self._alarm = self.loop.call_at(at_s, self._look_at_timers) if at_s < math.inf else None
+        self._alarm = self.loop.call_at(at_s, self._on_alarm) if at_s < math.inf else None
 
-    def _look_at_timers(self) -> None:
+    def _on_alarm(self) -> None:
         now_s = max(self.loop.time(), self._alarm_s)  # event loops round their deadlines
         timers = [
-            (timer.deadline_s, place, key, timer)
-            for place in self.places.values()
-            for key, timer in place.timers.items()
+            (timer.deadline_s, slot, key, timer)
+            for slot in self.slots.values()
+            for key, timer in slot.timers.items()
         ]
-        for deadline_s, place, key, timer in sorted(timers, key=itemgetter(0)):
+        for deadline_s, slot, key, timer in sorted(timers, key=itemgetter(0)):
             if deadline_s > now_s:
                 self._set_alarm(deadline_s)
                 return
             timer.deadline_s = math.inf
             if now_s < deadline_s + LATE_S:
-                self._rings(place, key, timer)
+                self._fire(slot, key, timer)
             else:
                 # The process was stalled, and the message that would cancel this timer may be
                 # waiting in a socket. uvloop polls sockets only after it has run timers and their
                 # `call_soon` callbacks, so defer twice.
-                self.loop.call_soon(self.loop.call_soon, self._rings, place, key, timer)
+                self.loop.call_soon(self.loop.call_soon, self._fire, slot, key, timer)
         self._set_alarm(math.inf)
 
-    def _rings(self, place: Place, key: tuple[str, TimerName], timer: Ringing) -> None:
-        self._put(place, "", Timer(key[1], key[0]), timer)
+    def _fire(self, slot: NodeSlot, key: tuple[str, TimerName], timer: ArmedTimer) -> None:
+        self._enqueue(slot, "", Timer(key[1], key[0]), timer)
 
     # --- failure ----------------------------------------------------------------------------------
 
-    def _watch(self) -> None:
-        for place in self.places.values():
-            for name in place.node.broken_invariants():
-                self.fail(Stopped(f"{place.id}: invariant {name} does not hold"))
+    def _check(self) -> None:
+        for slot in self.slots.values():
+            for name in slot.node.broken_invariants():
+                self.fail(Stopped(f"{slot.id}: invariant {name} does not hold"))
                 return
-        self.lookout.compare_clocks(WATCH_S)
-        self._watching = self.loop.call_later(WATCH_S, self._watch)
+        self.watchdog.compare_clocks(CHECK_S)
+        self._check_timer = self.loop.call_later(CHECK_S, self._check)
 
     def fail(self, error: Exception) -> None:
         """Stop permanently, and report `error` through `failed`."""

@@ -93,7 +93,7 @@ class Peers:
 
     def expects_id(self) -> bool:
         """Return whether the node has no ID yet, although a leader is free to generate one."""
-        return self._timer is not None and not self.record.id and self._can_draw()
+        return self._timer is not None and not self.record.id and self._can_generate()
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -117,10 +117,10 @@ class Peers:
 
     def _announcement(self) -> Announcement:
         server = self.server
-        place = server.host.places.get(self._node)
-        if place is None or not place.node.began:
-            return Announcement(self.record, server.everyone.members, server.store.kind == "wiped")
-        return Announcement(self.record, server.members, place.node.replica_status().recovering)
+        slot = server.host.slots.get(self._node)
+        if slot is None or not slot.node.began:
+            return Announcement(self.record, server.topology.members, server.store.kind == "wiped")
+        return Announcement(self.record, server.members, slot.node.replica_status().recovering)
 
     def _announce(self) -> None:
         transport, own = self.server.transport, self._announcement()
@@ -150,10 +150,10 @@ class Peers:
         blocked = set(self.conflicts)
         if not self.record.id:
             blocked |= {peer for peer, theirs in self.announced.items() if theirs.record.id}
-        everyone = self.server.everyone
-        places = [everyone.universe.index(peer) for peer in blocked]
+        topology = self.server.topology
+        indices = [topology.universe.index(peer) for peer in blocked]
         self.blocked = frozenset(
-            ids[at] for _, ids in everyone.roles for at in places if at < len(ids)
+            ids[at] for _, ids in topology.roles for at in indices if at < len(ids)
         )
         self._announce()
         self._stop_if_outvoted()
@@ -185,10 +185,10 @@ class Peers:
         """Return whether this node was wiped and is not known to have recovered."""
         if self.record.origin != "wiped":
             return False
-        place = self.server.host.places.get(self._node)
-        if place is None or not place.node.began or not self.server.protocol.tags.recovers_wiped:
+        slot = self.server.host.slots.get(self._node)
+        if slot is None or not slot.node.began or not self.server.protocol.tags.recovers_wiped:
             return True
-        return place.node.replica_status().recovering
+        return slot.node.replica_status().recovering
 
     def _adopt(self, id: str, founded: bool) -> None:
         if self._store(replace(self.record, id=id, founded=founded)):
@@ -231,15 +231,15 @@ class Peers:
             return
         if not self.record.id:
             # Between turns, everything that the replica has executed is durable.
-            committed = committed_id(host.places[self._node].node.sessions)
+            committed = committed_id(host.slots[self._node].node.sessions)
             if committed is not None:
                 self._adopt(*committed)
-            elif self._can_draw():
-                self._draw()
+            elif self._can_generate():
+                self._generate()
         self._update()
         self._timer = host.loop.call_later(POLL_WITH_ID_S if self.record.id else POLL_S, self._poll)
 
-    def _can_draw(self) -> bool:
+    def _can_generate(self) -> bool:
         """Return whether every connected peer supports IDs, and none has announced one."""
         connected = filter(self.server.transport.reaches, self._others)
         return all(peer in self.announced for peer in connected) and not any(
@@ -247,7 +247,7 @@ class Peers:
             for peer, theirs in self.announced.items()
         )
 
-    def _draw(self) -> None:
+    def _generate(self) -> None:
         server, founded = self.server, self.record.origin == "new"
         if server.protocol.tags.log and server.handles(Request):
             now_s = server.host.loop.time()
@@ -255,9 +255,9 @@ class Peers:
                 self._propose_at_s = now_s + PROPOSE_AGAIN_S
                 name = f"cluster/{secrets.token_hex(16)}/{'founded' if founded else 'upgraded'}"
                 server.host.receive(server.client, self._node, "", Request(opening(name, 1)))
-        elif self._node == server.everyone.members[0] and self.record.origin != "wiped":
+        elif self._node == server.topology.members[0] and self.record.origin != "wiped":
             agreeing = {self._node, *self.announced} - self.conflicts.keys()
-            if _is_majority(agreeing, server.everyone.members):
+            if _is_majority(agreeing, server.topology.members):
                 self._adopt(secrets.token_hex(16), founded)
 
 

@@ -31,7 +31,7 @@ from concur.serve.host import Host
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.tls import check_exposure, client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
-from concur.serve.ops import profiler as layers
+from concur.serve.ops import profiler
 from concur.serve.ops.admin import Admin
 from concur.serve.peers import ROUTE, Peers
 from concur.serve.redis.gateway import Gateway
@@ -44,7 +44,7 @@ from concur.status import ReplicaStatus
 
 log = logging.getLogger("concur.serve")
 
-RETIRE_S_MAX = 1.0
+DRAIN_S_MAX = 1.0
 """Limit for each phase of a graceful shutdown: draining clients, and transferring leadership."""
 
 CLOCK_AHEAD_S = 60
@@ -57,7 +57,7 @@ def identity_of(config: NodeConfig) -> Identity:
     return Identity(cluster, config.node, config.protocol, config.machine, members)
 
 
-def only_in_memory(protocol: Protocol) -> str:
+def in_memory_warning(protocol: Protocol) -> str:
     """Return the warning for a protocol that does not write its state to disk."""
     return (
         f"{protocol.label} keeps data in memory only: it is lost when a majority of the nodes "
@@ -65,18 +65,18 @@ def only_in_memory(protocol: Protocol) -> str:
     )
 
 
-def roles_of(config: NodeConfig, everyone: Config) -> list[tuple[str, Role]]:
+def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
     """Return the id and role of each protocol node in this process: replica, client, operator."""
-    if sorted(everyone.universe) != sorted(config.nodes):
+    if sorted(topology.universe) != sorted(config.nodes):
         raise BadInput(
             f"protocol {config.protocol}: {len(config.nodes)} nodes, expected "
-            f"{', '.join(everyone.universe)}"
+            f"{', '.join(topology.universe)}"
         )
-    at = everyone.universe.index(config.node)
+    at = topology.universe.index(config.node)
     roles = config.make_protocol().roles()
     found = []
     for role in roles:
-        ids = everyone.role(role.name)
+        ids = topology.role(role.name)
         if role.place == "network":
             raise BadInput(
                 f"protocol {config.protocol}: role {role.name} stands in the network, where a "
@@ -98,10 +98,10 @@ class Server:
         """Validate the configuration without opening anything. Raises BadInput."""
         self.config = config
         self.protocol = config.make_protocol()
-        self.everyone = universe(self.protocol, len(config.nodes), config.members)
+        self.topology = universe(self.protocol, len(config.nodes), config.members)
         self.inner: Machine[Any, Any] = machine(config.machine)
         self.machine = Batch(self.inner)
-        self.roles = roles_of(config, self.everyone)
+        self.roles = roles_of(config, self.topology)
         self.addresses: dict[str, str] = {}
         self.codec = Codec(self.protocol.messages())
         self.store: Store
@@ -111,11 +111,11 @@ class Server:
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
         """Closes the open resources, in reverse order."""
-        self._told_of_time = False
+        self._warned_of_clock = False
         self.others = tuple(map(Server, config.others()))
         self.groups = {server.config.group: server for server in (self, *self.others)}
 
-    def _refuse_unguarded(self) -> None:
+    def _check_security(self) -> None:
         """Raise BadInput if a secret is missing, or a listener is exposed without protection.
 
         This runs before anything is written to disk.
@@ -148,7 +148,7 @@ class Server:
         if group is not None and group not in self.groups:
             known = ", ".join(filter(None, self.groups)) or "[groups] in the configuration"
             raise BadInput(f"group {group!r}: expected {known}")
-        self._refuse_unguarded()
+        self._check_security()
         for server in self.groups.values() if group is None else (self.groups[group],):
             Store.make(*server._storage)
 
@@ -182,7 +182,7 @@ class Server:
     async def _start(self) -> None:
         config, servers = self.config, self.groups.values()
         files = config.tls_files()
-        self._refuse_unguarded()
+        self._check_security()
         for server in servers:
             server.store = server.open_store()
             self._opened.callback(server.store.close)
@@ -191,7 +191,7 @@ class Server:
             cluster=config.cluster,
             hosted=tuple(dict.fromkeys(id for server in servers for id, _ in server.roles)),
             receive=self._admit,
-            link=self._link,
+            link=self._on_link,
             server_tls=server_context(*files) if files else None,
             client_tls=client_context(*files) if files else None,
             insecure=config.security.insecure,
@@ -208,14 +208,14 @@ class Server:
         gateways = sum(bool(server.config.listen.redis) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
-            door = endpoint_context(*files) if files else None
-            await server._begin(self._opened, door, gateway_share(max(gateways, 1)))
+            tls = endpoint_context(*files) if files else None
+            await server._start_group(self._opened, tls, gateway_share(max(gateways, 1)))
         for name, address in config.nodes.items():
             if name != config.node:
                 transport.connect(name, address)
 
-    async def _begin(
-        self, opened: AsyncExitStack, door: ssl.SSLContext | None, clients_max: int
+    async def _start_group(
+        self, opened: AsyncExitStack, tls: ssl.SSLContext | None, clients_max: int
     ) -> None:
         """Start the protocol nodes of this group, and open its listeners."""
         config, store, host = self.config, self.store, self.host
@@ -225,17 +225,17 @@ class Server:
         for id, role in self.roles:
             saved = store.snapshots.get(id, {})
             start = Start(store.kind, store.incarnation, saved.get(""))
-            place = host.add(
-                id, role, self.protocol, self.everyone, self.machine, start,
+            slot = host.add(
+                id, role, self.protocol, self.topology, self.machine, start,
                 store.images.get(id), saved,
             )  # fmt: skip
-            place.node.bind(place, parts=store.parts(id))
+            slot.node.bind(slot, parts=store.parts(id))
         store.images.clear()  # the nodes own this state now
         store.snapshots.clear()
         self.peers.start()
         opened.callback(self.peers.stop)
         if config.listen.redis:
-            await self._serve_redis(config, opened, door, clients_max)
+            await self._serve_redis(config, opened, tls, clients_max)
         if config.listen.admin:
             admin = Admin(self)
             opened.push_async_callback(admin.stop)
@@ -246,7 +246,7 @@ class Server:
                 "nobody needs them", store.disk, store.set_aside_bytes / 1e6, SET_ASIDE,
             )  # fmt: skip
         if not self.protocol.tags.durable:
-            log.warning("%s", only_in_memory(self.protocol))
+            log.warning("%s", in_memory_warning(self.protocol))
         if (consistency := self.protocol.tags.consistency) != "linearizable":
             log.warning("%s is not linearizable: it declares %s", self.protocol.label, consistency)
         log.info(
@@ -276,7 +276,7 @@ class Server:
             )  # fmt: skip
             limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
-        replica = self.host.places[config.node].node
+        replica = self.host.slots[config.node].node
         gateway = Gateway(
             lambda body, done: self.host.invoke(client, body, done),
             loop.call_soon,
@@ -289,7 +289,7 @@ class Server:
             clock_ms=lambda: time.time_ns() // 1_000_000,
             password=password or None,
             limits=limits,
-            due=lambda now_ms: self._due(replica, now_ms),
+            due=lambda now_ms: self._tick_due(replica, now_ms),
             log=log.warning,
         )
         self.redis = RedisServer(gateway)
@@ -301,7 +301,7 @@ class Server:
             raise cannot_listen("redis", config.listen.redis, error) from None
         self.addresses["redis"] = join_address(host, port)
 
-    def _due(self, replica: Node[Any], now_ms: int) -> bool:
+    def _tick_due(self, replica: Node[Any], now_ms: int) -> bool:
         """Return whether this node should propose a tick to expire keys.
 
         Only the leader does, if the protocol has one.
@@ -312,42 +312,42 @@ class Server:
         space: Keyspace = replica.machine_state
         ahead_s = (space.now_ms - now_ms) / 1000
         if leads and len(space.by_expiry) and ahead_s > CLOCK_AHEAD_S:
-            if not self._told_of_time:
+            if not self._warned_of_clock:
                 log.warning(
                     "the time of the log is %.0f s ahead of this node's clock, so keys expire as "
                     "much too late: one of the clocks is or was wrong (docs/redis.md, Time)",
                     ahead_s,
                 )
-            self._told_of_time = True
+            self._warned_of_clock = True
         else:
-            self._told_of_time = False
+            self._warned_of_clock = False
         return leads and due(space, now_ms)
 
-    async def retire(self) -> None:
+    async def drain(self) -> None:
         """Prepare for `stop`: send the pending replies to clients, then transfer leadership.
 
-        Each phase is abandoned after `RETIRE_S_MAX`.
+        Each phase is abandoned after `DRAIN_S_MAX`.
         """
-        await asyncio.gather(*(server._retire() for server in self.groups.values()))
+        await asyncio.gather(*(server._drain() for server in self.groups.values()))
 
-    async def _retire(self) -> None:
-        for part in (self._answer_clients, self._hand_over):
+    async def _drain(self) -> None:
+        for phase in (self._drain_clients, self._transfer_leadership):
             with suppress(TimeoutError):
-                async with asyncio.timeout(RETIRE_S_MAX):
-                    await part()
+                async with asyncio.timeout(DRAIN_S_MAX):
+                    await phase()
 
-    async def _answer_clients(self) -> None:
+    async def _drain_clients(self) -> None:
         if self.redis is not None:
             await self.redis.finish()
 
-    async def _hand_over(self) -> None:
+    async def _transfer_leadership(self) -> None:
         """Transfer leadership to a reachable member, if this node is the leader."""
         if self.replica_status().leader != self.config.node or not self.handles(TransferLeadership):
             return
-        heir = next((id for id in self.members if self._reaches(id)), "")
-        if heir:
-            done = self.order(Order(leader=heir))
-            while not done.done() and self._reaches(heir):  # it may be stopping too
+        successor = next((id for id in self.members if self._reaches(id)), "")
+        if successor:
+            done = self.order(Order(leader=successor))
+            while not done.done() and self._reaches(successor):  # it may be stopping too
                 await asyncio.sleep(POLL_S)
 
     def _reaches(self, id: str) -> bool:
@@ -357,11 +357,11 @@ class Server:
         """Close everything. Acknowledged writes are durable with or without this call."""
         await self._opened.aclose()
 
-    def _link(self, id: str, up: bool) -> None:
+    def _on_link(self, id: str, up: bool) -> None:
         for server in self.groups.values():
             if up:
                 server.peers.link_up(id)
-            server.host.hear(LinkUp(id) if up else LinkDown(id))
+            server.host.notify_link(LinkUp(id) if up else LinkDown(id))
 
     def _admit(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
@@ -387,28 +387,28 @@ class Server:
             return
         server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
         if server is not None:
-            server._read_locally(source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
+            server._handle_direct(source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
         else:  # the sender was configured with a new group before this node
             self.transport.counters["dropped: no such group"] += 1
 
-    def _read_locally(self, source: str, asked: Message) -> None:
+    def _handle_direct(self, source: str, request: Message) -> None:
         """Answer a local read or a node-discovery request, bypassing the protocol.
 
         This runs between turns, when everything that the replica has executed is durable.
         """
-        if type(asked) is WhoIsThere:
-            self._answer_locally(source, Nodes(tuple(self.config.nodes.items())))
-        elif type(asked) is LocalRead and not self.host.failed.done():
-            replica = self.host.places[self.config.node].node
-            if not self.machine.read_only(self.machine.recall(asked.body)):
+        if type(request) is WhoIsThere:
+            self._reply_direct(source, Nodes(tuple(self.config.nodes.items())))
+        elif type(request) is LocalRead and not self.host.failed.done():
+            replica = self.host.slots[self.config.node].node
+            if not self.machine.read_only(self.machine.recall(request.body)):
                 raise BadInput("a local read that is not read-only")
-            result = replica.query(asked.body)
+            result = replica.query(request.body)
             now_ms = time.time_ns() // 1_000_000
-            self._answer_locally(source, LocalResult(asked.number, result, now_ms))
+            self._reply_direct(source, LocalResult(request.number, result, now_ms))
 
-    def _answer_locally(self, to: str, answer: Message) -> None:
+    def _reply_direct(self, to: str, reply: Message) -> None:
         group = self.config.group + DIRECT_SUFFIX
-        self.transport.send(group, self.config.node, to, "", encode(answer))
+        self.transport.send(group, self.config.node, to, "", encode(reply))
         self.transport.flush()
 
     @property
@@ -433,11 +433,11 @@ class Server:
 
     def replica_status(self) -> ReplicaStatus:
         """Return the status of this node's replica."""
-        return self.host.places[self.config.node].node.replica_status()
+        return self.host.slots[self.config.node].node.replica_status()
 
     def handles(self, kind: type[Message]) -> bool:
         """Return whether this node's replica has a handler for messages of type `kind`."""
-        return self.host.places[self.config.node].node.has_handler(kind)
+        return self.host.slots[self.config.node].node.has_handler(kind)
 
     def order(self, order: Order) -> "asyncio.Future[Outcome]":
         """Submit an admin command through the operator node. Raises BadInput if there is none."""
@@ -446,16 +446,16 @@ class Server:
             raise BadInput(f"protocol {self.protocol.label}: takes no orders from operators")
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
-        def tell(outcome: Outcome) -> None:
+        def on_outcome(outcome: Outcome) -> None:
             if not done.done():  # the caller may have cancelled it
                 done.set_result(outcome)
 
-        self.host.invoke(operator, encode(order), tell)
+        self.host.invoke(operator, encode(order), on_outcome)
         return done
 
     def status(self) -> dict[str, Any]:
         """Return this node's status, as served at `/status`."""
-        place = self.host.places[self.config.node]
+        slot = self.host.slots[self.config.node]
         return {
             "cluster": self.config.cluster,
             "cluster_id": self.peers.record.id,
@@ -470,13 +470,13 @@ class Server:
             "nodes": self.config.nodes,
             "members": self.members,
             "addresses": self.addresses,
-            "began": place.node.began,
-            "incarnation": place.node.incarnation,
+            "began": slot.node.began,
+            "incarnation": slot.node.incarnation,
             "leader": self.replica_status().leader or "",
-            "executed": place.node.executed,
+            "executed": slot.node.executed,
             "journal_bytes": self.store.bytes_on_disk,
             "journal_segments": self.store.segments,
             "counters": dict(sorted(self.host.counters.items())),
-            "cpu_s": dict(sorted(layers.cpu_s.items())),
+            "cpu_s": dict(sorted(profiler.cpu_s.items())),
             "failed": self.host.failed.done(),
         }

@@ -19,7 +19,7 @@ from time import monotonic
 from concur.effects import Effect, Persist, Send
 
 
-class Thrift:
+class ThriftySender:
     """Defers one replica's proposals to followers beyond a majority, for at most `wait_s`.
 
     `send` queues a deferred message for its peer, and `flush` writes the queued messages.
@@ -32,31 +32,31 @@ class Thrift:
         send: Callable[[Send], None],
         flush: Callable[[], None],
     ) -> None:
-        self.waiting: dict[str, list[Send]] = {}
+        self.deferred: dict[str, list[Send]] = {}
         self._wait_s, self._send, self._flush = wait_s, send, flush
-        self._line = list(peers)
+        self._preference = list(peers)
         self._due_s: dict[str, float] = {}  # reply deadlines of the preferred followers
         self._timer: asyncio.TimerHandle | None = None
 
-    def hear(self, source: str) -> None:
+    def on_message(self, source: str) -> None:
         """Note a message from `source`, which counts as its reply."""
         if source in self._due_s:
-            self._pass_over_if_late(source)
+            self._demote_if_late(source)
             del self._due_s[source]
 
-    def _pass_over_if_late(self, peer: str) -> None:
+    def _demote_if_late(self, peer: str) -> None:
         if monotonic() > self._due_s[peer]:
-            self._line.remove(peer)
-            self._line.append(peer)
+            self._preference.remove(peer)
+            self._preference.append(peer)
 
-    def spare(self, effects: list[Effect]) -> list[Effect]:
+    def defer(self, effects: list[Effect]) -> list[Effect]:
         """Return the effects of a step without the sends that were deferred.
 
         A proposal is what the step sends to peers ahead of its own `Persist` (`Node.release`). The
         caller must ensure that no earlier effect is waiting for a sync.
         """
         receivers = set()
-        for ahead, effect in enumerate(effects):  # noqa: B007 - the index of the Persist
+        for persist_at, effect in enumerate(effects):  # noqa: B007 - the index of the Persist
             if type(effect) is Persist:
                 break
             if type(effect) is Send:
@@ -65,40 +65,40 @@ class Thrift:
             return effects
         if len(receivers) < 2:
             return effects
-        asked = [peer for peer in self._line if peer in receivers]
-        first = (len(asked) + 1) // 2
-        spared = asked[first:]
-        for peer in asked[:first]:
+        ranked = [peer for peer in self._preference if peer in receivers]
+        preferred = (len(ranked) + 1) // 2
+        delayed = ranked[preferred:]
+        for peer in ranked[:preferred]:
             self._due_s.setdefault(peer, monotonic() + self._wait_s / 5)
         urgent: list[Effect] = []
-        for effect in effects[:ahead]:
-            if type(effect) is Send and effect.to in spared:
-                self.waiting.setdefault(effect.to, []).append(effect)
+        for effect in effects[:persist_at]:
+            if type(effect) is Send and effect.to in delayed:
+                self.deferred.setdefault(effect.to, []).append(effect)
             else:
                 urgent.append(effect)
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._ring)
-        return urgent + effects[ahead:]
+            self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._on_timer)
+        return urgent + effects[persist_at:]
 
-    def catch_up(self, peer: str) -> None:
+    def release(self, peer: str) -> None:
         """Send the deferred messages of `peer`, so that no later message overtakes them.
 
         Once nothing is deferred, the next proposal starts a new delay.
         """
-        for effect in self.waiting.pop(peer):
+        for effect in self.deferred.pop(peer):
             self._send(effect)
-        if not self.waiting:
+        if not self.deferred:
             self.stop()
-            for asked in self._due_s:
-                self._pass_over_if_late(asked)
+            for follower in self._due_s:
+                self._demote_if_late(follower)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
-        for peer in list(self.waiting):
-            self.catch_up(peer)
+        for peer in list(self.deferred):
+            self.release(peer)
         self._flush()

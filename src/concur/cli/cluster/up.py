@@ -103,7 +103,7 @@ def up(
 async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
     from concur.histories.formats import plain
     from concur.serve.local import Cluster
-    from concur.serve.server import only_in_memory
+    from concur.serve.server import in_memory_warning
 
     console = err()
 
@@ -112,7 +112,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
 
     protocol = configs[0].make_protocol()
     if not protocol.tags.durable:
-        report(only_in_memory(protocol))
+        report(in_memory_warning(protocol))
     if not protocol.tags.log:
         report(f"{protocol.label} decides a single value, so only one write is ever executed")
     loop = asyncio.get_running_loop()

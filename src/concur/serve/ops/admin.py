@@ -51,7 +51,7 @@ log = logging.getLogger("concur.serve.admin")
 TOKEN_FILE = layout.TOKEN
 """Written to the node's storage directory if no `token_file` is configured."""
 SNAPSHOT_S_MAX = 60.0
-LOOK_S = 0.02
+POLL_S = 0.02
 """Interval at which `POST /snapshot` checks whether the snapshot is on disk."""
 
 Handler = Callable[[Request], Awaitable[Response]]
@@ -80,7 +80,7 @@ class Admin:
             insecure=config.security.insecure,
         )
         self.readiness = Readiness(server)
-        self.http = HttpServer(self.answer, limits=limits, tls=tls)
+        self.http = HttpServer(self.handle, limits=limits, tls=tls)
         self._token = configured
         self._registry = metrics.registry_of(server)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
@@ -108,8 +108,8 @@ class Admin:
 
     # --- routing and authorisation ----------------------------------------------------------------
 
-    async def answer(self, request: Request) -> Response:
-        if not self._is_here(request):
+    async def handle(self, request: Request) -> Response:
+        if not self._host_matches(request):
             return Response.error(421, "Host names another door, expected the address of this one")
         route = self._routes.get(request.path)
         if route is None:
@@ -117,18 +117,18 @@ class Admin:
         method, guarded, handler = route
         if request.method != method and (request.method, method) != ("HEAD", "GET"):
             return Response.error(405, f"expected {method} {request.path}", ("Allow", method))
-        if guarded and not self._knows_token(request):
+        if guarded and not self._has_token(request):
             log.warning("%s %s from %s: wrong token", method, request.path, request.peer)
             why = "expected the header Authorization: Bearer TOKEN, with the token of this node"
             return Response.error(401, why, ("WWW-Authenticate", "Bearer"))
         response = await handler(request)
         if method == "POST":
-            what = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
-            what = what if what.isprintable() else f" {what[1:]!r}"
-            log.info("%s%s, asked from %s: %d", request.path, what, request.peer, response.status)
+            query = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
+            query = query if query.isprintable() else f" {query[1:]!r}"
+            log.info("%s%s, asked from %s: %d", request.path, query, request.peer, response.status)
         return response
 
-    def _is_here(self, request: Request) -> bool:
+    def _host_matches(self, request: Request) -> bool:
         """Return whether the request's `Host` header names this endpoint."""
         given = request.headers.get("host", "")
         host = given if given.endswith("]") or ":" not in given else given.rpartition(":")[0]
@@ -136,9 +136,9 @@ class Admin:
         config = self.server.config
         addresses = (config.listen.admin, config.nodes[config.node])
         names = {split_address(address, "address")[0].lower() for address in addresses}
-        return bool(host) and (is_loopback(host) or host in names | {request.here})
+        return bool(host) and (is_loopback(host) or host in names | {request.local})
 
-    def _knows_token(self, request: Request) -> bool:
+    def _has_token(self, request: Request) -> bool:
         scheme, _, token = request.headers.get("authorization", "").partition(" ")
         given = token.strip().encode("latin-1", "replace")
         known = self._token.encode("utf-8", "surrogateescape")
@@ -162,16 +162,18 @@ class Admin:
 
     async def status(self, request: Request) -> Response:
         why = await self.readiness.why_not()
-        return Response.json(200, self.server.status() | self._more() | {"why_not_ready": why})
+        return Response.json(
+            200, self.server.status() | self._extra_status() | {"why_not_ready": why}
+        )
 
-    def _more(self) -> dict[str, Any]:
+    def _extra_status(self) -> dict[str, Any]:
         server, host = self.server, self.server.host
         status = server.replica_status()
-        times = host.lookout.sync_times
+        times = host.watchdog.sync_times
         quantiles = {50: times.quantile_s(0.5), 99: times.quantile_s(0.99)}
         return {
             "is_leader": status.leads,
-            "uptime_s": round((uptime_ns() - host.began) * 1e-9, 3),
+            "uptime_s": round((uptime_ns() - host.started_ns) * 1e-9, 3),
             "snapshot": status.snapshot_index,
             "snapshot_error": server.store.snapshot_error,
             "syncs": host.counters["syncs"],
@@ -190,8 +192,8 @@ class Admin:
         A replica accepts `TakeSnapshot` only from its own process (`concur.parts.transfer`).
         """
         host, id = self.server.host, self.server.config.node
-        place = host.places.get(id)
-        node: Any = place.node if place is not None else None
+        slot = host.slots.get(id)
+        node: Any = slot.node if slot is not None else None
         if not isinstance(node, Snapshots):
             return Response.error(501, f"{id} has no replica that takes snapshots")
         if node.executed_mark() is None:
@@ -213,13 +215,13 @@ class Admin:
                 return Response.error(503, why)
             if host.failed.done():
                 break
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
         return _indefinite(f"no snapshot was saved within {SNAPSHOT_S_MAX:g} s")
 
     async def leader(self, request: Request) -> Response:
         server, to = self.server, request.query.get("to", "")
-        if to not in server.everyone.universe:
-            nodes = ", ".join(server.everyone.universe)
+        if to not in server.topology.universe:
+            nodes = ", ".join(server.topology.universe)
             return Response.error(400, f"to={to[:60]!r}, expected one of {nodes}")
         if not server.handles(TransferLeadership):
             label = server.protocol.label
@@ -230,7 +232,7 @@ class Admin:
         """Change the voters. New ones catch up first. Any node accepts this, and a retry is
         safe.
         """
-        server, known = self.server, self.server.everyone.universe
+        server, known = self.server, self.server.topology.universe
         members, learners = (
             tuple(filter(None, request.query.get(name, "").split(",")))
             for name in ("to", "learners")
@@ -248,21 +250,21 @@ class Admin:
             return Response.error(501, f"{server.protocol.label} has no learners")
         return await self._order(Order(members, learners), {"members": members})
 
-    async def _order(self, order: Order, so: dict[str, Any]) -> Response:
-        """Submit `order` and translate its outcome into a response, with `so` on success."""
+    async def _order(self, order: Order, result: dict[str, Any]) -> Response:
+        """Submit `order` and translate its outcome into a response, with `result` on success."""
         server = self.server
         try:
-            asked = server.order(order)
+            pending = server.order(order)
         except BadInput as error:
             return Response.error(501, str(error))
         # Unlike `await`, `wait` does not cancel the futures if the client disconnects.
-        either: list[asyncio.Future[Any]] = [asked, server.host.failed]
+        either: list[asyncio.Future[Any]] = [pending, server.host.failed]
         await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-        if not asked.done():
+        if not pending.done():
             return _indefinite("the node has stopped")
-        outcome = asked.result()
+        outcome = pending.result()
         if type(outcome) is Ok:
-            return Response.json(200, {"outcome": "ok"} | so)
+            return Response.json(200, {"outcome": "ok"} | result)
         why = outcome.error  # type: ignore[union-attr]
         if type(outcome) is Definite:
             return Response.json(409, {"outcome": "definite", "error": why})

@@ -4,7 +4,7 @@ BUCKETS = 28
 """Covers durations from under a microsecond to over a minute."""
 
 
-class Durations:
+class DurationHistogram:
     """Counts durations in fixed buckets, and keeps their sum."""
 
     __slots__ = ("counts", "total_ns")
@@ -13,7 +13,7 @@ class Durations:
         self.counts = [0] * BUCKETS
         self.total_ns = 0
 
-    def note(self, duration_ns: int) -> None:
+    def record(self, duration_ns: int) -> None:
         # Bucket k holds durations from 2**(k-1) up to, but not including, 2**k microseconds.
         self.counts[min((duration_ns // 1000).bit_length(), BUCKETS - 1)] += 1
         self.total_ns += duration_ns
@@ -24,19 +24,19 @@ class Durations:
 
     def buckets(self) -> list[tuple[float, int]]:
         """Return (upper bound in seconds, cumulative count) pairs. The last bound is infinite."""
-        found, below = [], 0
+        buckets, below = [], 0
         for k, count in enumerate(self.counts):
             below += count
-            found.append(((1 << k) * 1e-6 if k < BUCKETS - 1 else float("inf"), below))
-        return found
+            buckets.append(((1 << k) * 1e-6 if k < BUCKETS - 1 else float("inf"), below))
+        return buckets
 
     def quantile_s(self, share: float) -> float | None:
         """Return the `share` quantile, interpolated within its bucket, or None if empty."""
-        wanted = share * self.count
+        rank = share * self.count
         below = 0
         for k, count in enumerate(self.counts):
-            if count and below + count >= wanted:
+            if count and below + count >= rank:
                 low, high = (1 << k >> 1) * 1e-6, (1 << k) * 1e-6
-                return low + (high - low) * max(wanted - below, 0) / count
+                return low + (high - low) * max(rank - below, 0) / count
             below += count
         return None

@@ -42,14 +42,14 @@ class Limits(msgspec.Struct, frozen=True):
 class Request(msgspec.Struct, frozen=True):
     """A parsed request. Header names are in lower case, and repeated headers are omitted.
 
-    `here` is the local IP address of the connection, and `peer` is the remote one.
+    `local` is the local IP address of the connection, and `peer` is the remote one.
     """
 
     method: str
     path: str
     query: dict[str, str]
     headers: dict[str, str]
-    here: str
+    local: str
     peer: str
 
 
@@ -70,16 +70,16 @@ class Response(msgspec.Struct, frozen=True):
 
 
 class HttpServer:
-    """Accepts connections, and calls `answer` for the response to each request."""
+    """Accepts connections, and calls `handler` for the response to each request."""
 
     def __init__(
         self,
-        answer: Callable[[Request], Awaitable[Response]],
+        handler: Callable[[Request], Awaitable[Response]],
         *,
         limits: Limits = Limits(),  # noqa: B008  # frozen
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        self.answer = answer
+        self.handler = handler
         self.limits = limits
         self.tls = tls
         self.counters: Counter[str] = Counter()
@@ -118,10 +118,10 @@ class Connection(asyncio.Protocol):
         self._deadline: asyncio.TimerHandle | None = None
         self._head: h11.Request | None = None
         self._body_bytes = 0
-        self._heard = False  # the request is complete or rejected: ignore further input
-        self._said_all = False  # the client has half-closed the connection
-        self._answered = False
-        self._answering: asyncio.Task[None] | None = None
+        self._request_ended = False  # the request is complete or rejected: ignore further input
+        self._eof = False  # the client has half-closed the connection
+        self._responded = False
+        self._handler_task: asyncio.Task[None] | None = None
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -130,70 +130,72 @@ class Connection(asyncio.Protocol):
         server = self.server
         server.connections[self] = None
         server.counters["connections"] += 1
-        self._cut_off_after(server.limits.request_s)
+        self._set_deadline(server.limits.request_s)
         if len(server.connections) > server.limits.connections_max:
             server.counters["dropped: too many connections"] += 1
-            idle = next(each for each in server.connections if each._answered or not each._heard)
+            idle = next(
+                each for each in server.connections if each._responded or not each._request_ended
+            )
             del server.connections[idle]
             idle.abort()
 
     def data_received(self, data: bytes) -> None:
-        if self._heard:
+        if self._request_ended:
             return
         try:
             self._http.receive_data(data)
-            while not self._heard:
+            while not self._request_ended:
                 event = self._http.next_event()
                 if event is h11.NEED_DATA:
                     if self._http.they_are_waiting_for_100_continue:
                         self._send(h11.InformationalResponse(status_code=100, headers=[]))
                     return
-                self._hear(event)
+                self._on_event(event)
         except h11.RemoteProtocolError as error:
-            self._refuse(error.error_status_hint, str(error))
+            self._reject(error.error_status_hint, str(error))
 
-    def _hear(self, event: Any) -> None:
+    def _on_event(self, event: Any) -> None:
         if type(event) is h11.Request:
             self._head = event
             # h11 limits only incomplete heads, and this one arrived in one piece.
             if len(event.target) + sum(len(n) + len(v) for n, v in event.headers) > HEAD_BYTES_MAX:
-                self._refuse(431, f"expected a head of at most {HEAD_BYTES_MAX} bytes")
+                self._reject(431, f"expected a head of at most {HEAD_BYTES_MAX} bytes")
         elif type(event) is h11.Data:
             self._body_bytes += len(event.data)
             if self._body_bytes > BODY_BYTES_MAX:
-                self._refuse(413, f"expected a body of at most {BODY_BYTES_MAX} bytes")
+                self._reject(413, f"expected a body of at most {BODY_BYTES_MAX} bytes")
         elif type(event) is h11.EndOfMessage:
-            self._ask()
+            self._dispatch()
         else:  # the client closed the connection without a request
-            self._heard = True
+            self._request_ended = True
             self._transport.close()
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection open while a response is pending. TLS cannot do that."""
-        self._said_all = True
-        return self.server.tls is None and self._heard and not self._answered
+        self._eof = True
+        return self.server.tls is None and self._request_ended and not self._responded
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._stop_clock()
+        self._cancel_deadline()
         self.server.connections.pop(self, None)
-        if self._answering is not None:
-            self._answering.cancel()
+        if self._handler_task is not None:
+            self._handler_task.cancel()
 
     def abort(self) -> None:
         self._transport.abort()
 
     # --- responding -------------------------------------------------------------------------------
 
-    def _ask(self) -> None:
-        self._heard = True
-        self._stop_clock()
+    def _dispatch(self) -> None:
+        self._request_ended = True
+        self._cancel_deadline()
         assert self._head is not None
         try:
             request = self._request(self._head)
         except ValueError as error:
-            self._refuse(400, f"malformed target: {error}")
+            self._reject(400, f"malformed target: {error}")
             return
-        self._answering = asyncio.get_running_loop().create_task(self._answer(request))
+        self._handler_task = asyncio.get_running_loop().create_task(self._run_handler(request))
 
     def _request(self, head: h11.Request) -> Request:
         target = urlsplit(head.target.decode("ascii"))
@@ -202,34 +204,34 @@ class Connection(asyncio.Protocol):
             max_num_fields=FIELDS_MAX,
         )  # fmt: skip
         headers: dict[str, str] = {}
-        twice = set()
+        repeated = set()
         for name, value in head.headers:
             key = name.decode("ascii")
-            twice |= {key} & headers.keys()
+            repeated |= {key} & headers.keys()
             headers[key] = value.decode("latin-1")
         return Request(
             head.method.decode("ascii"),
             target.path,
             dict(fields),
-            {name: value for name, value in headers.items() if name not in twice},
-            self._end("sockname"),
-            self._end("peername"),
+            {name: value for name, value in headers.items() if name not in repeated},
+            self._address("sockname"),
+            self._address("peername"),
         )
 
-    def _end(self, which: str) -> str:
+    def _address(self, which: str) -> str:
         found = self._transport.get_extra_info(which)
         return str(found[0]) if found else ""
 
-    async def _answer(self, request: Request) -> None:
+    async def _run_handler(self, request: Request) -> None:
         try:
-            response = await self.server.answer(request)
+            response = await self.server.handler(request)
         except Exception:
             log.exception("%s %s", request.method, request.path)
             response = Response.error(500, "this is a bug, and the node's log tells more")
         self._respond(response)
 
-    def _refuse(self, status: int, why: str) -> None:
-        self._heard = True
+    def _reject(self, status: int, why: str) -> None:
+        self._request_ended = True
         self.server.counters["refused"] += 1
         if self._http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             self._respond(Response.error(status, why))
@@ -237,8 +239,8 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def _respond(self, response: Response) -> None:
-        self._stop_clock()
-        self._answered = True
+        self._cancel_deadline()
+        self._responded = True
         reason = HTTPStatus(response.status).phrase
         headers = [
             ("Content-Type", response.kind),
@@ -253,8 +255,8 @@ class Connection(asyncio.Protocol):
         if self._head is None or self._head.method != b"HEAD":
             self._send(h11.Data(data=response.body))
         self._send(h11.EndOfMessage())
-        self._cut_off_after(self.server.limits.response_s)
-        if self._transport.can_write_eof() and not self._said_all:
+        self._set_deadline(self.server.limits.response_s)
+        if self._transport.can_write_eof() and not self._eof:
             # Let the client close. Closing here while it is still sending would reset the
             # connection and discard the unread response.
             self._transport.write_eof()
@@ -268,13 +270,13 @@ class Connection(asyncio.Protocol):
 
     # --- timeouts ---------------------------------------------------------------------------------
 
-    def _cut_off_after(self, seconds: float) -> None:
-        self._deadline = asyncio.get_running_loop().call_later(seconds, self._late)
+    def _set_deadline(self, seconds: float) -> None:
+        self._deadline = asyncio.get_running_loop().call_later(seconds, self._on_deadline)
 
-    def _stop_clock(self) -> None:
+    def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
 
-    def _late(self) -> None:
+    def _on_deadline(self) -> None:
         self.server.counters["dropped: too slow"] += 1
         self.abort()

@@ -14,7 +14,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
 from concur.parts.transfer import SNAPSHOT_BYTES_MAX
-from concur.serve.ops import profiler as layers
+from concur.serve.ops import profiler
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -76,12 +76,12 @@ class NodeCollector(Collector):
         config = server.config
         info.add_metric((config.cluster, config.node, config.protocol, config.machine), 1)
         yield info
-        place = server.host.places.get(config.node)
-        if place is None:
+        slot = server.host.slots.get(config.node)
+        if slot is None:
             return
         status = server.replica_status()
         yield _gauge("is_leader", "Whether this node leads.", status.leads)
-        yield _gauge("executed_commands", "Commands that are executed here.", place.node.executed)
+        yield _gauge("executed_commands", "Commands that are executed here.", slot.node.executed)
         known = bool(status.leader or status.leads)
         yield _gauge("knows_leader", "Whether this node knows a leader.", known)
         if status.queued_commands is not None:
@@ -101,13 +101,13 @@ class NodeCollector(Collector):
         }
         yield _counters("observations", "What nodes observed.", "name", others)
         yield _gauge("inbox_length", "Events that wait for a turn.", host.inbox_length)
-        times = host.lookout.sync_times
+        times = host.watchdog.sync_times
         yield HistogramMetricFamily(
             "concur_sync_seconds", "How long syncs of the journal took.",
             buckets=[(_bound(s), count) for s, count in times.buckets()],
             sum_value=times.total_ns * 1e-9,
         )  # fmt: skip
-        yield _counters("cpu_seconds", "CPU time of this process.", "layer", layers.cpu_s)
+        yield _counters("cpu_seconds", "CPU time of this process.", "layer", profiler.cpu_s)
         yield _gauge("failed", "Whether the node has stopped for good.", host.failed.done())
 
     def _storage(self) -> Iterator[Metric]:

@@ -1,6 +1,6 @@
 """An always-on sampling profiler that attributes a node's CPU time to layers.
 
-After every `EVERY_S` of CPU time, a signal handler inspects the stack and charges the time since
+After every `SAMPLE_S` of CPU time, a signal handler inspects the stack and charges the time since
 the last sample to the innermost module that has a layer. Shared helpers, such as the value types
 and the codec, are thus charged to their callers.
 """
@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from types import FrameType, FunctionType
 from typing import Any
 
-EVERY_S = 0.01
+SAMPLE_S = 0.01
 
 LAYERS = {
     "concur.serve.redis": "gateway",
@@ -41,21 +41,21 @@ LOOP = "event loop"
 """The event loop, its system calls, and all code without a layer."""
 
 cpu_s: defaultdict[str, float] = defaultdict(float)
-"""CPU seconds per layer, accumulated inside `watched`."""
-_looked_s = 0.0
+"""CPU seconds per layer, accumulated inside `sampling`."""
+_sampled_s = 0.0
 
 
 @contextmanager
-def watched() -> Iterator[None]:
+def sampling() -> Iterator[None]:
     """Sample the process while the block runs. Call this in the main thread.
 
     On exit the handler stays installed, because a signal may still be pending. The timer must stop:
     the interpreter removes all handlers when it shuts down, and a later SIGPROF would kill it.
     """
-    global _looked_s
-    _looked_s = time.process_time()
-    signal.signal(signal.SIGPROF, _look)
-    signal.setitimer(signal.ITIMER_PROF, EVERY_S, EVERY_S)
+    global _sampled_s
+    _sampled_s = time.process_time()
+    signal.signal(signal.SIGPROF, _sample)
+    signal.setitimer(signal.ITIMER_PROF, SAMPLE_S, SAMPLE_S)
     try:
         yield
     finally:
@@ -74,16 +74,16 @@ def framed(function: Callable[..., None], module: str) -> Callable[..., None]:
     return FunctionType(call.__code__, {"__name__": module}, closure=call.__closure__)
 
 
-def _look(number: int, frame: FrameType | None) -> None:
-    global _looked_s
+def _sample(number: int, frame: FrameType | None) -> None:
+    global _sampled_s
     now_s = time.process_time()
-    cpu_s[layer_of(frame)] += now_s - _looked_s
-    _looked_s = now_s
+    cpu_s[layer_of(frame)] += now_s - _sampled_s
+    _sampled_s = now_s
 
 
 def layer_of(frame: FrameType | None) -> str:
     """Return the layer to which a sample in `frame` is charged."""
-    if frame is not None and _begins(frame):
+    if frame is not None and _just_entered(frame):
         frame = frame.f_back
     while frame is not None:
         module = frame.f_globals.get("__name__", "")
@@ -95,7 +95,7 @@ def layer_of(frame: FrameType | None) -> str:
     return LOOP
 
 
-def _begins(frame: FrameType) -> bool:
+def _just_entered(frame: FrameType) -> bool:
     """Return whether the function in `frame` has only just been entered.
 
     Python handles signals between instructions, so the sampled time then belongs to the caller:

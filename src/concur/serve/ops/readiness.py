@@ -23,12 +23,12 @@ from concur.serve.batch_pacer import Done
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-NO_COMMAND = b"\xc1"
+PROBE = b"\xc1"
 """The one byte that MessagePack never uses."""
-ANSWER_S_MAX = 1.0
+PROBE_S_MAX = 1.0
 """How long one readiness check waits for the probe. Later checks pick up its result."""
-LOOK_S = 0.01
-ASK_AGAIN_S = 5.0
+POLL_S = 0.01
+PROBE_AGAIN_S = 5.0
 """Probe again if the replica has not executed the probe by then: its session may have expired."""
 
 
@@ -38,15 +38,15 @@ class Readiness:
     def __init__(self, server: "Server") -> None:
         self.server = server
         self.caught_up = not server.protocol.tags.log
-        self._asked: asyncio.Future[Outcome] | None = None
-        self._asked_s = 0.0
+        self._probe: asyncio.Future[Outcome] | None = None
+        self._probe_sent_s = 0.0
 
     async def why_not(self) -> str:
         """Return why the node is not ready, or "" if it is."""
         server = self.server
         if server.host.failed.done():
             return "it has stopped"
-        node = server.host.places[server.config.node].node
+        node = server.host.slots[server.config.node].node
         if (
             server.replica_status().recovering
         ):  # first, since a recovering replica may not know the members yet
@@ -80,7 +80,7 @@ class Readiness:
         lost = {peer for peer, theirs in peers.announced.items() if theirs.recovering}
         if server.replica_status().recovering:
             lost.add(server.config.node)
-        members = server.members or server.everyone.members
+        members = server.members or server.topology.members
         reasons = []
         for member in members:
             if member in down:
@@ -99,41 +99,43 @@ class Readiness:
     async def _await_cluster_id(self) -> None:
         """Give a new cluster a moment to store its ID. A node is ready without one, too."""
         peers = self.server.peers
-        until_s = time.monotonic() + ANSWER_S_MAX
+        until_s = time.monotonic() + PROBE_S_MAX
         while peers.expects_id() and time.monotonic() < until_s:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def _catch_up(self) -> str:
         """Probe the log. Return why the replica has not caught up, or "" if it has."""
         host = self.server.host
-        asked = self._asked
-        if asked is None or (asked.done() and time.monotonic() - self._asked_s > ASK_AGAIN_S):
-            asked = self._asked = self._ask()
-        if not asked.done():
-            await asyncio.wait([asked], timeout=ANSWER_S_MAX)
-        if not asked.done():
-            return f"nothing that it asked was answered within {ANSWER_S_MAX:g} s"
-        outcome = asked.result()
+        probe = self._probe
+        if probe is None or (
+            probe.done() and time.monotonic() - self._probe_sent_s > PROBE_AGAIN_S
+        ):
+            probe = self._probe = self._send_probe()
+        if not probe.done():
+            await asyncio.wait([probe], timeout=PROBE_S_MAX)
+        if not probe.done():
+            return f"nothing that it asked was answered within {PROBE_S_MAX:g} s"
+        outcome = probe.result()
         if type(outcome) is not Ok:
-            self._asked = None
+            self._probe = None
             return f"what it asked was not done: {outcome.error}"  # type: ignore[union-attr]
-        session = getattr(host.places[self.server.client].node, "session", "")
-        place = host.places.get(self.server.config.node)
-        while session and place is not None and session not in place.node.sessions.table:
-            if time.monotonic() > self._asked_s + ANSWER_S_MAX:
+        session = getattr(host.slots[self.server.client].node, "session", "")
+        slot = host.slots.get(self.server.config.node)
+        while session and slot is not None and session not in slot.node.sessions.table:
+            if time.monotonic() > self._probe_sent_s + PROBE_S_MAX:
                 return "it has not executed yet all that there was when it began"
-            await asyncio.sleep(LOOK_S)  # a follower learns of the commit with the next heartbeat
+            await asyncio.sleep(POLL_S)  # a follower learns of the commit with the next heartbeat
         self.caught_up = True
         return ""
 
-    def _ask(self) -> "asyncio.Future[Outcome]":
-        self._asked_s = time.monotonic()
+    def _send_probe(self) -> "asyncio.Future[Outcome]":
+        self._probe_sent_s = time.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        tell: Done = done.set_result
+        on_outcome: Done = done.set_result
         if self.server.redis is not None:  # the probe shares the gateway's session and its window
             pacer = self.server.redis.gateway.writes.pacer
-            tell = pacer.track(tell)
+            on_outcome = pacer.track(on_outcome)
             pacer.request_batch()  # waiting writes are not sent with the probe
             done.add_done_callback(lambda _: pacer.request_batch())
-        self.server.host.invoke(self.server.client, NO_COMMAND, tell)
+        self.server.host.invoke(self.server.client, PROBE, on_outcome)
         return done

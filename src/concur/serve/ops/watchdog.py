@@ -5,7 +5,7 @@ import math
 import time
 from collections import Counter
 
-from concur.serve.ops.histogram import Durations
+from concur.serve.ops.histogram import DurationHistogram
 
 SLOW_SYNC_NS = 100_000_000
 """Syncs this slow are logged: a leader with such a disk is close to losing its leadership."""
@@ -15,20 +15,20 @@ JUMP_S = 0.5
 """Wall-clock jumps and event-loop stalls above this size are logged."""
 
 
-class Lookout:
+class Watchdog:
     """Monitors a host's disk and clocks, and counts incidents in the host's `counters`."""
 
     def __init__(self, log: logging.Logger, counters: "Counter[str]") -> None:
-        self.sync_times = Durations()
+        self.sync_times = DurationHistogram()
         self._log = log
         self._counters = counters
         self._slow = 0
         self._slow_logged_s = -math.inf
         self._wall_s, self._uptime_s = time.time(), time.monotonic()
 
-    def synced(self, took_ns: int) -> None:
+    def record_sync(self, took_ns: int) -> None:
         self._counters["syncs"] += 1
-        self.sync_times.note(took_ns)
+        self.sync_times.record(took_ns)
         if took_ns >= SLOW_SYNC_NS:
             self._slow_sync(took_ns * 1e-6, time.monotonic())
 

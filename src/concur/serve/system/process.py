@@ -80,7 +80,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
     gc.collect()
     gc.freeze()
     collector = asyncio.create_task(collect_periodically())
-    with profiler.watched():
+    with profiler.sampling():
         try:
             events: list[asyncio.Future[Any]] = [stop_reason, *server.failures]
             await asyncio.wait(events, return_when=asyncio.FIRST_COMPLETED)
@@ -93,7 +93,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
                 print(f"concur: {server.config.node} stopped: {what}", file=sys.stderr, flush=True)
                 return EXIT_FAILED
             log.info("shutting down: %s", stop_reason.result())
-            await server.retire()
+            await server.drain()
             return 0
         finally:
             collector.cancel()

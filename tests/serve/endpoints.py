@@ -77,9 +77,9 @@ class InMemoryServers:
         return made
 
     async def open(self, at: int = 0, **named: Any) -> tuple[Admin, str]:
-        door = Admin(self.server(at), **named)
-        self.admins.append(door)
-        return door, await door.start()
+        admin = Admin(self.server(at), **named)
+        self.admins.append(admin)
+        return admin, await admin.start()
 
     @property
     def token(self) -> str:
@@ -89,8 +89,8 @@ class InMemoryServers:
         await self.cluster.ask(at, (Put(key, value),))
 
     async def close(self) -> None:
-        for door in self.admins:
-            await door.stop()
+        for admin in self.admins:
+            await admin.stop()
         self.cluster.stop()
 
 

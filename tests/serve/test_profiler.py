@@ -1,4 +1,4 @@
-"""CPU time by layer: whose a frame is, and that all of a process' time is counted."""
+"""The profiler charges each frame to the right layer, and counts all of a process's CPU time."""
 
 import signal
 import subprocess
@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from concur.serve.ops import profiler as layers
+from concur.serve.ops import profiler
 from concur.serve.ops.profiler import LAYERS, LOOP, framed, layer_of
 
 
@@ -40,7 +40,7 @@ def test_time_counts_for_the_innermost_module_that_has_a_layer() -> None:
     assert layer_of(None) == LOOP
 
 
-def test_what_came_before_the_first_instruction_of_a_function_was_its_callers() -> None:
+def test_a_sample_at_function_entry_is_charged_to_the_caller() -> None:
     def look(frame: FrameType, event: str, _: Any) -> None:
         if event == "call" and frame.f_globals["__name__"] == "concur.serve.net.links":
             seen.append(layer_of(frame))
@@ -57,7 +57,7 @@ def test_what_came_before_the_first_instruction_of_a_function_was_its_callers() 
     assert seen == [LOOP, "host"]
 
 
-def test_what_has_no_frames_counts_for_the_module_that_lends_it_one() -> None:
+def test_a_framed_function_is_charged_to_its_module() -> None:
     seen: list[tuple[str, int]] = []
     framed(lambda number: seen.append((layer_of(here()), number)), "concur.serve.host")(7)
     assert seen == [("host", 7)]
@@ -69,37 +69,37 @@ def test_every_layer_is_a_module_that_exists() -> None:
 
 
 @pytest.fixture
-def watched() -> Iterator[None]:
+def sampling() -> Iterator[None]:
     before = signal.getsignal(signal.SIGPROF)
-    layers.cpu_s.clear()
-    with layers.watched():
+    profiler.cpu_s.clear()
+    with profiler.sampling():
         yield
     signal.signal(signal.SIGPROF, before)
-    layers.cpu_s.clear()
+    profiler.cpu_s.clear()
 
 
-def test_all_cpu_time_is_counted(watched: None) -> None:
+def test_all_cpu_time_is_counted(sampling: None) -> None:
     busy = defined_in(
         "concur.serve.storage.journal",
         "def f():\n    while sum(cpu_s.values()) < 0.1:\n        pass",
-        cpu_s=layers.cpu_s,
+        cpu_s=profiler.cpu_s,
     )
     began_s = time.process_time()
     busy()
     used_s = time.process_time() - began_s
-    assert 0.1 <= sum(layers.cpu_s.values()) <= used_s + 0.1
-    assert layers.cpu_s["journal"] > 0.05
+    assert 0.1 <= sum(profiler.cpu_s.values()) <= used_s + 0.1
+    assert profiler.cpu_s["journal"] > 0.05
 
 
-def test_an_interpreter_that_has_served_ends_by_itself() -> None:
+def test_the_interpreter_exits_cleanly_after_sampling() -> None:
     """It takes its handlers of signals away before it ends, and then works on for a while."""
     source = """if True:
         import signal, time
-        from concur.serve.ops.profiler import EVERY_S, watched
-        with watched():
+        from concur.serve.ops.profiler import SAMPLE_S, sampling
+        with sampling():
             pass
         signal.signal(signal.SIGPROF, signal.SIG_DFL)  # as at the end
-        until_s = time.process_time() + 3 * EVERY_S
+        until_s = time.process_time() + 3 * SAMPLE_S
         while time.process_time() < until_s:
             pass
     """
