@@ -161,7 +161,7 @@ def test_an_isolated_node_is_not_ready_and_reports_why(
             servers.cluster.kill(at)
         status, body = await ask(address, "GET /ready")
         assert status == 503
-        assert "nothing that it asked was answered" in json.loads(body)["why"]
+        assert "its probe command got no reply" in json.loads(body)["why"]
         assert (await ask(address, "GET /health"))[0] == 200
 
     with_admin(main, tmp_path)

@@ -83,7 +83,7 @@ def test_storage_of_an_earlier_cluster_is_rejected(tmp_path, name, old_first):
                 await cluster.start(node)
             await until(lambda: cluster.servers["r2"].peers.record.id)
             old = cluster.servers.get("r3") or await cluster.start("r3")
-            assert "not storage of the cluster that r1, r2 run" in await rejection(old)
+            assert "does not belong to the cluster of r1, r2" in await rejection(old)
             assert old.peers.record.id == old_id
             await cluster.crash("r3")
             assert await agreed_id(cluster) != old_id
@@ -142,8 +142,8 @@ def test_a_wiped_node_does_not_adopt_the_id_of_a_minority(tmp_path):
             assert wiped.peers.record == Record("wiped")
             assert "r3" in wiped.peers.blocked
             assert await Readiness(wiped).why_not() == (
-                "it was wiped, and it recovers from the others; the majority is lost: r1 has lost "
-                "its state, r2 is unreachable"
+                "it was wiped, and it is recovering from its peers; the majority is lost: r1 has "
+                "lost its state, r2 is unreachable"
             )
 
     play(main)

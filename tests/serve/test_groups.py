@@ -115,7 +115,7 @@ def test_a_group_rejects_the_storage_of_another(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("groups", "words"),
     [
-        ('[groups.audit]\nprotocol = "raft"\ndirectory = "r1"\n', "is that of the first group"),
+        ('[groups.audit]\nprotocol = "raft"\ndirectory = "r1"\n', "used by the first group"),
         ('[groups."a/b"]\nprotocol = "raft"\ndirectory = "x"\n', "expected a name without '/'"),
         ('[groups.audit]\nprotocol = "raft"\ndirectory = "x"\nredis = "6379"\n',
          "groups.audit: redis '6379', expected host:port"),

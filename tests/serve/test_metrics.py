@@ -107,7 +107,9 @@ def test_another_leader_is_counted_and_logged(
         await servers.close()
 
     asyncio.run(main())
-    assert any(f"{id}: leads" in line for line in caplog.messages for id in ("r1", "r2", "r3"))
+    assert any(
+        f"{id}: is the leader" in line for line in caplog.messages for id in ("r1", "r2", "r3")
+    )
     assert any(": follows r" in line for line in caplog.messages)
 
 
@@ -175,8 +177,8 @@ def test_slow_sync_warnings_are_rate_limited(
         clock.passes(0.15)
     assert counters == {"syncs": 200, "slow syncs": 100}
     assert caplog.messages == [
-        "a sync took 150 ms, over 100",
-        "a sync took 150 ms, over 100; so did 66 since the last such line",
+        "slow sync: 150 ms, over 100 ms",
+        "slow sync: 150 ms, over 100 ms; 66 more since the last warning",
     ]
 
 
@@ -189,4 +191,7 @@ def test_clocks_that_jump_and_a_loop_that_stalls_are_logged(
         clock.passes(passed_s, jump_s)
         watch.compare_clocks(1.0)
     assert counters == {"clock jumps": 1, "stalls": 1}
-    assert caplog.messages == ["the wall clock jumped by -30.0 s", "nothing ran here for 19.0 s"]
+    assert caplog.messages == [
+        "the wall clock jumped by -30.0 s",
+        "the event loop stalled for 19.0 s",
+    ]

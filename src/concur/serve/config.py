@@ -249,11 +249,9 @@ def check(config: NodeConfig, where: str) -> None:
         raise BadInput(f"{where}: node {config.node!r}, expected one of {names}")
     for name, address in config.nodes.items():
         if split_address(address, f"{where}: nodes.{name}")[1] == 0:
-            raise BadInput(
-                f"{where}: nodes.{name} {address!r}, expected a port that others can use"
-            )
+            raise BadInput(f"{where}: nodes.{name} {address!r}, expected a port other than 0")
     if len(set(config.nodes.values())) < len(config.nodes):
-        raise BadInput(f"{where}: two nodes have one address, expected each its own")
+        raise BadInput(f"{where}: two nodes share an address, expected distinct addresses")
     _check_listening(config, where, "listen.")
     _check_members(config, where)
 
@@ -271,8 +269,7 @@ def check_groups(config: NodeConfig, where: str) -> None:
         folder = other.path(other.directory).resolve()
         if folder in folders:
             raise BadInput(
-                f"{here}: directory {other.directory!r} is that of {folders[folder]}, expected "
-                "one of its own"
+                f"{here}: directory {other.directory!r} is already used by {folders[folder]}"
             )
         folders[folder] = f"group {name}"
 

@@ -428,10 +428,10 @@ class Host:
         before, slot.leader = slot.leader, leader
         if leader:
             self.counters["leader changes"] += 1
-            change = "leads" if leader == slot.id else f"follows {leader}"
-            log.info("%s: %s%s", slot.id, change, f", after {before}" if before else "")
+            change = "is the leader" if leader == slot.id else f"follows {leader}"
+            log.info("%s: %s%s", slot.id, change, f" (was {before})" if before else "")
         else:
-            log.info("%s: knows no leader any more; it was %s", slot.id, before)
+            log.info("%s: lost its leader %s", slot.id, before)
 
     # --- timers ---------------------------------------------------------------------------------
 

@@ -217,9 +217,9 @@ class Peers:
                 server.host.stop()
                 server.host.failed.set_exception(
                     WrongCluster(
-                        f"{server.store.disk}: not storage of the cluster that "
-                        f"{', '.join(sorted(holders))} run: {why}. To join that cluster, move "
-                        "this storage away and start without --init"
+                        f"{server.store.disk}: this storage does not belong to the cluster of "
+                        f"{', '.join(sorted(holders))}: {why}. To join that cluster, move "
+                        "the storage away and start without --init"
                     )
                 )
 

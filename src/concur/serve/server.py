@@ -79,8 +79,8 @@ def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
         ids = topology.role(role.name)
         if role.place == "network":
             raise BadInput(
-                f"protocol {config.protocol}: role {role.name} stands in the network, where a "
-                "cluster on TCP can put nothing; it can be simulated"
+                f"protocol {config.protocol}: role {role.name} runs inside the network, which a "
+                "cluster on TCP does not support; it can only be simulated"
             )
         if at < len(ids):
             found.append((ids[at], role))
@@ -242,8 +242,8 @@ class Server:
             self.addresses["admin"] = await admin.start()
         if store.set_aside_bytes:
             log.warning(
-                "%s holds %.1f MB that were set aside when storage was damaged: remove %s* when "
-                "nobody needs them", store.disk, store.set_aside_bytes / 1e6, SET_ASIDE,
+                "%s holds %.1f MB of damaged files that were set aside; remove %s* once the "
+                "cluster is healthy", store.disk, store.set_aside_bytes / 1e6, SET_ASIDE,
             )  # fmt: skip
         if not self.protocol.tags.durable:
             log.warning("%s", in_memory_warning(self.protocol))
@@ -271,7 +271,7 @@ class Server:
         limits = GatewayLimits()
         if clients_max < limits.connections_max:
             log.warning(
-                "%d Redis clients at most: this process may open %d files (ulimit -n)",
+                "accepting at most %d Redis clients: the limit on open files is %d (ulimit -n)",
                 clients_max, files_max(),
             )  # fmt: skip
             limits = msgspec.structs.replace(limits, connections_max=clients_max)
@@ -314,8 +314,8 @@ class Server:
         if leads and len(space.by_expiry) and ahead_s > CLOCK_AHEAD_S:
             if not self._warned_of_clock:
                 log.warning(
-                    "the time of the log is %.0f s ahead of this node's clock, so keys expire as "
-                    "much too late: one of the clocks is or was wrong (docs/redis.md, Time)",
+                    "the replicated time is %.0f s ahead of this node's clock, so keys expire that "
+                    "much later; check the clocks of all nodes (docs/redis.md, Time)",
                     ahead_s,
                 )
             self._warned_of_clock = True
@@ -401,7 +401,7 @@ class Server:
         elif type(request) is LocalRead and not self.host.failed.done():
             replica = self.host.slots[self.config.node].node
             if not self.machine.read_only(self.machine.recall(request.body)):
-                raise BadInput("a local read that is not read-only")
+                raise BadInput("local read: the command is not read-only")
             result = replica.query(request.body)
             now_ms = time.time_ns() // 1_000_000
             self._reply_direct(source, LocalResult(request.number, result, now_ms))
@@ -443,7 +443,7 @@ class Server:
         """Submit an admin command through the operator node. Raises BadInput if there is none."""
         operator = next((id for id, role in self.roles if role.name == "operator"), None)
         if operator is None:
-            raise BadInput(f"protocol {self.protocol.label}: takes no orders from operators")
+            raise BadInput(f"protocol {self.protocol.label}: does not support admin commands")
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
         def on_outcome(outcome: Outcome) -> None:

@@ -110,10 +110,10 @@ class Admin:
 
     async def handle(self, request: Request) -> Response:
         if not self._host_matches(request):
-            return Response.error(421, "Host names another door, expected the address of this one")
+            return Response.error(421, "wrong Host header, expected this endpoint's address")
         route = self._routes.get(request.path)
         if route is None:
-            return Response.error(404, f"nothing here, expected one of {', '.join(self._routes)}")
+            return Response.error(404, f"unknown path, expected one of {', '.join(self._routes)}")
         method, guarded, handler = route
         if request.method != method and (request.method, method) != ("HEAD", "GET"):
             return Response.error(405, f"expected {method} {request.path}", ("Allow", method))
@@ -125,7 +125,7 @@ class Admin:
         if method == "POST":
             query = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
             query = query if query.isprintable() else f" {query[1:]!r}"
-            log.info("%s%s, asked from %s: %d", request.path, query, request.peer, response.status)
+            log.info("POST %s%s from %s: %d", request.path, query, request.peer, response.status)
         return response
 
     def _host_matches(self, request: Request) -> bool:
@@ -148,7 +148,7 @@ class Admin:
 
     async def health(self, request: Request) -> Response:
         if self.server.host.failed.done():
-            return Response.json(503, {"healthy": False, "why": "it has stopped for good"})
+            return Response.json(503, {"healthy": False, "why": "it has stopped after a failure"})
         return Response.json(200, {"healthy": True})
 
     async def ready(self, request: Request) -> Response:
@@ -195,9 +195,9 @@ class Admin:
         slot = host.slots.get(id)
         node: Any = slot.node if slot is not None else None
         if not isinstance(node, Snapshots):
-            return Response.error(501, f"{id} has no replica that takes snapshots")
+            return Response.error(501, f"the replica of {id} does not take snapshots")
         if node.executed_mark() is None:
-            return Response.error(503, f"{id} can take none now: what it executed is incomplete")
+            return Response.error(503, f"{id} cannot take a snapshot now; try again later")
         wanted, store = node.executed, self.server.store
         failures = store.snapshot_failures
         if store.snapshot_error:
@@ -225,7 +225,7 @@ class Admin:
             return Response.error(400, f"to={to[:60]!r}, expected one of {nodes}")
         if not server.handles(TransferLeadership):
             label = server.protocol.label
-            return Response.error(501, f"{label} does not hand over leadership when it is asked to")
+            return Response.error(501, f"{label} does not hand over leadership on request")
         return await self._order(Order(leader=to), {"leader": to})
 
     async def members(self, request: Request) -> Response:
@@ -294,5 +294,5 @@ def make_token(path: Path) -> str:
             file.write(f"{token}\n")
         os.replace(scratch, path)
     except OSError as error:
-        raise BadInput(f"{path}: {error.strerror}, expected a folder to write to") from None
+        raise BadInput(f"{path}: {error.strerror}, expected a writable directory") from None
     return token

@@ -227,7 +227,7 @@ class Connection(asyncio.Protocol):
             response = await self.server.handler(request)
         except Exception:
             log.exception("%s %s", request.method, request.path)
-            response = Response.error(500, "this is a bug, and the node's log tells more")
+            response = Response.error(500, "internal error; see the node's log")
         self._respond(response)
 
     def _reject(self, status: int, why: str) -> None:

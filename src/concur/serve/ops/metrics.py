@@ -24,15 +24,15 @@ DROPPED = "dropped: "
 """Prefix of the counters of dropped messages; the rest of the name is the reason."""
 
 COUNTED = {
-    "turns": ("turns", "Turns of the loop in which nodes took steps."),
+    "turns": ("turns", "Event-loop turns in which nodes took steps."),
     "steps": ("steps", "Events that nodes handled."),
     "syncs": ("syncs", "Syncs of the journal."),
     "slow syncs": ("slow_syncs", "Syncs that took 100 ms or longer."),
-    "snapshots": ("snapshots", "Snapshots that were begun."),
-    "snapshots saved": ("snapshots_saved", "Snapshots that got to the disk."),
-    "leader changes": ("leader_changes", "How often this node came to follow another leader."),
-    "clock jumps": ("clock_jumps", "How often the wall clock jumped."),
-    "stalls": ("stalls", "How often nothing ran here for half a second or longer."),
+    "snapshots": ("snapshots", "Snapshots started."),
+    "snapshots saved": ("snapshots_saved", "Snapshots saved to disk."),
+    "leader changes": ("leader_changes", "Leader changes seen by this node."),
+    "clock jumps": ("clock_jumps", "Wall-clock jumps of more than 0.5 s."),
+    "stalls": ("stalls", "Event-loop stalls of more than 0.5 s."),
 }
 """Host counters that have their own metric, with its help text. The others are observations."""
 
@@ -70,7 +70,7 @@ class NodeCollector(Collector):
     def _node(self) -> Iterator[Metric]:
         server = self.server
         info = GaugeMetricFamily(
-            "concur_node_info", "Who this is; always 1.",
+            "concur_node_info", "The node's identity; always 1.",
             labels=("cluster", "node", "protocol", "machine"),
         )  # fmt: skip
         config = server.config
@@ -80,14 +80,14 @@ class NodeCollector(Collector):
         if slot is None:
             return
         status = server.replica_status()
-        yield _gauge("is_leader", "Whether this node leads.", status.leads)
-        yield _gauge("executed_commands", "Commands that are executed here.", slot.node.executed)
+        yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
+        yield _gauge("executed_commands", "Commands executed by this node.", slot.node.executed)
         known = bool(status.leader or status.leads)
         yield _gauge("knows_leader", "Whether this node knows a leader.", known)
         if status.queued_commands is not None:
-            yield _gauge("queue_length", "Commands that wait at this node.", status.queued_commands)
+            yield _gauge("queue_length", "Commands queued at this node.", status.queued_commands)
         if status.queued_reads is not None:
-            yield _gauge("reads_length", "Reads that wait at this node.", status.queued_reads)
+            yield _gauge("reads_length", "Reads queued at this node.", status.queued_reads)
 
     def _host(self) -> Iterator[Metric]:
         host = self.server.host
@@ -99,27 +99,27 @@ class NodeCollector(Collector):
             for name, count in counters.items()
             if name not in COUNTED and not name.startswith(DROPPED)
         }
-        yield _counters("observations", "What nodes observed.", "name", others)
-        yield _gauge("inbox_length", "Events that wait for a turn.", host.inbox_length)
+        yield _counters("observations", "Observations emitted by nodes.", "name", others)
+        yield _gauge("inbox_length", "Events waiting for a turn.", host.inbox_length)
         times = host.watchdog.sync_times
         yield HistogramMetricFamily(
-            "concur_sync_seconds", "How long syncs of the journal took.",
+            "concur_sync_seconds", "Duration of journal syncs.",
             buckets=[(_bound(s), count) for s, count in times.buckets()],
             sum_value=times.total_ns * 1e-9,
         )  # fmt: skip
         yield _counters("cpu_seconds", "CPU time of this process.", "layer", profiler.cpu_s)
-        yield _gauge("failed", "Whether the node has stopped for good.", host.failed.done())
+        yield _gauge("failed", "Whether the node has fail-stopped.", host.failed.done())
 
     def _storage(self) -> Iterator[Metric]:
         store = self.server.store
-        yield _gauge("journal_bytes", "What the journal takes on the disk.", store.bytes_on_disk)
-        yield _gauge("journal_segments", "Files of the journal.", store.segments)
-        yield _gauge("snapshot_bytes", "The last snapshot on the disk.", store.snapshot_bytes)
-        most = "With a larger one no replica that lags comes back."
+        yield _gauge("journal_bytes", "Size of the journal on disk.", store.bytes_on_disk)
+        yield _gauge("journal_segments", "Segment files of the journal.", store.segments)
+        yield _gauge("snapshot_bytes", "Size of the last saved snapshot.", store.snapshot_bytes)
+        most = "Size limit of a snapshot."
         yield _gauge("snapshot_bytes_max", most, SNAPSHOT_BYTES_MAX)
         failures = "Failed attempts to save a snapshot."
         yield _counter("snapshot_failures", failures, store.snapshot_failures)
-        aside = "What was set aside when storage was found damaged."
+        aside = "Size of damaged files set aside."
         yield _gauge("set_aside_bytes", aside, store.set_aside_bytes)
 
     def _network(self) -> Iterator[Metric]:
@@ -135,10 +135,10 @@ class NodeCollector(Collector):
         dropped.pop("no link, or it is full", None)
         yield _counters("messages_dropped", "Messages that were dropped.", "reason", dropped)
         rest = {n: count for n, count in transport.counters.items() if not n.startswith(DROPPED)}
-        yield _counters("transport_events", "What the transport did.", "event", rest)
+        yield _counters("transport_events", "Transport events.", "event", rest)
         up = GaugeMetricFamily("concur_link_up", "Whether a peer is connected.", labels=("peer",))
         queued = GaugeMetricFamily(
-            "concur_link_queued_bytes", "Bytes that wait to leave for a peer.", labels=("peer",)
+            "concur_link_queued_bytes", "Bytes queued for a peer.", labels=("peer",)
         )
         rtt = GaugeMetricFamily(
             "concur_link_round_trip_seconds", "The last round trip to a peer.", labels=("peer",)
@@ -156,9 +156,9 @@ class NodeCollector(Collector):
         redis: Any = getattr(self.server, "redis", None)
         gateway = getattr(redis, "gateway", None)
         if gateway is not None:
-            yield _gauge("client_connections", "Clients that are connected.",
+            yield _gauge("client_connections", "Connected Redis clients.",
                          len(gateway.connections))  # fmt: skip
-            yield _counters("gateway_events", "What the gateway did.", "event", gateway.counters)
+            yield _counters("gateway_events", "Redis gateway events.", "event", gateway.counters)
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:

@@ -45,12 +45,12 @@ class Readiness:
         """Return why the node is not ready, or "" if it is."""
         server = self.server
         if server.host.failed.done():
-            return "it has stopped"
+            return "it has stopped after a failure"
         node = server.host.slots[server.config.node].node
         if (
             server.replica_status().recovering
         ):  # first, since a recovering replica may not know the members yet
-            why = "it recovers from the others"
+            why = "it is recovering from its peers"
             if node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
             return "; ".join(filter(None, (why, self._why_no_majority())))
@@ -68,7 +68,7 @@ class Readiness:
             return why
         status = server.replica_status()
         if status.catching_up:
-            return "it fetches a snapshot"
+            return "it is fetching a snapshot"
         if server.protocol.tags.leader and status.leader == "":
             return "it knows no leader"
         return ""
@@ -114,16 +114,16 @@ class Readiness:
         if not probe.done():
             await asyncio.wait([probe], timeout=PROBE_S_MAX)
         if not probe.done():
-            return f"nothing that it asked was answered within {PROBE_S_MAX:g} s"
+            return f"its probe command got no reply within {PROBE_S_MAX:g} s"
         outcome = probe.result()
         if type(outcome) is not Ok:
             self._probe = None
-            return f"what it asked was not done: {outcome.error}"  # type: ignore[union-attr]
+            return f"its probe command failed: {outcome.error}"  # type: ignore[union-attr]
         session = getattr(host.slots[self.server.client].node, "session", "")
         slot = host.slots.get(self.server.config.node)
         while session and slot is not None and session not in slot.node.sessions.table:
             if time.monotonic() > self._probe_sent_s + PROBE_S_MAX:
-                return "it has not executed yet all that there was when it began"
+                return "it is still catching up with the log"
             await asyncio.sleep(POLL_S)  # a follower learns of the commit with the next heartbeat
         self.caught_up = True
         return ""

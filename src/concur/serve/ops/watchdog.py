@@ -37,9 +37,9 @@ class Watchdog:
         self._counters["slow syncs"] += 1
         if now_s - self._slow_logged_s < SLOW_SYNCS_EVERY_S:
             return
-        others = f"; so did {self._slow - 1} since the last such line" if self._slow > 1 else ""
+        others = f"; {self._slow - 1} more since the last warning" if self._slow > 1 else ""
         limit_ms = SLOW_SYNC_NS * 1e-6
-        self._log.warning("a sync took %.0f ms, over %.0f%s", took_ms, limit_ms, others)
+        self._log.warning("slow sync: %.0f ms, over %.0f ms%s", took_ms, limit_ms, others)
         self._slow_logged_s, self._slow = now_s, 0
 
     def compare_clocks(self, expected_s: float) -> None:
@@ -53,4 +53,4 @@ class Watchdog:
             self._log.warning("the wall clock jumped by %+.1f s", jump_s)
         if passed_s > expected_s + JUMP_S:
             self._counters["stalls"] += 1
-            self._log.warning("nothing ran here for %.1f s", passed_s - expected_s)
+            self._log.warning("the event loop stalled for %.1f s", passed_s - expected_s)
