@@ -28,6 +28,7 @@ from concur.serve.ops.admin import Admin
 from concur.serve.ops.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from concur.serve.server import Server
 from concur.sessions import IN_FLIGHT_MAX
+from concur.status import ReplicaStatus
 from tests.serve.endpoints import InMemoryServers, ask, bearer, parsed, send
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
@@ -132,10 +133,10 @@ def test_a_readiness_check_decides_no_value(tmp_path: Path) -> None:
 
 
 def test_a_clock_that_is_ahead_is_logged_once_while_keys_have_ttls(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
-        server, replica = admin.server, servers.cluster.hosts[0].slots["r1"].node
+        server, leading = admin.server, ReplicaStatus(members=("r1",), leader="r1", leads=True)
         no_ttls = Keyspace(now_ms=10**12)
         with_ttl = bind(no_ttls, b"a", b"", 2 * 10**12)
         warnings = []
@@ -143,8 +144,10 @@ def test_a_clock_that_is_ahead_is_logged_once_while_keys_have_ttls(
             (no_ttls, 10**11), (with_ttl, 10**12 - 50_000), (with_ttl, 10**11), (with_ttl, 10**11),
             (no_ttls, 10**11), (with_ttl, 10**11),
         ]:  # fmt: skip
-            stand_in: Any = SimpleNamespace(id=replica.id, machine_state=space)
-            assert not server._tick_due(stand_in, now_ms)
+            replica = SimpleNamespace(machine_state=space, replica_status=lambda: leading)
+            with monkeypatch.context() as patch:
+                patch.setattr(Server, "replica", replica)
+                assert not server._tick_due(now_ms)
             warnings.append(caplog.text.count("900000000 s ahead of this node's clock"))
         assert warnings == [0, 0, 1, 1, 1, 2]
 

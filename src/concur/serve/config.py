@@ -166,10 +166,6 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         return made
 
 
-NEEDS_MET: frozenset[str] = frozenset()
-"""The entries of `Tags.needs` that sockets and a disk can satisfy."""
-
-
 def runs_on_tcp(protocol: Protocol) -> None:
     """Raise BadInput if a protocol is known to be incorrect, or needs more than TCP and a disk."""
     if protocol.tags.exhibit:
@@ -177,8 +173,7 @@ def runs_on_tcp(protocol: Protocol) -> None:
             f"protocol {protocol.label}: an exhibit, which is known to be wrong, expected a "
             "protocol to deploy; concur simulate and concur verify show its faults"
         )
-    missing = [need for need in protocol.tags.needs if need not in NEEDS_MET]
-    if missing:
+    if missing := protocol.tags.needs:
         raise BadInput(
             f"protocol {protocol.label}: needs {', '.join(missing)}, which a cluster on TCP does "
             "not have; it can be simulated"

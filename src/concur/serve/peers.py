@@ -231,7 +231,7 @@ class Peers:
             return
         if not self.record.id:
             # Between turns, everything that the replica has executed is durable.
-            committed = committed_id(host.slots[self._node].node.sessions)
+            committed = committed_id(self.server.replica.sessions)
             if committed is not None:
                 self._adopt(*committed)
             elif self._can_generate():

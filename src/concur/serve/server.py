@@ -73,9 +73,8 @@ def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
             f"{', '.join(topology.universe)}"
         )
     at = topology.universe.index(config.node)
-    roles = config.make_protocol().roles()
     found = []
-    for role in roles:
+    for role in config.make_protocol().roles():
         ids = topology.role(role.name)
         if role.place == "network":
             raise BadInput(
@@ -276,7 +275,6 @@ class Server:
             )  # fmt: skip
             limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
-        replica = self.host.slots[config.node].node
         gateway = Gateway(
             lambda body, done: self.host.invoke(client, body, done),
             loop.call_soon,
@@ -284,12 +282,12 @@ class Server:
             info=lambda: {
                 "node": config.node,
                 "protocol": self.protocol.label,
-                "leader": replica.replica_status().leader or "",
+                "leader": self.replica_status().leader or "",
             },
             clock_ms=lambda: time.time_ns() // 1_000_000,
             password=password or None,
             limits=limits,
-            due=lambda now_ms: self._tick_due(replica, now_ms),
+            due=self._tick_due,
             log=log.warning,
         )
         self.redis = RedisServer(gateway)
@@ -301,26 +299,23 @@ class Server:
             raise cannot_listen("redis", config.listen.redis, error) from None
         self.addresses["redis"] = join_address(host, port)
 
-    def _tick_due(self, replica: Node[Any], now_ms: int) -> bool:
+    def _tick_due(self, now_ms: int) -> bool:
         """Return whether this node should propose a tick to expire keys.
 
         Only the leader does, if the protocol has one.
         """
         if not self.protocol.tags.runs_machine:
             return False  # the tick would become the decided value
-        leads = replica.replica_status().leader in (None, replica.id)
-        space: Keyspace = replica.machine_state
+        leads = self.replica_status().leader in (None, self.config.node)
+        space: Keyspace = self.replica.machine_state
         ahead_s = (space.now_ms - now_ms) / 1000
-        if leads and len(space.by_expiry) and ahead_s > CLOCK_AHEAD_S:
-            if not self._warned_of_clock:
-                log.warning(
-                    "the replicated time is %.0f s ahead of this node's clock, so keys expire that "
-                    "much later; check the clocks of all nodes (docs/redis.md, Time)",
-                    ahead_s,
-                )
-            self._warned_of_clock = True
-        else:
-            self._warned_of_clock = False
+        delayed = leads and len(space.by_expiry) > 0 and ahead_s > CLOCK_AHEAD_S
+        if delayed and not self._warned_of_clock:
+            log.warning(
+                "the replicated time is %.0f s ahead of this node's clock, so keys expire that "
+                "much later; check the clocks of all nodes (docs/redis.md, Time)", ahead_s,
+            )  # fmt: skip
+        self._warned_of_clock = delayed
         return leads and due(space, now_ms)
 
     async def drain(self) -> None:
@@ -331,14 +326,11 @@ class Server:
         await asyncio.gather(*(server._drain() for server in self.groups.values()))
 
     async def _drain(self) -> None:
-        for phase in (self._drain_clients, self._transfer_leadership):
+        clients = () if self.redis is None else (self.redis.finish,)
+        for phase in (*clients, self._transfer_leadership):
             with suppress(TimeoutError):
                 async with asyncio.timeout(DRAIN_S_MAX):
                     await phase()
-
-    async def _drain_clients(self) -> None:
-        if self.redis is not None:
-            await self.redis.finish()
 
     async def _transfer_leadership(self) -> None:
         """Transfer leadership to a reachable member, if this node is the leader."""
@@ -399,10 +391,9 @@ class Server:
         if type(request) is WhoIsThere:
             self._reply_direct(source, Nodes(tuple(self.config.nodes.items())))
         elif type(request) is LocalRead and not self.host.failed.done():
-            replica = self.host.slots[self.config.node].node
             if not self.machine.read_only(self.machine.recall(request.body)):
                 raise BadInput("local read: the command is not read-only")
-            result = replica.query(request.body)
+            result = self.replica.query(request.body)
             now_ms = time.time_ns() // 1_000_000
             self._reply_direct(source, LocalResult(request.number, result, now_ms))
 
@@ -427,17 +418,22 @@ class Server:
         return next(id for id, role in self.roles if role.name == "client")
 
     @property
+    def replica(self) -> Node[Any]:
+        """This node's replica. It exists once the group has started."""
+        return self.host.slots[self.config.node].node
+
+    @property
     def members(self) -> tuple[str, ...]:
         """The voting replicas, as far as this node knows."""
         return self.replica_status().members
 
     def replica_status(self) -> ReplicaStatus:
         """Return the status of this node's replica."""
-        return self.host.slots[self.config.node].node.replica_status()
+        return self.replica.replica_status()
 
     def handles(self, kind: type[Message]) -> bool:
         """Return whether this node's replica has a handler for messages of type `kind`."""
-        return self.host.slots[self.config.node].node.has_handler(kind)
+        return self.replica.has_handler(kind)
 
     def order(self, order: Order) -> "asyncio.Future[Outcome]":
         """Submit an admin command through the operator node. Raises BadInput if there is none."""
@@ -455,7 +451,6 @@ class Server:
 
     def status(self) -> dict[str, Any]:
         """Return this node's status, as served at `/status`."""
-        slot = self.host.slots[self.config.node]
         return {
             "cluster": self.config.cluster,
             "cluster_id": self.peers.record.id,
@@ -470,10 +465,10 @@ class Server:
             "nodes": self.config.nodes,
             "members": self.members,
             "addresses": self.addresses,
-            "began": slot.node.began,
-            "incarnation": slot.node.incarnation,
+            "began": self.replica.began,
+            "incarnation": self.replica.incarnation,
             "leader": self.replica_status().leader or "",
-            "executed": slot.node.executed,
+            "executed": self.replica.executed,
             "journal_bytes": self.store.bytes_on_disk,
             "journal_segments": self.store.segments,
             "counters": dict(sorted(self.host.counters.items())),

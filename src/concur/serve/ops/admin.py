@@ -24,17 +24,17 @@ import hmac
 import logging
 import os
 import secrets
-import ssl
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+
 from concur.effects import Definite, Ok
 from concur.errors import BadInput
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
-from concur.serve.config import NodeConfig
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.net.tls import check_exposure, listener_context
 from concur.serve.ops import metrics
@@ -60,24 +60,21 @@ Handler = Callable[[Request], Awaitable[Response]]
 class Admin:
     """The admin endpoint of one node."""
 
-    def __init__(
-        self,
-        server: "Server",
-        *,
-        limits: Limits = Limits(),  # noqa: B008  # frozen
-    ) -> None:
+    def __init__(self, server: "Server", *, limits: Limits = Limits()) -> None:  # noqa: B008
         """Configure the endpoint, with TLS if the node has a certificate. Raises BadInput."""
         self.server = server
         config = server.config
-        tls = tls_of(config)
+        security, tls = config.security, None
+        if security.certificate:
+            tls = listener_context(config.path(security.certificate), config.path(security.key))
         self.exposed = not is_loopback(split_address(config.listen.admin, "listen.admin")[0])
-        configured = config.secret(config.security.token_file)
+        configured = config.secret(security.token_file)
         check_exposure(
             config.listen.admin,
             tls is not None and bool(configured),
             server="admin",
             needs="TLS and a token_file",
-            insecure=config.security.insecure,
+            insecure=security.insecure,
         )
         self.readiness = Readiness(server)
         self.http = HttpServer(self.handle, limits=limits, tls=tls)
@@ -158,20 +155,15 @@ class Admin:
         return Response.json(200, {"ready": True})
 
     async def metrics(self, request: Request) -> Response:
-        return Response(200, metrics.exposition(self._registry), metrics.CONTENT_TYPE)
+        return Response(200, generate_latest(self._registry), CONTENT_TYPE_LATEST)
 
     async def status(self, request: Request) -> Response:
         why = await self.readiness.why_not()
-        return Response.json(
-            200, self.server.status() | self._extra_status() | {"why_not_ready": why}
-        )
-
-    def _extra_status(self) -> dict[str, Any]:
         server, host = self.server, self.server.host
         status = server.replica_status()
         times = host.watchdog.sync_times
         quantiles = {50: times.quantile_s(0.5), 99: times.quantile_s(0.99)}
-        return {
+        extra = {
             "is_leader": status.leads,
             "uptime_s": round((uptime_ns() - host.started_ns) * 1e-9, 3),
             "snapshot": status.snapshot_index,
@@ -182,7 +174,9 @@ class Admin:
                 for name, value in quantiles.items()
             },
             "links": [link._asdict() for link in server.transport.links],
+            "why_not_ready": why,
         }
+        return Response.json(200, server.status() | extra)
 
     # --- POST -------------------------------------------------------------------------------------
 
@@ -191,9 +185,7 @@ class Admin:
 
         A replica accepts `TakeSnapshot` only from its own process (`concur.parts.transfer`).
         """
-        host, id = self.server.host, self.server.config.node
-        slot = host.slots.get(id)
-        node: Any = slot.node if slot is not None else None
+        host, id, node = self.server.host, self.server.config.node, self.server.replica
         if not isinstance(node, Snapshots):
             return Response.error(501, f"the replica of {id} does not take snapshots")
         if node.executed_mark() is None:
@@ -205,14 +197,11 @@ class Admin:
         host.receive(id, id, "", TakeSnapshot())
         until = time.monotonic() + SNAPSHOT_S_MAX
         while time.monotonic() < until:
-            saved = node.saved
-            if wanted <= (0 if saved is None else saved.index):
-                return Response.json(
-                    200, {"outcome": "ok", "snapshot": (saved and saved.index) or 0}
-                )
+            saved = node.replica_status().snapshot_index
+            if wanted <= saved:
+                return Response.json(200, {"outcome": "ok", "snapshot": saved})
             if store.snapshot_failures > failures:
-                why = f"the snapshot was not saved: {store.snapshot_error}"
-                return Response.error(503, why)
+                return Response.error(503, f"the snapshot was not saved: {store.snapshot_error}")
             if host.failed.done():
                 break
             await asyncio.sleep(POLL_S)
@@ -269,14 +258,6 @@ class Admin:
         if type(outcome) is Definite:
             return Response.json(409, {"outcome": "definite", "error": why})
         return _indefinite(why)
-
-
-def tls_of(config: NodeConfig) -> ssl.SSLContext | None:
-    """Return the admin endpoint's TLS context, or None without a certificate. Raises BadInput."""
-    security = config.security
-    if not security.certificate:
-        return None
-    return listener_context(config.path(security.certificate), config.path(security.key))
 
 
 def _indefinite(why: str) -> Response:

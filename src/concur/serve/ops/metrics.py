@@ -1,7 +1,7 @@
 """Export a node's Prometheus metrics. Values are read at scrape time, so they cost little."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry, GCCollector, ProcessCollector
 from prometheus_client.core import (
@@ -10,7 +10,6 @@ from prometheus_client.core import (
     HistogramMetricFamily,
     Metric,
 )
-from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
 from concur.parts.transfer import SNAPSHOT_BYTES_MAX
@@ -19,7 +18,6 @@ from concur.serve.ops import profiler
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-CONTENT_TYPE = CONTENT_TYPE_LATEST
 DROPPED = "dropped: "
 """Prefix of the counters of dropped messages; the rest of the name is the reason."""
 
@@ -46,19 +44,11 @@ def registry_of(server: "Server") -> CollectorRegistry:
     return registry
 
 
-def exposition(registry: CollectorRegistry) -> bytes:
-    """Render `registry` in the Prometheus text format."""
-    return generate_latest(registry)
-
-
 class NodeCollector(Collector):
     """Collects the metrics of one server."""
 
     def __init__(self, server: "Server") -> None:
         self.server = server
-
-    def describe(self) -> Iterable[Metric]:
-        return ()
 
     def collect(self) -> Iterator[Metric]:
         yield from self._node()
@@ -76,12 +66,11 @@ class NodeCollector(Collector):
         config = server.config
         info.add_metric((config.cluster, config.node, config.protocol, config.machine), 1)
         yield info
-        slot = server.host.slots.get(config.node)
-        if slot is None:
-            return
         status = server.replica_status()
         yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
-        yield _gauge("executed_commands", "Commands executed by this node.", slot.node.executed)
+        yield _gauge(
+            "executed_commands", "Commands executed by this node.", server.replica.executed
+        )
         known = bool(status.leader or status.leads)
         yield _gauge("knows_leader", "Whether this node knows a leader.", known)
         if status.queued_commands is not None:
@@ -115,12 +104,10 @@ class NodeCollector(Collector):
         yield _gauge("journal_bytes", "Size of the journal on disk.", store.bytes_on_disk)
         yield _gauge("journal_segments", "Segment files of the journal.", store.segments)
         yield _gauge("snapshot_bytes", "Size of the last saved snapshot.", store.snapshot_bytes)
-        most = "Size limit of a snapshot."
-        yield _gauge("snapshot_bytes_max", most, SNAPSHOT_BYTES_MAX)
+        yield _gauge("snapshot_bytes_max", "Size limit of a snapshot.", SNAPSHOT_BYTES_MAX)
         failures = "Failed attempts to save a snapshot."
         yield _counter("snapshot_failures", failures, store.snapshot_failures)
-        aside = "Size of damaged files set aside."
-        yield _gauge("set_aside_bytes", aside, store.set_aside_bytes)
+        yield _gauge("set_aside_bytes", "Size of damaged files set aside.", store.set_aside_bytes)
 
     def _network(self) -> Iterator[Metric]:
         host, transport = self.server.host, self.server.transport
@@ -153,11 +140,9 @@ class NodeCollector(Collector):
         yield from (up, queued, rtt)
 
     def _clients(self) -> Iterator[Metric]:
-        redis: Any = getattr(self.server, "redis", None)
-        gateway = getattr(redis, "gateway", None)
-        if gateway is not None:
-            yield _gauge("client_connections", "Connected Redis clients.",
-                         len(gateway.connections))  # fmt: skip
+        if self.server.redis is not None:
+            gateway = self.server.redis.gateway
+            yield _gauge("client_connections", "Connected Redis clients.", len(gateway.connections))
             yield _counters("gateway_events", "Redis gateway events.", "event", gateway.counters)
 
 

@@ -39,17 +39,16 @@ class Readiness:
         self.server = server
         self.caught_up = not server.protocol.tags.log
         self._probe: asyncio.Future[Outcome] | None = None
-        self._probe_sent_s = 0.0
+        self._sent_s = 0.0
 
     async def why_not(self) -> str:
         """Return why the node is not ready, or "" if it is."""
         server = self.server
         if server.host.failed.done():
             return "it has stopped after a failure"
-        node = server.host.slots[server.config.node].node
-        if (
-            server.replica_status().recovering
-        ):  # first, since a recovering replica may not know the members yet
+        node = server.replica
+        # Check this first, since a recovering replica may not know the members yet.
+        if server.replica_status().recovering:
             why = "it is recovering from its peers"
             if node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
@@ -105,11 +104,8 @@ class Readiness:
 
     async def _catch_up(self) -> str:
         """Probe the log. Return why the replica has not caught up, or "" if it has."""
-        host = self.server.host
-        probe = self._probe
-        if probe is None or (
-            probe.done() and time.monotonic() - self._probe_sent_s > PROBE_AGAIN_S
-        ):
+        server, probe = self.server, self._probe
+        if probe is None or (probe.done() and time.monotonic() > self._sent_s + PROBE_AGAIN_S):
             probe = self._probe = self._send_probe()
         if not probe.done():
             await asyncio.wait([probe], timeout=PROBE_S_MAX)
@@ -119,17 +115,16 @@ class Readiness:
         if type(outcome) is not Ok:
             self._probe = None
             return f"its probe command failed: {outcome.error}"  # type: ignore[union-attr]
-        session = getattr(host.slots[self.server.client].node, "session", "")
-        slot = host.slots.get(self.server.config.node)
-        while session and slot is not None and session not in slot.node.sessions.table:
-            if time.monotonic() > self._probe_sent_s + PROBE_S_MAX:
+        session = getattr(server.host.slots[server.client].node, "session", "")
+        while session and session not in server.replica.sessions.table:
+            if time.monotonic() > self._sent_s + PROBE_S_MAX:
                 return "it is still catching up with the log"
             await asyncio.sleep(POLL_S)  # a follower learns of the commit with the next heartbeat
         self.caught_up = True
         return ""
 
     def _send_probe(self) -> "asyncio.Future[Outcome]":
-        self._probe_sent_s = time.monotonic()
+        self._sent_s = time.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         on_outcome: Done = done.set_result
         if self.server.redis is not None:  # the probe shares the gateway's session and its window
