@@ -45,6 +45,7 @@ from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
 from concur.serve.redis.ticks import is_timed, tick
 from concur.serve.rejections import rejection_message
+from concur.serve.submission import batch_submitter, node_machine
 from concur.serve.system.uptime import uptime_ns
 from concur.sessions import IN_FLIGHT_MAX
 
@@ -71,7 +72,7 @@ LINK_S = 0.02
 """How long a local read waits for a link that is down before it tries the next node."""
 DIRECT_SUFFIX = "/local"
 """Suffix of the group name on frames that bypass the protocol: local reads and node discovery."""
-LINEARIZABLE, LOCAL = "linearizable", "local"
+LOCAL = "local"
 
 
 class DefiniteError(ConcurError):
@@ -209,9 +210,10 @@ class AsyncClient:
         )  # fmt: skip
         self._host = Host(self._transport, NoStorage(), group=description.group)
         self._host.add(
-            self._id, role, self.protocol, self._config(role.name), self._batch,
-            Start("new", 1),
+            self._id, role, self.protocol, self._config(role.name),
+            node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
+        self._invoke = batch_submitter(self.protocol, partial(self._host.invoke, self._id))
         for name, address in description.nodes.items():
             self._transport.connect(name, address)
 
@@ -285,7 +287,7 @@ class AsyncClient:
     # --- requests ---------------------------------------------------------------------------------
 
     async def propose(self, command: Any, *, deadline_s: float | None = None) -> Any:
-        """Execute `command` once, in log order, and return its result.
+        """Execute `command` once, in log order if the protocol has a log, and return its result.
 
         Parameters
         ----------
@@ -312,7 +314,7 @@ class AsyncClient:
         self,
         command: Any,
         *,
-        consistency: str = LINEARIZABLE,
+        consistency: str | None = None,
         node: str = "",
         deadline_s: float | None = None,
     ) -> Any:
@@ -322,10 +324,12 @@ class AsyncClient:
         ----------
         command : object
             A read-only command of the cluster's state machine.
-        consistency : {"linearizable", "local"}
-            A linearizable read takes the protocol's read path and reflects every command that
-            completed before it began. A local read uses one node's current state, which may be
-            stale; successive local reads may reach different nodes and so go back in time.
+        consistency : str, optional
+            By default the read takes the protocol's read path, and has the consistency that the
+            protocol declares. For all built-in protocols that is "linearizable": the read reflects
+            every command that completed before it began. Name the model to insist on it. A
+            "local" read uses one node's current state, which may be stale; successive local reads
+            may reach different nodes and so go back in time.
         node : str, optional
             The node for a local read. By default, the first node that replies.
         deadline_s : float, optional
@@ -334,7 +338,8 @@ class AsyncClient:
         Raises
         ------
         BadInput
-            If the command is not read-only, or another argument is invalid.
+            If the command is not read-only, the protocol declares another model than
+            `consistency`, or another argument is invalid.
         CommandRefused
             If the state machine rejected the command.
         DefiniteError
@@ -344,8 +349,12 @@ class AsyncClient:
             raise BadInput(f"{type(command).__name__}: not read-only, expected propose()")
         if consistency == LOCAL:
             return await self._read_local(command, node, deadline_s)
-        if consistency != LINEARIZABLE:
-            raise BadInput(f"consistency {consistency!r}: expected {LINEARIZABLE} or {LOCAL}")
+        declared = self.protocol.tags.consistency
+        if consistency not in (None, declared):
+            raise BadInput(
+                f"consistency {consistency!r}: expected {declared} or {LOCAL}, since "
+                f"{self.protocol.label} declares {declared} consistency"
+            )
         if node:
             raise BadInput(f"node {node!r}: only a read with consistency='local' can name a node")
         return await self._submit(command, True, deadline_s)
@@ -444,7 +453,7 @@ class AsyncClient:
             if ticks:
                 bodies.insert(0, tick(self._now_ms()))
             done = lane.pacer.track(partial(self._on_outcome, lane, batch, int(ticks)))
-            self._host.invoke(self._id, Batch.join(bodies), done)
+            self._invoke(Batch.join(bodies), done)
         if lane.waiting:
             lane.pacer.request_batch()
 
@@ -601,7 +610,7 @@ class Client:
         self,
         command: Any,
         *,
-        consistency: str = LINEARIZABLE,
+        consistency: str | None = None,
         node: str = "",
         deadline_s: float | None = None,
     ) -> Any:

@@ -4,7 +4,9 @@ import asyncio
 import logging
 import ssl
 import time
+from collections.abc import Iterator
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +41,7 @@ from concur.serve.redis.limits import Limits as GatewayLimits
 from concur.serve.redis.server import POLL_S, RedisServer
 from concur.serve.storage.identity import ADVICE
 from concur.serve.storage.store import SET_ASIDE, Damaged, Identity, Missing, Store
+from concur.serve.submission import batch_submitter, node_machine
 from concur.serve.system.fd_limits import files_max, gateway_share, peers_share
 from concur.status import ReplicaStatus
 
@@ -57,12 +60,18 @@ def identity_of(config: NodeConfig) -> Identity:
     return Identity(cluster, config.node, config.protocol, config.machine, members)
 
 
-def in_memory_warning(protocol: Protocol) -> str:
-    """Return the warning for a protocol that does not write its state to disk."""
-    return (
-        f"{protocol.label} keeps data in memory only: it is lost when a majority of the nodes "
-        "stops at once"
-    )
+def protocol_warnings(protocol: Protocol) -> Iterator[str]:
+    """Yield one line for each way in which `protocol` is less than a durable, linearizable log."""
+    label, tags = protocol.label, protocol.tags
+    if not tags.durable:
+        yield (
+            f"{label} keeps data in memory only: it is lost when a majority of the nodes stops "
+            "at once"
+        )
+    if not tags.runs_machine:
+        yield f"{label} decides a single value, so only one write is ever executed"
+    if tags.consistency != "linearizable":
+        yield f"{label} is not linearizable: it declares {tags.consistency} consistency"
 
 
 def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
@@ -98,8 +107,8 @@ class Server:
         self.config = config
         self.protocol = config.make_protocol()
         self.topology = universe(self.protocol, len(config.nodes), config.members)
-        self.inner: Machine[Any, Any] = machine(config.machine)
-        self.machine = Batch(self.inner)
+        self._batch: Batch[Any] = Batch(machine(config.machine))
+        self.machine = node_machine(self.protocol, self._batch)
         self.roles = roles_of(config, self.topology)
         self.addresses: dict[str, str] = {}
         self.codec = Codec(self.protocol.messages())
@@ -134,7 +143,7 @@ class Server:
     # --- storage ----------------------------------------------------------------------------------
 
     @property
-    def _storage(self) -> "tuple[Path, Identity, dict[str, type[Node[Any]]], Batch[Any]]":
+    def _storage(self) -> "tuple[Path, Identity, dict[str, type[Node[Any]]], Machine[Any, Any]]":
         kinds = {id: role.node for id, role in self.roles}
         directory = self.config.path(self.config.directory)
         return directory, identity_of(self.config), kinds, self.machine
@@ -244,10 +253,8 @@ class Server:
                 "%s holds %.1f MB of damaged files that were set aside; remove %s* once the "
                 "cluster is healthy", store.disk, store.set_aside_bytes / 1e6, SET_ASIDE,
             )  # fmt: skip
-        if not self.protocol.tags.durable:
-            log.warning("%s", in_memory_warning(self.protocol))
-        if (consistency := self.protocol.tags.consistency) != "linearizable":
-            log.warning("%s is not linearizable: it declares %s", self.protocol.label, consistency)
+        for line in protocol_warnings(self.protocol):
+            log.warning("%s", line)
         log.info(
             "%s of cluster %s: %s, %s, incarnation %d, peers at %s",
             config.node, identity_of(config).cluster, self.protocol, store.kind, store.incarnation,
@@ -261,13 +268,12 @@ class Server:
         tls: ssl.SSLContext | None,
         clients_max: int,
     ) -> None:
-        if not isinstance(self.inner, Redis):
+        if not isinstance(self._batch.inner, Redis):
             raise BadInput(
                 f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
             )
         password = config.secret(config.security.password_file)
-        client, loop = self.client, asyncio.get_running_loop()
-        limits = GatewayLimits()
+        loop, limits = asyncio.get_running_loop(), GatewayLimits()
         if clients_max < limits.connections_max:
             log.warning(
                 "accepting at most %d Redis clients: the limit on open files is %d (ulimit -n)",
@@ -276,7 +282,7 @@ class Server:
             limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
         gateway = Gateway(
-            lambda body, done: self.host.invoke(client, body, done),
+            batch_submitter(self.protocol, partial(self.host.invoke, self.client)),
             loop.call_soon,
             loop.call_later,
             info=lambda: {
@@ -391,9 +397,12 @@ class Server:
         if type(request) is WhoIsThere:
             self._reply_direct(source, Nodes(tuple(self.config.nodes.items())))
         elif type(request) is LocalRead and not self.host.failed.done():
-            if not self.machine.read_only(self.machine.recall(request.body)):
+            if not self._batch.read_only(self._batch.recall(request.body)):
                 raise BadInput("local read: the command is not read-only")
-            result = self.replica.query(request.body)
+            if self.machine is self._batch:
+                result = self.replica.query(request.body)
+            else:
+                _, result = self._batch.run(self.replica.machine_state, request.body)
             now_ms = time.time_ns() // 1_000_000
             self._reply_direct(source, LocalResult(request.number, result, now_ms))
 

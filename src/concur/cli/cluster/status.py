@@ -50,7 +50,9 @@ def status(
     first = next((node for node in nodes if "cluster" in node), None)
     if first is not None:
         cluster, protocol, machine = map(first.get, ("cluster", "protocol", "machine"))
-        out().print(plain(f"{cluster}: {protocol}, machine {machine}"))
+        consistency = first.get("consistency", "linearizable")
+        weaker = "" if consistency == "linearizable" else f", {consistency} consistency"
+        out().print(plain(f"{cluster}: {protocol}, machine {machine}{weaker}"))
     _print_table(nodes)
     for node in nodes:
         if node["why"]:

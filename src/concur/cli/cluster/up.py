@@ -103,18 +103,15 @@ def up(
 async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
     from concur.histories.formats import plain
     from concur.serve.local import Cluster
-    from concur.serve.server import in_memory_warning
+    from concur.serve.server import protocol_warnings
 
     console = err()
 
     def report(line: str) -> None:
         console.print(plain(f"concur: {line}"), soft_wrap=True)
 
-    protocol = configs[0].make_protocol()
-    if not protocol.tags.durable:
-        report(in_memory_warning(protocol))
-    if not protocol.tags.log:
-        report(f"{protocol.label} decides a single value, so only one write is ever executed")
+    for line in protocol_warnings(configs[0].make_protocol()):
+        report(line)
     loop = asyncio.get_running_loop()
     signalled: asyncio.Future[int] = loop.create_future()
 
