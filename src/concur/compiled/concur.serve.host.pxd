@@ -18,7 +18,7 @@ cdef class NodeSlot:
 
 @cython.final
 cdef class Host:
-    cdef readonly object network, disk, group, started_ns, clock_error_ns, counters, watchdog, leader
+    cdef readonly object network, disk, group, started_ns, clock_error_ns, counters, watchdog
     cdef readonly object loop, failed
     cdef readonly dict slots
     cdef readonly Py_ssize_t sent

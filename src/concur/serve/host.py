@@ -60,7 +60,7 @@ from concur.serve.ops.profiler import framed
 from concur.serve.ops.watchdog import Watchdog
 from concur.serve.system.uptime import uptime_ns
 from concur.serve.thrifty import ThriftySender
-from concur.status import LEADER, OVERLOADED
+from concur.status import OVERLOADED
 
 log = logging.getLogger("concur.serve.host")
 
@@ -182,7 +182,6 @@ class Host:
         self.counters: Counter[str] = Counter()
         self.sent = 0
         self.watchdog = Watchdog(log, self.counters)
-        self.leader: tuple[Any, ...] = ()
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
         self._observe = observe
@@ -418,8 +417,6 @@ class Host:
         if effect.name not in ("accepted", "voted", OVERLOADED):
             values = " ".join(map(str, effect.values))
             log.info("%s: %s%s", slot.id, effect.name, f" {values}" if values else "")
-        if effect.name == LEADER:
-            self.leader = effect.values
         if self._observe is not None:
             self._observe(slot.id, effect)
 

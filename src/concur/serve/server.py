@@ -118,7 +118,7 @@ class Server:
         self.peers = Peers(self)
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
-        """Closes the open resources, in reverse order."""
+        """Closes the open resources, in reverse order. All groups share it."""
         self._warned_of_clock = False
         self.others = tuple(map(Server, config.others()))
         self.groups = {server.config.group: server for server in (self, *self.others)}
@@ -207,7 +207,7 @@ class Server:
         )
         self._opened.push_async_callback(transport.close)
         for server in servers:  # create the hosts first: a peer may send as soon as it connects
-            server.transport = transport
+            server.transport, server._opened = transport, self._opened
             server.host = Host(
                 transport, server.store, group=server.config.group, thrifty_s=config.thrifty_s
             )
@@ -217,16 +217,14 @@ class Server:
         for server in servers:
             server.addresses["peers"] = peers
             tls = endpoint_context(*files) if files else None
-            await server._start_group(self._opened, tls, gateway_share(max(gateways, 1)))
+            await server._start_group(tls, gateway_share(max(gateways, 1)))
         for name, address in config.nodes.items():
             if name != config.node:
                 transport.connect(name, address)
 
-    async def _start_group(
-        self, opened: AsyncExitStack, tls: ssl.SSLContext | None, clients_max: int
-    ) -> None:
+    async def _start_group(self, tls: ssl.SSLContext | None, clients_max: int) -> None:
         """Start the protocol nodes of this group, and open its listeners."""
-        config, store, host = self.config, self.store, self.host
+        config, store, host, opened = self.config, self.store, self.host, self._opened
         loop = asyncio.get_running_loop()
         loop.add_reader(store.completions_fd, store.completed)
         opened.callback(loop.remove_reader, store.completions_fd)
@@ -243,7 +241,7 @@ class Server:
         self.peers.start()
         opened.callback(self.peers.stop)
         if config.listen.redis:
-            await self._serve_redis(config, opened, tls, clients_max)
+            await self._serve_redis(tls, clients_max)
         if config.listen.admin:
             admin = Admin(self)
             opened.push_async_callback(admin.stop)
@@ -261,18 +259,12 @@ class Server:
             self.addresses["peers"],
         )  # fmt: skip
 
-    async def _serve_redis(
-        self,
-        config: NodeConfig,
-        opened: AsyncExitStack,
-        tls: ssl.SSLContext | None,
-        clients_max: int,
-    ) -> None:
+    async def _serve_redis(self, tls: ssl.SSLContext | None, clients_max: int) -> None:
+        config = self.config
         if not isinstance(self._batch.inner, Redis):
             raise BadInput(
                 f"listen.redis: the machine is {config.machine}, expected redis for Redis clients"
             )
-        password = config.secret(config.security.password_file)
         loop, limits = asyncio.get_running_loop(), GatewayLimits()
         if clients_max < limits.connections_max:
             log.warning(
@@ -291,13 +283,13 @@ class Server:
                 "leader": self.replica_status().leader or "",
             },
             clock_ms=lambda: time.time_ns() // 1_000_000,
-            password=password or None,
+            password=config.secret(config.security.password_file) or None,
             limits=limits,
             due=self._tick_due,
             log=log.warning,
         )
         self.redis = RedisServer(gateway)
-        opened.push_async_callback(self.redis.close)
+        self._opened.push_async_callback(self.redis.close)
         host, port = split_address(config.listen.redis, "listen.redis")
         try:
             port = await self.redis.listen(host, port, tls)

@@ -64,21 +64,15 @@ class Admin:
         """Configure the endpoint, with TLS if the node has a certificate. Raises BadInput."""
         self.server = server
         config = server.config
-        security, tls = config.security, None
+        address, security, tls = config.listen.admin, config.security, None
         if security.certificate:
             tls = listener_context(config.path(security.certificate), config.path(security.key))
-        self.exposed = not is_loopback(split_address(config.listen.admin, "listen.admin")[0])
-        configured = config.secret(security.token_file)
-        check_exposure(
-            config.listen.admin,
-            tls is not None and bool(configured),
-            server="admin",
-            needs="TLS and a token_file",
-            insecure=security.insecure,
-        )
+        self.exposed = not is_loopback(split_address(address, "listen.admin")[0])
+        self._token = config.secret(security.token_file)
+        guarded, needs = tls is not None and bool(self._token), "TLS and a token_file"
+        check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
         self.readiness = Readiness(server)
         self.http = HttpServer(self.handle, limits=limits, tls=tls)
-        self._token = configured
         self._registry = metrics.registry_of(server)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
             # path: (method, whether it needs the token, handler)

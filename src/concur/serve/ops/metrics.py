@@ -68,9 +68,7 @@ class NodeCollector(Collector):
         yield info
         status = server.replica_status()
         yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
-        yield _gauge(
-            "executed_commands", "Commands executed by this node.", server.replica.executed
-        )
+        yield _gauge("executed_commands", "Commands executed here.", server.replica.executed)
         known = bool(status.leader or status.leads)
         yield _gauge("knows_leader", "Whether this node knows a leader.", known)
         if status.queued_commands is not None:
