@@ -25,7 +25,16 @@ play = playing_on("asyncio")
 A, B = "a" * 32, "b" * 32
 ALL = ("r1", "r2", "r3")
 RECOVERING = ["raft", "multi-paxos", "viewstamped-replication", "viewstamped-replication-on-disk"]
+LONG = pytest.mark.long
 FORMAT_1 = Path(__file__).with_name("cluster-id-1.json")
+
+
+def cases(values, *short):
+    """Return the `values` as parameters, of which the short suite runs only `short`."""
+    return [
+        pytest.param(*(v if isinstance(v, tuple) else (v,)), marks=() if v in short else LONG)
+        for v in values
+    ]
 
 
 def storage(cluster, name):
@@ -70,8 +79,11 @@ async def rejection(server):
 
 @pytest.mark.parametrize(
     ("name", "old_first"),
-    [*((name, False) for name in [*RECOVERING, "paxos"]), ("raft", True), ("paxos", True)],
-)
+    cases(
+        [*((name, False) for name in [*RECOVERING, "paxos"]), ("raft", True), ("paxos", True)],
+        ("multi-paxos", False), ("raft", True), ("paxos", True),
+    ),
+)  # fmt: skip
 def test_storage_of_an_earlier_cluster_is_rejected(tmp_path, name, old_first):
     async def main():
         async with nodes(tmp_path, protocol(name)()) as cluster:
@@ -110,7 +122,7 @@ def test_without_a_majority_the_clusters_ignore_each_other(tmp_path):
     play(main)
 
 
-@pytest.mark.parametrize("name", RECOVERING)
+@pytest.mark.parametrize("name", cases(RECOVERING, "raft", "viewstamped-replication"))
 def test_a_wiped_node_adopts_the_id_after_its_session_has_expired(tmp_path, name, monkeypatch):
     monkeypatch.setattr("concur.sessions.SESSIONS_MAX", 2)
 
@@ -149,7 +161,9 @@ def test_a_wiped_node_does_not_adopt_the_id_of_a_minority(tmp_path):
     play(main)
 
 
-@pytest.mark.parametrize("name", ["raft", "multi-paxos", "paxos", "unreplicated"])
+@pytest.mark.parametrize(
+    "name", cases(["raft", "multi-paxos", "paxos", "unreplicated"], "raft", "paxos", "unreplicated")
+)
 def test_an_existing_cluster_acquires_an_id_and_keeps_it(tmp_path, name, monkeypatch):
     async def main():
         async with nodes(tmp_path, protocol(name)()) as cluster:
@@ -259,7 +273,7 @@ def test_a_spare_does_not_carry_an_earlier_id_into_the_new_cluster(tmp_path):
     play(main)
 
 
-@pytest.mark.parametrize("name", ["raft", "multi-paxos"])
+@pytest.mark.parametrize("name", cases(["raft", "multi-paxos"], "multi-paxos"))
 def test_a_node_that_has_recovered_from_a_wipe_completes_an_upgrade(tmp_path, name, monkeypatch):
     async def main():
         async with nodes(tmp_path, protocol(name)()) as cluster:

@@ -228,7 +228,9 @@ def test_a_step_that_raises_stops_the_host_and_nothing_of_the_turn_is_released()
     runs(main)
 
 
-def test_an_invariant_that_does_not_hold_stops_the_host() -> None:
+def test_an_invariant_that_does_not_hold_stops_the_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("concur.serve.host.CHECK_S", 0.01)
+
     async def main() -> None:
         single = SingleHost(Writer)
         await single.ask(b"break")

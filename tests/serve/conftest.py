@@ -1,0 +1,18 @@
+"""Fixtures for all tests of the real cluster."""
+
+import os
+
+import pytest
+
+from tests.scale import LONG
+
+
+@pytest.fixture(autouse=True)
+def fast_syncs(monkeypatch):
+    """Skip waiting for the disk in the short suite: only a power failure could tell the difference.
+
+    Tests of power failures use a simulated disk, and node processes still sync.
+    """
+    if not LONG:
+        for name in ("fsync", "fdatasync"):
+            monkeypatch.setattr(os, name, os.fstat, raising=False)
