@@ -1,17 +1,17 @@
-"""Hunting mutants: which check of the suite, and which seed of a campaign, catches each of them.
+"""Find the conformance check and the campaign seed that catch each mutant.
 
-    python -m tests.mutants.hunt                    all of them, by campaigns from seed 0 on
-    python -m tests.mutants.hunt mutant-p1 ...      some
-    python -m tests.mutants.hunt --shrink ...       and the smallest schedule that still shows it
-    python -m tests.mutants.hunt --known ...        only the seeds that are on record: no hunt
-    python -m tests.mutants.hunt --known --markdown    all of it, as docs/mutants.md
+    python -m tests.mutants.hunt                       search from seed 0, for all mutants
+    python -m tests.mutants.hunt mutant-p1 ...         for the named ones
+    python -m tests.mutants.hunt --shrink ...          also print the smallest failing schedule
+    python -m tests.mutants.hunt --known ...           run only the stored seeds
+    python -m tests.mutants.hunt --known --markdown    generate docs/mutants.md
 
-Prints a table. `suite` is the first check of the conformance suite that fails; `seed` the first of
-the campaign that does, after so many runs. A mutant chooses its replicas and parameters. The faults
-are those of `concur simulate PROTOCOL --faults all`, unless it names others: such a campaign is
-directed, and the unbroken protocol has to pass the same.
+In the table, `suite` is the first conformance check that fails, and `seed` the first seed that
+does, after `runs` runs. A mutant sets its replicas and parameters. The faults are those of `concur
+simulate PROTOCOL --faults all`, unless the mutant names others. Such a campaign is directed, and
+the correct protocol must pass it.
 
-A file of this folder registers what a tuple called `..._MUTANTS` in it holds.
+A module of this folder registers mutants in a tuple whose name ends in `_MUTANTS`.
 """
 
 import argparse
@@ -42,7 +42,7 @@ MUTANTS: tuple[Mutant, ...] = tuple(registered())
 
 
 def caught(mutant: Mutant, *, known: bool) -> Catch | None:
-    """By a hunt from seed 0 on, or with the seed on record."""
+    """Catch the mutant with its stored seed if `known`, and otherwise by searching from seed 0."""
     if not known:
         return hunt(mutant)
     if mutant.seed is None:
@@ -62,22 +62,26 @@ def row(mutant: Mutant, catch: Catch | None) -> tuple[str, ...]:
 
 PAGE = """# Mutants
 
-Each is a protocol of Concur with one thing broken that its safety rests on. A test suite says
-little until it has been seen to fail; this page says what made it fail. It is written by
-`python -m tests.mutants.hunt --known --markdown > docs/mutants.md`, from the seeds on record.
+A mutant is one of Concur's protocols with one safety rule deliberately broken. This page lists what
+each mutant breaks and what catches it. It is generated from the stored seeds by
+`python -m tests.mutants.hunt --known --markdown > docs/mutants.md`.
 
-A *hunt* runs seeds from 0 on until a run breaks what the mutant should break. An *ordinary*
-campaign has fixed settings and the faults of `concur simulate PROTOCOL --faults all --seed N`. A
-*swarm* is `--faults all --seeds A:B`, which draws the settings too ([campaigns](campaigns.md)). A
-*directed* campaign has a schedule from `tests/mutants`, which the unbroken protocol passes.
-Then the run is shrunk: what is left of the faults is shown. *Suite* is the first check of
-the conformance suite that fails without any campaign, if one does.
+Each entry names the first conformance check that fails, if any, and the
+[campaign](campaigns.md) that catches the mutant:
+
+| campaign | settings and faults |
+| --- | --- |
+| ordinary | fixed settings, and the faults of `concur simulate PROTOCOL --faults all --seed N` |
+| swarm | random settings as well, as with `--faults all --seeds A:B` |
+| directed | a fixed schedule from `tests/mutants`, which the correct protocol passes |
+
+The output below each entry is the failing run, shrunk to the faults that it needs.
 """
 
 
 def section(mutant: Mutant, cells: tuple[str, ...], shrunk: Shrunk | None) -> str:
-    """A mutant's part of the page."""
-    _, replicas, faults, suite, seed, runs, breaks = cells
+    """Return a mutant's section of the page."""
+    _, replicas, faults, suite, seed, _, breaks = cells
     campaign = "ordinary"
     if isinstance(mutant, SwarmMutant):
         campaign = f"swarm, `--faults {faults}`"
@@ -88,12 +92,12 @@ def section(mutant: Mutant, cells: tuple[str, ...], shrunk: Shrunk | None) -> st
 
 {" ".join((type(mutant.protocol).__doc__ or "").split())}
 
-* Made of `{mutant.unbroken!r}`, {replicas} replicas.
-* Campaign: {campaign}. Caught with seed {seed}, in run {runs}: {breaks}.
-* Suite: {suite}.
+* Based on `{mutant.unbroken!r}`, with {replicas} replicas.
+* Conformance check: {"none fails" if suite == "-" else f"`{suite}`"}.
+* Campaign: {campaign}. Seed {seed} violates `{breaks}`.
 
-```
-{shrunk or "no run showed it"}
+```text
+{shrunk or "not caught"}
 ```"""
 
 
@@ -109,14 +113,14 @@ def main(words: Iterable[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants.hunt", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("names", nargs="*", metavar="MUTANT")
-    parser.add_argument("--known", action="store_true", help="only the seeds on record")
+    parser.add_argument("--known", action="store_true", help="run only the stored seeds")
     parser.add_argument("--shrink", action="store_true", help="show the smallest schedules too")
     parser.add_argument("--markdown", action="store_true", help="write docs/mutants.md to stdout")
     given = parser.parse_args(list(words))
     known, markdown, shrinks = given.known, given.markdown, given.markdown or given.shrink
     names = {mutant.name for mutant in MUTANTS}
     if unknown := [name for name in given.names if name not in names]:
-        parser.error(f"no mutant {unknown[0]}, expected one of {', '.join(sorted(names))}")
+        parser.error(f"unknown mutant {unknown[0]}, expected one of {', '.join(sorted(names))}")
     chosen = [mutant for mutant in MUTANTS if not given.names or mutant.name in given.names]
     rows: list[tuple[str, ...]] = [HEADING]
     missed = 0
@@ -126,10 +130,10 @@ def main(words: Iterable[str]) -> int:
         catch = caught(mutant, known=known)
         missed += catch is None
         rows.append(row(mutant, catch))
-        told = f"NOT caught in {RUNS_MAX} runs"
+        result = f"NOT caught in {RUNS_MAX} runs"
         if catch is not None:
-            told = f"seed {catch.seed}, {catch.seconds:.0f} s: {catch.reason[:200]}"
-        print(f"{mutant.name}: {told}", file=sys.stderr, flush=True)
+            result = f"seed {catch.seed}, {catch.seconds:.0f} s: {catch.reason[:200]}"
+        print(f"{mutant.name}: {result}", file=sys.stderr, flush=True)
         shrunk = smallest(mutant, catch) if shrinks and catch is not None else None
         if markdown:
             print(section(mutant, rows[-1], shrunk), flush=True)
