@@ -1,4 +1,4 @@
-"""What the mutants of all protocols share: the struct, and the words for what they break."""
+"""Definitions that the mutants of all protocols share."""
 
 from typing import Any
 
@@ -7,14 +7,14 @@ from concur.simulate.swarm import draw_case
 from concur.testing.mutants import RUNS_MAX, Catch, Mutant, alarms, caught_with, hunt, smallest
 
 SAFETY = ("agreement", "linearizability", "linearizable", "at_most_one_leader_per_ballot")
-"""Properties of every protocol that runs a log; any of them counts."""
+"""The safety properties of a replicated log. A violation of any of them catches a mutant."""
 
 HASTY: dict[str, Any] = {"heartbeat_s": 0.02, "election_timeout_s": (0.03, 0.06)}
-"""Many elections: some mutants need several of them to be at work at once."""
+"""Timeouts that cause frequent elections: some mutants need concurrent candidates."""
 
 
 class SwarmMutant(Mutant, frozen=True):
-    """A mutant that is hunted by the default swarm, which draws the settings of each run."""
+    """A mutant that the default swarm must catch, which draws the settings of each run."""
 
     def parameters(self) -> dict[str, Any]:
         return {"swarm": True}

@@ -1,6 +1,6 @@
-"""Multi-Paxos, broken on purpose. Each mutant changes one thing that the safety argument needs.
+"""Deliberately broken variants of Multi-Paxos. Each changes one thing that safety needs.
 
-The numbers are those of the known-bug corpus that the project keeps.
+The labels P1 to P7 name known bugs of Paxos implementations.
 """
 
 from typing import Any
@@ -30,7 +30,7 @@ class TakesAnyVote(Replica):
 
 
 class P2(MultiPaxos):
-    """A new leader takes the vote that it hears of first, not the one of the highest ballot."""
+    """A new leader proposes the first vote reported to it, not the one with the highest ballot."""
 
     name = "mutant-p2"
     replica = TakesAnyVote
@@ -45,14 +45,14 @@ class HalfIsEnough(Replica):
 
 
 class P3(MultiPaxos):
-    """Quorums of which two need not meet: Q1 + Q2 = N, with 4 replicas."""
+    """Quorums need not intersect: Q1 + Q2 = N, with 4 replicas."""
 
     name = "mutant-p3"
     replica = HalfIsEnough
 
 
 class BeginsAnew(Replica):
-    # Its own ballot among them: a proposer promises itself.
+    # This includes its own ballots, which a proposer promises too.
     promised: Ballot = NO_BALLOT
 
 
@@ -94,7 +94,9 @@ class Overtaking(Replica):
 
 
 class PromiseOvertakesSync(MultiPaxos):
-    """The answer to a repeated Prepare persists nothing, and so does not wait for any sync."""
+    """The response to a repeated Prepare writes nothing, and so does not wait for a pending
+    sync.
+    """
 
     name = "mutant-promise-overtakes-sync"
     replica = Overtaking
@@ -105,17 +107,17 @@ PROMISE = ("votes_never_exceed_the_promise",)
 ALL_VOTE: dict[str, Any] = {
     "phase1_quorum": 1, "phase2_quorum": 3, "resend_s": 0.05, **HASTY,
 }  # fmt: skip
-"""A command needs every vote, and a leader only its own: nobody else makes up for a lost vote."""
+"""A command needs every vote and a leader only its own, so no replica masks a lost vote."""
 
-WHOLE = MultiPaxos()
+CORRECT = MultiPaxos()
 VOTING = MultiPaxos(**ALL_VOTE)
 
 MULTI_PAXOS_MUTANTS: tuple[Mutant, ...] = (
-    Mutant(P1(), 3, PROMISE + SAFETY, 2, WHOLE),
-    Mutant(P2(), 3, SAFETY, 13, WHOLE),
-    Mutant(P3(), 4, SAFETY, 4, WHOLE),
-    Mutant(P7(), 3, PROMISE + SAFETY, 0, WHOLE),
-    Mutant(WipedVotesAtOnce(), 3, SAFETY, 4, WHOLE),
+    Mutant(P1(), 3, PROMISE + SAFETY, 2, CORRECT),
+    Mutant(P2(), 3, SAFETY, 13, CORRECT),
+    Mutant(P3(), 4, SAFETY, 4, CORRECT),
+    Mutant(P7(), 3, PROMISE + SAFETY, 0, CORRECT),
+    Mutant(WipedVotesAtOnce(), 3, SAFETY, 4, CORRECT),
     Mutant(SendsBeforeSync(**ALL_VOTE), 3, SAFETY, 41, VOTING),
     Mutant(PromiseOvertakesSync(**ALL_VOTE), 3, SAFETY, 493, VOTING),
 )

@@ -1,7 +1,7 @@
-"""Raft, broken on purpose. Each mutant changes one thing that the safety argument needs.
+"""Deliberately broken variants of Raft. Each changes one thing that the safety argument needs.
 
-The numbers are those of the known-bug corpus that the project keeps: P6 whose votes count, R1
-members, R2 figure 8, R3 durable votes, R6 contact that is none, R9 the classics of teaching.
+The labels group known bugs: R1 membership, R2 figure 8, R3 durable votes, R6 false contact with
+followers, R9 classic mistakes, and P6 votes from non-members.
 """
 
 from pathlib import Path
@@ -22,9 +22,10 @@ from tests.mutants.base import HASTY, SAFETY, Mutant
 
 
 class OneByOne(Replica):
-    """Single-server changes (dissertation 4.1), with the rule that was added when the bug of the
-    first publication was found: the leader first commits an entry of its own term. That is safe,
-    since two majorities of sets that differ by one server meet."""
+    """Single-server changes (dissertation 4.1), with the later fix: the leader first commits an
+    entry of its own term. That is safe, because majorities of sets that differ by one server
+    intersect.
+    """
 
     def next_configuration(self, target: Configuration) -> Configuration:
         now = self.configuration
@@ -38,7 +39,9 @@ class OneByOne(Replica):
         return Configuration(now.voters, (), target.learners)
 
     def is_new(self, name: Name) -> bool:
-        """One memory of a server at a time: the old one goes before the new one comes."""
+        """Return whether the address is unused: an old name is removed before a new one is
+        added.
+        """
         return server_of(name) not in self.configuration.members
 
 
@@ -48,7 +51,7 @@ class OneByOneAtOnce(OneByOne):
 
 
 class SingleServer(Raft):
-    """Benign: what R1 is made from."""
+    """The correct protocol from which R1 is derived."""
 
     name = "raft-single-server"
     replica = OneByOne
@@ -67,7 +70,7 @@ class NoOverlap(Replica):
 
 
 class DirectChange(Raft):
-    """From the old members to the new ones in one step, however many they are."""
+    """The leader goes from the old members to the new ones in one step, without joint consensus."""
 
     name = "mutant-r1-direct"
     replica = NoOverlap
@@ -133,7 +136,7 @@ class KeepsItsName(Replica):
 
 
 class WipedKeepsItsName(Raft):
-    """A server that lost its disk goes on as the one that it was, and votes."""
+    """A server that lost its disk keeps its identity, and votes."""
 
     name = "mutant-wiped-keeps-its-name"
     replica = KeepsItsName
@@ -142,7 +145,7 @@ class WipedKeepsItsName(Raft):
 # --- P6: who counts ------------------------------------------------------------------------------
 
 
-class CountsAnybody(Replica):
+class CountsAnyVoter(Replica):
     def record_vote(self, voter: Name) -> None:
         self.votes = tuple(dict.fromkeys((*self.votes, voter)))
 
@@ -152,11 +155,12 @@ class CountsAnybody(Replica):
 
 
 class CountsStrangers(Raft):
-    """A candidate counts votes, and not whose they are. A server that lost its disk is another one,
-    which is no member yet: so it votes twice."""
+    """A candidate counts votes without checking the voters. A wiped server, whose new name is not a
+    member yet, can therefore vote twice.
+    """
 
     name = "mutant-p6"
-    replica = CountsAnybody
+    replica = CountsAnyVoter
 
 
 # --- R6: phantom contact --------------------------------------------------------------------------
@@ -172,8 +176,9 @@ class CountsAnyAnswer(Replica):
 
 
 class PhantomContact(Raft):
-    """A leader takes any answer to a heartbeat for a sign that it still leads: also one that comes
-    from a later term."""
+    """A leader counts any response as a confirmation of its leadership, even one from a later
+    term.
+    """
 
     name = "mutant-r6"
     replica = CountsAnyAnswer
@@ -188,7 +193,7 @@ class LeasesForEver(Replica):
 
 
 class UnboundedLease(Raft):
-    """A leader reads without asking anybody while it believes to lead: no clock bounds that."""
+    """A leader serves reads without a heartbeat round, and its lease never expires."""
 
     name = "mutant-r9-unbounded-lease"
     replica = LeasesForEver
@@ -200,7 +205,7 @@ class DoublesItsLease(Replica):
 
 
 class LongLease(Raft):
-    """A lease outlasts what followers promise: as by a clock that runs at half the speed."""
+    """A lease outlasts the followers' quiet period, as if the leader's clock ran at half speed."""
 
     name = "mutant-r9-long-lease"
     replica = DoublesItsLease
@@ -213,7 +218,7 @@ class InvitesAndReads(Replica):
 
 
 class LeaseAndTransfer(Raft):
-    """A leader that told another to campaign at once goes on reading by its lease."""
+    """A leader keeps using its lease after it has sent TimeoutNow."""
 
     name = "mutant-r9-lease-and-transfer"
     replica = InvitesAndReads
@@ -225,7 +230,7 @@ class VotesForAnyLog(Replica):
 
 
 class AnyLog(Raft):
-    """Votes are granted without a look at the candidate's log."""
+    """Votes are granted without checking the candidate's log."""
 
     name = "mutant-r9-any-log"
     replica = VotesForAnyLog
@@ -237,7 +242,7 @@ class CommitsItsTail(Replica):
 
 
 class StaleTail(Raft):
-    """A follower commits up to the leader's index, whether or not its own log is the leader's."""
+    """A follower commits up to the leader's commit index, even where the logs may not match."""
 
     name = "mutant-r9-stale-tail"
     replica = CommitsItsTail
@@ -276,59 +281,59 @@ RULES = (
 """Local properties and assertions, evaluated in every step, in a real cluster too."""
 BROKEN = SAFETY + RULES
 EAGER: dict[str, Any] = {"retry_s": 0.05}
-"""Clients that try again soon are there when something goes wrong for a moment."""
+"""Clients that retry quickly, so that they hit short-lived errors."""
 LEASING: dict[str, Any] = {"reads": "lease", "election_timeout_s": (0.4, 0.45), **EAGER}
 SLOWLY: dict[str, Any] = {"reads": "lease", "election_timeout_s": (1.0, 1.05), **EAGER}
 HERE = Path(__file__).parent
 TWO_CHANGES = str(HERE / "raft_r1.json")
 """Two leaders each remove a server, and neither knows of the other's change."""
 AT_ONCE = str(HERE / "raft_r1_direct.json")
-"""r1 is cut off from three of four, and told to replace them by two who are with it."""
+"""r1 is partitioned from three of the four members, and replaces them with two that it reaches."""
 FIGURE_8 = str(HERE / "raft_r2.json")
-"""r1 has a tail that nobody else has, then r3 has one of a later term. r1 replicates its own to r2
-on slow links, and crashes; then r3 leads again."""
+"""r1 has an unreplicated suffix, and then r3 has one of a later term. r1 replicates its own to r2
+over slow links and crashes; then r3 leads again.
+"""
 TWO_VOTES = str(HERE / "raft_r3.json")
-"""r2 votes for r3, which it then cannot hear, restarts, and is asked by r1."""
+"""r2 votes for r3, stops receiving from it, restarts, and gets a request from r1."""
 OLD_LEASE = str(HERE / "raft_r9_lease.json")
-"""r1 is cut off from r2 and r3, which elect another. Clients start anew, and read at r1 first."""
+"""r1 is partitioned from r2 and r3, which elect a leader. Restarted clients read at r1 first."""
 INVITATION = str(HERE / "raft_r9_invitation.json")
-"""r1 tells r2 to take over and is cut off before it hears that r2 does; clients read at r1."""
+"""r1 sends r2 TimeoutNow and is partitioned before it learns the result; clients read at r1."""
 EARLY_READS = str(HERE / "raft_r9_reads.json")
 """r3 lacks what r1 and r2 hold, r1 crashes, and clients read at r2 while it repairs r3's log."""
 CALM: dict[str, Any] = {"pre_vote": False, "election_timeout_s": (0.4, 1.4)}
-"""The stories need one candidate after the other."""
+"""The schedules need candidates to run one after the other."""
 ONE_BY_ONE: dict[str, Any] = {"window_max": 1, "batch_max": 1, **CALM}
 """A new leader replicates what it inherited one entry at a time."""
 
-WHOLE, QUICK = Raft(), Raft(**HASTY)
+CORRECT, QUICK = Raft(), Raft(**HASTY)
 MANY = tuple(range(100))
-"""Seeds with which the unbroken protocol lives through the same stories."""
+"""Seeds with which the correct protocol must pass the same schedules."""
 
 
-def told(
-    mutant: Raft, replicas: int, breaks: tuple[str, ...], seed: int, unbroken: Raft, story: str
+def scheduled(
+    mutant: Raft, replicas: int, breaks: tuple[str, ...], seed: int, unbroken: Raft, schedule: str
 ) -> Mutant:
-    """A mutant that a schedule written by hand catches, with some seeds."""
-    return Mutant(mutant, replicas, breaks, seed, unbroken, story, unbroken_seeds=MANY)
+    """Return a mutant that a fixed fault schedule catches, with some seeds."""
+    return Mutant(mutant, replicas, breaks, seed, unbroken, schedule, unbroken_seeds=MANY)
 
 
 RAFT_MUTANTS: tuple[Mutant, ...] = (
-    told(R1(**CALM), 4, BROKEN, 1, SingleServer(**CALM), TWO_CHANGES),
-    Mutant(DirectChange(), 4, SAFETY, 1, WHOLE, AT_ONCE, 2, unbroken_seeds=MANY),
-    told(R2(**ONE_BY_ONE), 3, BROKEN, 3, Raft(**ONE_BY_ONE), FIGURE_8),
-    told(R3(**CALM), 3, BROKEN, 8, Raft(**CALM), TWO_VOTES),
+    scheduled(R1(**CALM), 4, BROKEN, 1, SingleServer(**CALM), TWO_CHANGES),
+    Mutant(DirectChange(), 4, SAFETY, 1, CORRECT, AT_ONCE, 2, unbroken_seeds=MANY),
+    scheduled(R2(**ONE_BY_ONE), 3, BROKEN, 3, Raft(**ONE_BY_ONE), FIGURE_8),
+    scheduled(R3(**CALM), 3, BROKEN, 8, Raft(**CALM), TWO_VOTES),
     Mutant(R3Term(**HASTY), 3, BROKEN, 0, QUICK),
     Mutant(SendsBeforeSync(**HASTY), 3, BROKEN, 0, QUICK),
-    Mutant(WipedKeepsItsName(), 3, BROKEN, 4, WHOLE),
-    told(UnboundedLease(**LEASING), 3, SAFETY, 0, Raft(**LEASING), OLD_LEASE),
-    told(LongLease(**LEASING), 3, SAFETY, 1, Raft(**LEASING), OLD_LEASE),
-    told(LeaseAndTransfer(**SLOWLY), 3, SAFETY, 0, Raft(**SLOWLY), INVITATION),
-    Mutant(AnyLog(), 3, BROKEN, 7, WHOLE),
-    Mutant(StaleTail(), 3, BROKEN, 1, WHOLE),
-    Mutant(PastTheLog(), 3, BROKEN, 1, WHOLE),
-    told(NoFirstEntry(**EAGER), 3, SAFETY, 1, Raft(**EAGER), EARLY_READS),
+    Mutant(WipedKeepsItsName(), 3, BROKEN, 4, CORRECT),
+    scheduled(UnboundedLease(**LEASING), 3, SAFETY, 0, Raft(**LEASING), OLD_LEASE),
+    scheduled(LongLease(**LEASING), 3, SAFETY, 1, Raft(**LEASING), OLD_LEASE),
+    scheduled(LeaseAndTransfer(**SLOWLY), 3, SAFETY, 0, Raft(**SLOWLY), INVITATION),
+    Mutant(AnyLog(), 3, BROKEN, 7, CORRECT),
+    Mutant(StaleTail(), 3, BROKEN, 1, CORRECT),
+    Mutant(PastTheLog(), 3, BROKEN, 1, CORRECT),
+    scheduled(NoFirstEntry(**EAGER), 3, SAFETY, 1, Raft(**EAGER), EARLY_READS),
 )
 
 JOINTLY = msgspec.structs.replace(RAFT_MUTANTS[0], unbroken=Raft(**CALM))
-"""R1 was made from single-server changes. Raft as it is here, with joint consensus, is told of the
-same two changes, and lives through them too."""
+"""R1 is derived from single-server changes. Joint consensus must pass the same schedule too."""

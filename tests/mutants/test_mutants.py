@@ -1,8 +1,7 @@
-"""Broken variants are caught by a campaign; the unbroken protocol raises no alarm in the same.
+"""A campaign catches each mutant, and the correct protocol passes the same campaign.
 
-The seeds were found by `python -m tests.mutants.hunt`; here one run of each shows that they still
-catch. The hunt itself, which begins with seed 0, runs with `-m campaign`, and so do all the seeds
-on which the unbroken protocol has to pass a directed campaign.
+`python -m tests.mutants.hunt` found the stored seeds, and these tests check that they still work.
+`-m campaign` adds the search from seed 0, and all seeds of the directed campaigns.
 """
 
 import pytest
@@ -23,9 +22,16 @@ directed = pytest.mark.parametrize(
     [m for m in (*MUTANTS, JOINTLY) if m.unbroken_seeds],
     ids=lambda mutant: f"{mutant.name}-{mutant.unbroken.name}",
 )
+# The short suite runs each correct protocol on the seed of its first mutant only.
+FIRST = {m.unbroken.name: m for m in reversed(MUTANTS) if m.seed is not None and m.unbroken}
+CONTROLS = [
+    pytest.param(m, id=m.name, marks=() if m is FIRST[m.unbroken.name] else pytest.mark.long)
+    for m in MUTANTS
+    if m.seed is not None and m.unbroken
+]
 
 
-def test_every_mutant_says_what_it_breaks_and_what_it_was_made_of() -> None:
+def test_every_mutant_names_its_properties_and_its_base_protocol() -> None:
     names = [mutant.name for mutant in MUTANTS]
     assert len(set(names)) == len(names)
     for mutant in MUTANTS:
@@ -40,13 +46,13 @@ def test_mutant_is_caught_with_its_seed(mutant: Mutant) -> None:
     assert caught_with(mutant, mutant.seed), f"{mutant.name}: {' '.join(mutant.breaks)} held"
 
 
-@with_seed
+@pytest.mark.parametrize("mutant", CONTROLS)
 def test_the_unbroken_protocol_raises_no_alarm_on_that_seed(mutant: Mutant) -> None:
     assert mutant.seed is not None
     assert alarms(mutant, [mutant.seed]) == ()
 
 
-def test_joint_consensus_bears_the_changes_that_single_server_changes_must_take_in_turn() -> None:
+def test_joint_consensus_passes_the_schedule_that_catches_r1() -> None:
     assert JOINTLY.seed is not None
     assert JOINTLY.unbroken is not None
     assert JOINTLY.unbroken.name == "raft"
@@ -68,8 +74,8 @@ def test_a_hunt_counts_only_what_the_mutant_breaks() -> None:
     assert hunt(other, 1) is None
 
 
-def test_what_shrinking_begins_with_can_be_run_again() -> None:
-    """Faults of all kinds hit spares too, and a schedule that names them is not without spares."""
+def test_the_original_case_of_a_shrink_can_be_run_again() -> None:
+    """`--faults all` also targets spares, so a schedule that names them must keep them."""
     mutant = next(m for m in MUTANTS if m.name == "mutant-r3-term")
     assert mutant.seed is not None
     shrunk = shrink(mutant.case(mutant.seed), runs_max=1)

@@ -1,7 +1,7 @@
-"""A table on which a test moves messages by hand, one step at a time.
+"""A test harness in which the test delivers each message and fires each timer.
 
-No delays and no disk: what a step persists is durable at once. Messages wait in `wires` until the
-test delivers, drops or repeats them; timers ring when the test says so.
+There are no delays, and writes are durable immediately. Messages wait in `Table.wires` until the
+test delivers, drops or repeats them.
 """
 
 from collections.abc import Callable
@@ -41,7 +41,9 @@ KV = KeyValue()
 
 
 class Inputs:
-    """Time stands still until a test moves it; chance always takes the least."""
+    """A node's clock and randomness: time advances only on request, and draws return the
+    minimum.
+    """
 
     def __init__(self, table: "Table") -> None:
         self.table = table
@@ -101,7 +103,7 @@ class Table:
             for node in self.roles:
                 self.start(node, "new")
 
-    # --- life -----------------------------------------------------------------------------------
+    # --- faults ---------------------------------------------------------------------------------
 
     def start(self, node: str, kind: str) -> None:
         self.incarnations[node] += 1
@@ -170,7 +172,7 @@ class Table:
             self.save()
 
     def save(self) -> None:
-        """Make every snapshot that is under way durable."""
+        """Make all pending snapshots durable."""
         while self.unsaved:
             id, effect = self.unsaved.pop(0)
             self.snapshots[id] = effect.snapshot
@@ -197,7 +199,7 @@ class Table:
         return taken
 
     def deliver(self, what: Any = object, source: str = "", to: str = "") -> int:
-        """Deliver the messages that wait now, not those that they cause."""
+        """Deliver the messages that are in flight now, but not those that they cause."""
         taken = self.take(what, source, to)
         for wire in taken:
             self.hand(wire)
@@ -221,14 +223,14 @@ class Table:
     # --- time ------------------------------------------------------------------------------------
 
     def ring(self, node: str, name: TimerName) -> None:
-        """Let an armed timer ring now."""
+        """Fire an armed timer now."""
         del self.timers[node][name]
         self.step(node, Timer(name))
 
     def run(
         self, seconds: float, *, cut: Callable[[str, str], bool] = lambda source, to: False
     ) -> None:
-        """Let time pass: timers ring in order, messages arrive at once."""
+        """Advance time. Timers fire in order, and messages arrive immediately."""
         end = self.time_ns + round(seconds * SECOND)
         self.settle(cut=cut)
         while True:
@@ -244,13 +246,13 @@ class Table:
     # --- commands --------------------------------------------------------------------------------
 
     def ask(self, command: Any, client: str = "c1") -> int:
-        """Ask, and return the operation's number; nothing is delivered yet."""
+        """Invoke a command without delivering any message, and return the operation's number."""
         self.ops += 1
         self.step(client, Invoke(self.ops, KV.encode(command)))
         return self.ops
 
     def do(self, command: Any, client: str = "c1") -> Any:
-        """Ask, let everything happen, and return the decoded result."""
+        """Invoke a command, run until it completes, and return the decoded result."""
         return self.result(self.ask_and_run(command, client), client)
 
     def ask_and_run(self, command: Any, client: str = "c1") -> int:

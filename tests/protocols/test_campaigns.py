@@ -1,7 +1,7 @@
-"""Short campaigns of fixed seeds and fixed length, with every kind of fault.
+"""Run every protocol through a campaign of fixed seeds, with every kind of fault.
 
-`-m campaign` runs as many seeds as it takes until everything that ought to happen has happened;
-`make campaign` runs a swarm with drawn settings.
+`-m campaign` runs enough seeds to require that every expected event has occurred; `make campaign`
+runs a swarm with random settings.
 """
 
 from typing import Any
@@ -22,6 +22,7 @@ from concur.protocols.viewstamped_replication import (
     ViewstampedReplicationOnDisk,
 )
 from concur.simulate.campaign import REQUIRED_FROM, campaign
+from tests.scale import scaled
 
 FREQUENT: dict[str, Any] = {"heartbeat_s": 0.02, "election_timeout_s": (0.06, 0.12)}
 CASES: dict[str, tuple[Protocol, float, dict[str, float]]] = {
@@ -46,16 +47,20 @@ CASES: dict[str, tuple[Protocol, float, dict[str, float]]] = {
     "jit-paxos": (JITPaxos(snapshot_every=100), 15, {"agreed": 200}),  # by clocks, in a round trip
     "nezha": (Nezha(snapshot_every=100), 15, {}),
 }  # fmt: skip
-"""Protocol, virtual seconds, and how often what is its own happens in a run, at least."""
+"""The protocol, the virtual seconds, and the minimum mean count per run of its specific events."""
 
 
-@pytest.mark.parametrize("seeds", [12, pytest.param(REQUIRED_FROM, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize(
+    "seeds", [scaled(2, 12), pytest.param(REQUIRED_FROM, marks=pytest.mark.campaign)]
+)
 @pytest.mark.parametrize("name", CASES)
 def test_seeds_with_every_kind_of_fault_break_nothing(name: str, seeds: int) -> None:
     protocol, seconds, expected = CASES[name]
+    # Seeds 0 and 1 crash no switch of these two, so the short suite starts later.
+    first = scaled(1, 0) if name in ("nopaxos", "mrtom") else 0
     found = campaign(
         protocol,
-        range(seeds),
+        range(first, first + seeds),
         faults="all",
         workload="mixed:think_s=0.025",
         seconds=seconds,

@@ -1,4 +1,4 @@
-"""A number from outside, however large, stops no replica and keeps none busy for ever."""
+"""No number in a message, however large, crashes a replica or keeps it busy forever."""
 
 from typing import Any
 
@@ -36,7 +36,7 @@ COUNTED: list[tuple[type[Protocol], Message]] = [
 
 
 @pytest.mark.parametrize(("kind", "message"), COUNTED, ids=lambda each: type(each).__name__)
-def test_what_nobody_can_count_up_to_is_refused_before_any_step(
+def test_an_excessive_term_or_ballot_is_rejected_before_any_step(
     kind: type[Protocol], message: Message
 ) -> None:
     with pytest.raises(BadInput, match="<= 281474976710656"):
@@ -44,7 +44,7 @@ def test_what_nobody_can_count_up_to_is_refused_before_any_step(
 
 
 @pytest.mark.parametrize("name", ["x#y", "r2#", "r2#-1", "r2#1#2", "r2#" + "9" * 5000])
-def test_what_names_no_memory_is_refused_before_any_step(name: str) -> None:
+def test_a_malformed_name_is_rejected_before_any_step(name: str) -> None:
     with pytest.raises(BadInput, match="matching regex"):
         Table(Raft(), 3).codec.decode(encode(raft.Rejoin(name)))
 
@@ -58,9 +58,10 @@ def test_what_names_no_memory_is_refused_before_any_step(name: str) -> None:
     ],
     ids=lambda each: type(each).__name__,
 )
-def test_what_cannot_be_is_not_believed(kind: type[Protocol], message: Any) -> None:
-    """Nobody holds more than the leader has, and no leader proposes so far ahead: a later one would
-    fill the gap, slot by slot."""
+def test_an_impossible_index_is_ignored(kind: type[Protocol], message: Any) -> None:
+    """No follower has more entries than the leader, and no leader proposes this far ahead: its
+    successor would have to fill the gap slot by slot.
+    """
     table = Table(kind(), 3)
     table.run(0)
     table.do(Put("x", 1))

@@ -47,7 +47,7 @@ def test_a_class_is_found_by_its_import_path() -> None:
         ":X",
     ],
 )
-def test_what_is_no_protocol_is_refused_in_one_line(name: str) -> None:
+def test_a_name_that_is_no_protocol_is_rejected_in_one_line(name: str) -> None:
     with pytest.raises(BadInput) as caught:
         protocol(name)
     assert "\n" not in str(caught.value)
@@ -62,7 +62,7 @@ def test_an_unknown_name_lists_the_known_ones() -> None:
 @pytest.mark.parametrize(
     "text", ["raise RuntimeError('two\\nlines')", "1 / 0", "import nowhere", "def ("]
 )
-def test_a_module_that_cannot_be_imported_is_refused_in_one_line(
+def test_a_module_that_cannot_be_imported_is_rejected_in_one_line(
     text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "broken_protocol.py").write_text(text)

@@ -1,4 +1,4 @@
-"""One test for each claim: of the papers, and of the essay at the top of the package."""
+"""One test per claim of the Paxos papers and of the package's documentation."""
 
 from typing import Any
 
@@ -62,7 +62,7 @@ def test_a_command_takes_one_round_trip_and_2n_messages() -> None:
     assert counts == [("Request", 1), ("Accept", 4), ("Accepted", 4), ("Reply", 1)]
 
 
-def test_a_promise_refuses_lower_ballots() -> None:
+def test_a_promise_rejects_lower_ballots() -> None:
     table = cluster()
     prepare(table, (9, "r3"), "r2")
     assert table.take(Promise)
@@ -274,7 +274,7 @@ def test_a_late_proposal_does_not_take_the_place_of_what_was_learned(restarts: b
     assert promise.votes == ((slot, Vote((0, ""), value("chosen"), True)),)
 
 
-def test_a_leader_learns_from_nobody() -> None:
+def test_a_leader_ignores_learn_messages() -> None:
     table = cluster()
     slot = state(table, "r1").committed + 1
     table.put("r2", "r1", Learn(slot, (value("other"),), slot))
@@ -294,7 +294,7 @@ def test_a_replica_that_lags_too_far_gets_a_snapshot(chunk_bytes_max: int) -> No
     assert state(table, "r3").sessions == state(table, "r1").sessions
 
 
-def test_the_log_is_cut_at_snapshots_but_for_a_tail() -> None:
+def test_the_log_is_compacted_at_snapshots_but_for_a_tail() -> None:
     table = cluster(snapshot_every=10, lag_max=5, batch_max=1)
     for number in range(57):
         table.write(number)
@@ -302,7 +302,7 @@ def test_the_log_is_cut_at_snapshots_but_for_a_tail() -> None:
         assert len(state(table, node).votes) <= 10 + 5 + 1
 
 
-def test_nothing_is_cut_before_the_snapshot_is_durable() -> None:
+def test_nothing_is_compacted_before_the_snapshot_is_durable() -> None:
     table = cluster(snapshot_every=10, lag_max=0, batch_max=1)
     table.auto_save = False
     for number in range(25):
@@ -312,7 +312,7 @@ def test_nothing_is_cut_before_the_snapshot_is_durable() -> None:
     assert len(state(table, "r1").votes) < 20
 
 
-def test_a_candidate_that_lags_behind_a_cut_log_catches_up_first() -> None:
+def test_a_candidate_that_lags_behind_a_compacted_log_catches_up_first() -> None:
     table = cluster(snapshot_every=10, lag_max=0, batch_max=1)
     for number in range(25):
         table.ask(Put("x", number))
@@ -352,7 +352,7 @@ def test_without_a_quorum_clients_get_an_indefinite_answer_at_their_deadline() -
     assert table.saw("stepped_down", "r1")
 
 
-def test_commands_beyond_the_queue_are_refused_and_tried_again() -> None:
+def test_commands_beyond_the_queue_are_rejected_and_tried_again() -> None:
     table = Table(MultiPaxos(queue_max=1, pipeline_max=1, batch_max=1), 3, clients=4)
     table.run(0)
     for number in range(1, 5):
@@ -401,7 +401,7 @@ def test_a_batch_waits_for_its_delay_unless_it_is_full() -> None:
     assert {len(m.value) for _, _, m in table.find(Accept)} == {2}
 
 
-def test_a_slow_command_does_not_breed_copies_of_itself() -> None:
+def test_a_slow_command_is_not_proposed_twice() -> None:
     table = cluster(reads="log")
     table.ask(Append("x", "!"))
     (request,) = table.take(Request)
@@ -499,7 +499,7 @@ def test_quorums_may_be_of_unequal_sizes(
         {"election_timeout_s": (1.0, 0.5)},
     ],
 )
-def test_what_cannot_work_is_refused_in_one_line(params: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected_in_one_line(params: dict[str, Any]) -> None:
     with pytest.raises(BadInput) as caught:
         MultiPaxos(**params).validate(5)
     assert "\n" not in str(caught.value)

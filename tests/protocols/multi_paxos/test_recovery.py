@@ -1,4 +1,4 @@
-"""A replica that lost its disk votes again only under the rule of `recovery.py`."""
+"""A replica that lost its disk votes again only after the rejoin procedure of `replica.py`."""
 
 from typing import Any
 
@@ -72,7 +72,7 @@ def test_what_only_the_wiped_replica_and_one_other_voted_for_is_not_missed() -> 
     table.ask(Put("x", "chosen"))
     table.deliver(to="r1")
     table.deliver(Accept, to="r2")
-    table.take()  # chosen by r1 and r2; nobody has been told, and r3 never heard of it
+    table.take()  # chosen by r1 and r2; no replica has learned that, and r3 never saw it
     table.crash("r1")
     table.wipe("r2")
     table.run(3)
@@ -84,7 +84,7 @@ def test_what_only_the_wiped_replica_and_one_other_voted_for_is_not_missed() -> 
     assert table.read() == "chosen"
 
 
-def test_a_stray_promise_from_before_the_wipe_elects_nobody() -> None:
+def test_a_stray_promise_from_before_the_wipe_elects_no_leader() -> None:
     table = cluster(5)
     leader = state(table, "r1")
     # r5 campaigns; r2 and r4 promise, r2 forgets it, and the promises arrive late.
@@ -145,7 +145,7 @@ def test_a_late_promise_for_a_ballot_that_is_used_again_does_not_count() -> None
     assert "r3" in state(table, "r2").promises, "this one knows that r5 was reborn"
 
 
-def test_a_rebirth_is_remembered_over_a_restart_and_passed_on() -> None:
+def test_a_new_incarnation_is_remembered_over_a_restart_and_passed_on() -> None:
     table = cluster(5)
     table.wipe("r2")
     table.run(3)
@@ -189,7 +189,7 @@ def test_a_leader_that_crashes_meanwhile_is_replaced() -> None:
     assert table.read() == "kept"
 
 
-def test_a_welcome_for_an_earlier_memory_is_ignored() -> None:
+def test_a_welcome_for_an_earlier_incarnation_is_ignored() -> None:
     table = cluster()
     table.wipe("r2")
     table.wipe("r2")
@@ -213,7 +213,7 @@ def test_an_installed_snapshot_counts_only_once_it_is_durable() -> None:
     assert recovered(table, "r2")
 
 
-def test_one_rebirth_costs_one_ballot() -> None:
+def test_one_rejoin_costs_one_ballot() -> None:
     table = cluster()
     table.wipe("r2")
     table.run(5)
@@ -260,7 +260,7 @@ def test_a_leader_without_a_phase_1_quorum_is_not_endangered_by_a_rejoin() -> No
     assert table.read() == "goes on"
 
 
-def test_two_wiped_of_three_answer_nothing_and_lie_about_nothing() -> None:
+def test_two_wiped_of_three_stop_without_a_wrong_result() -> None:
     table = cluster(deadline_s=3.0)
     table.wipe("r2")
     table.wipe("r3")

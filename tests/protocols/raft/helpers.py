@@ -1,4 +1,4 @@
-"""A Raft cluster on a table, and words for what tests do with it."""
+"""Helpers that set up and inspect a Raft cluster in the test harness."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ def state(table: Table, node: str) -> Any:
 
 
 def leader(table: Table) -> str:
-    """The one that leads in the highest term."""
+    """Return the leader of the highest term, or ""."""
     leading = [(n.term, i) for i, n in table.nodes.items() if getattr(n, "role", "") == "leader"]
     return max(leading, default=(0, ""))[1]
 
@@ -42,7 +42,7 @@ def entries(*terms: int) -> tuple[Entry, ...]:
 
 
 def give_log(table: Table, node: str, *terms: int, term: int = 0) -> None:
-    """A log with entries of these terms, as if it had been written in earlier lives."""
+    """Restart `node` with a log whose entries have these terms."""
     table.crash(node)
     table.images[node]["", "log"] = Log(entries(*terms))
     table.images[node]["", "term"] = max((term, *terms))
@@ -71,7 +71,7 @@ def terms_of(table: Table, node: str) -> list[int]:
 
 
 def order(table: Table, *members: str, learners: tuple[str, ...] = (), lead: str = "") -> int:
-    """Let the operator ask; nothing is delivered yet."""
+    """Invoke an operator request without delivering any message, and return its number."""
     table.ops += 1
     table.step("o1", Invoke(table.ops, order_body(members, learners, lead)))
     return table.ops

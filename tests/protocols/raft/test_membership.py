@@ -1,4 +1,4 @@
-"""Changing members (section 6; D 4: the dissertation's), learners, and handing over (D 3.10)."""
+"""Membership changes (section 6; dissertation 4), learners and leadership transfer (3.10)."""
 
 from typing import Any
 
@@ -177,7 +177,7 @@ def test_a_new_leader_finishes_the_change_that_it_finds() -> None:
         assert voters(table, leader(table)) == ("r1", "r2", "r3")
 
 
-def test_an_order_that_is_so_already_takes_a_round_of_heartbeats_and_no_entry() -> None:
+def test_a_change_to_the_current_members_takes_a_round_of_heartbeats_and_no_entry() -> None:
     table = cluster(3)
     last = state(table, "r1").log.last_index
     op = order(table, "r3", "r2", "r1")
@@ -189,7 +189,7 @@ def test_an_order_that_is_so_already_takes_a_round_of_heartbeats_and_no_entry() 
 
 
 @pytest.mark.parametrize("lead", ["", "r1"], ids=["members", "leader"])
-def test_a_leader_that_was_deposed_does_not_say_that_it_is_so_already(lead: str) -> None:
+def test_a_leader_that_was_deposed_does_not_say_that_a_change_is_done(lead: str) -> None:
     """r1 does not know that r4 has taken its place."""
     table = cluster(3, spares=1, check_quorum=False)
     away = apart("r1")
@@ -212,7 +212,7 @@ def test_followers_send_the_operator_to_the_leader() -> None:
     assert [m for _, _, m in table.take(Refused)] == [Refused(7, "r1", "it does not lead")]
 
 
-def test_members_that_are_not_there_are_refused() -> None:
+def test_members_that_are_not_there_are_rejected() -> None:
     table = cluster(3)
     table.put("o1", "r1", ChangeMembers(7, ("r1", "r9"), ()))
     table.deliver(ChangeMembers)
@@ -269,7 +269,7 @@ def test_d_4_2_2_a_leader_that_leaves_does_not_count_itself() -> None:
     assert node.quorum_index() == node.committed
 
 
-def test_d_4_2_3_a_removed_server_that_does_not_know_disturbs_nobody() -> None:
+def test_d_4_2_3_a_removed_server_that_does_not_know_does_not_disrupt_the_leader() -> None:
     table = cluster(3, spares=1)
     away = apart("r3")
     op = order(table, "r1", "r2", "r4")
@@ -333,7 +333,7 @@ def test_learners_alone_change_in_one_entry() -> None:
     assert state(table, "r1").log.last_index == before + 1
 
 
-def test_everybody_says_which_members_are_final() -> None:
+def test_every_server_reports_the_final_members() -> None:
     table = cluster(3, spares=1)
     changed(table, "r1", "r2", "r4")
     located = {node: table.saw("members", node)[-1] for node in ("r1", "r2", "r3", "r4")}
@@ -436,7 +436,7 @@ def test_d_3_10_while_members_change_the_lead_stays() -> None:
     assert [m.why for _, _, m in table.take(Refused)] == ["members are changing"]
 
 
-def test_d_3_10_who_does_not_take_over_is_given_up() -> None:
+def test_d_3_10_a_transfer_is_aborted_if_the_target_does_not_take_over() -> None:
     table = cluster(3)
     table.crash("r3")
     op = order(table, lead="r3")
@@ -446,7 +446,7 @@ def test_d_3_10_who_does_not_take_over_is_given_up() -> None:
     assert not obeyed(table, op)
 
 
-def test_who_has_no_vote_cannot_lead() -> None:
+def test_a_non_voter_cannot_lead() -> None:
     table = cluster(3, spares=1)
     table.put("o1", "r1", TransferLeadership(7, "r4"))
     table.deliver(TransferLeadership)

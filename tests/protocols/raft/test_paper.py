@@ -1,6 +1,6 @@
-"""One test for each claim: of the papers, with the section, and of the essays in the package.
+"""One test per claim of the Raft papers and of the package's documentation.
 
-Sections are those of the paper (extended version); D stands for the dissertation.
+Numbers in test names are sections of the extended paper, or of the dissertation after `d_`.
 """
 
 from typing import Any
@@ -123,7 +123,7 @@ def test_5_2_a_candidate_follows_a_leader_of_its_term() -> None:
     assert (state(table, "r1").role, state(table, "r1").leader) == ("follower", "r2")
 
 
-def test_5_1_who_hears_of_a_higher_term_steps_down() -> None:
+def test_5_1_a_server_that_sees_a_higher_term_steps_down() -> None:
     table = cluster(**OUTRIGHT)
     table.put("r2", "r1", Appended(7, False, 0, 0, 0, 0, "r2"))
     table.deliver(Appended)
@@ -131,7 +131,7 @@ def test_5_1_who_hears_of_a_higher_term_steps_down() -> None:
     assert table.saw("stepped_down", "r1") == [(1,)]
 
 
-def test_5_1_what_is_of_a_lower_term_is_refused_with_the_term() -> None:
+def test_5_1_a_message_of_a_lower_term_is_rejected_with_the_term() -> None:
     table = cluster()
     give_log(table, "r3", 1, 1, 4)
     table.put("r1", "r3", AppendEntries(1, 2, 1, (), 2, 9))
@@ -191,7 +191,7 @@ def test_d_9_6_a_server_that_cannot_win_does_not_raise_its_term() -> None:
     assert state(table, "r3").leader == "r1"
 
 
-def test_d_9_6_who_hears_a_leader_grants_no_pre_vote() -> None:
+def test_d_9_6_a_follower_with_a_live_leader_grants_no_pre_vote() -> None:
     table = cluster()
     for term in (2, 50):
         table.put("r3", "r2", RequestPreVote(term, "r3", 99, 9))
@@ -209,7 +209,7 @@ def test_a_pre_candidate_whose_term_is_over_learns_the_new_one() -> None:
     assert (state(table, "r3").term, state(table, "r3").role) == (6, "follower")
 
 
-def test_d_4_2_3_who_hears_a_leader_ignores_candidates_term_and_all() -> None:
+def test_d_4_2_3_a_follower_with_a_live_leader_ignores_candidates_term_and_all() -> None:
     table = cluster()
     assert ask_vote(table, "r2", 50, (99, 9)) is None
     assert ask_vote(table, "r1", 50, (99, 9)) is None
@@ -294,7 +294,7 @@ def test_5_3_a_command_takes_one_round_trip_and_2n_messages() -> None:
     assert counts == [("Request", 1), ("AppendEntries", 4), ("Appended", 4), ("Reply", 1)]
 
 
-def test_5_3_entries_are_refused_where_the_one_before_differs() -> None:
+def test_5_3_entries_are_rejected_where_the_one_before_differs() -> None:
     table = Table(Raft(), 3)
     give_log(table, "r2", 1, 1, 2)
     append(table, "r1", "r2", 5, (3, 4), 5)
@@ -427,7 +427,7 @@ def test_answers_of_outsiders_do_not_count() -> None:
     ids=lambda message: type(message).__name__,
 )  # fmt: skip
 @pytest.mark.parametrize("node", ["r1", "r2", "r3"])
-def test_who_is_no_server_is_believed_nothing(node: str, message: Message) -> None:
+def test_unknown_senders_are_ignored(node: str, message: Message) -> None:
     """To a leader, a follower, and one that lost its disk; with true terms, and terms to come."""
     table = cluster()
     table.wipe("r3")
@@ -451,7 +451,7 @@ def test_d_10_2_entries_are_sent_without_waiting_for_answers() -> None:
     assert len(table.find(AppendEntries, to="r2")) == 5
 
 
-def test_no_more_than_a_window_is_under_way_to_a_follower() -> None:
+def test_no_more_than_a_window_is_in_flight_to_a_follower() -> None:
     table = cluster(clients=5, batch_max=1, reads="log", window_max=2)
     for number in range(1, 6):
         table.write(0, client=f"c{number}")
@@ -465,7 +465,7 @@ def test_no_more_than_a_window_is_under_way_to_a_follower() -> None:
     assert state(table, "r3").executed == state(table, "r1").executed
 
 
-def test_while_probing_one_message_is_under_way() -> None:
+def test_while_probing_one_message_is_in_flight() -> None:
     table = Table(Raft(**OUTRIGHT), 3)
     give_log(table, "r1", *(1,) * 50)
     elect(table, "r1", "r2")
@@ -492,7 +492,7 @@ def batch_of(count: int, size: int) -> list[Any]:
     return [Entry(1, (Command("s", 1, b"x" * size),)) for _ in range(count)]
 
 
-def test_what_comes_early_waits_for_what_is_before_it() -> None:
+def test_an_out_of_order_message_waits_for_its_predecessor() -> None:
     table = Table(Raft(), 3)
     append(table, "r1", "r2", 1, (0, 0), 1)
     append(table, "r1", "r2", 1, (2, 1), 1)
@@ -505,7 +505,7 @@ def test_what_comes_early_waits_for_what_is_before_it() -> None:
     assert not len(state(table, "r2").buffered.held)
 
 
-def test_what_came_early_is_forgotten_with_its_term() -> None:
+def test_buffered_messages_are_dropped_with_their_term() -> None:
     table = Table(Raft(), 3)
     append(table, "r1", "r2", 1, (0, 0), 1)
     append(table, "r1", "r2", 1, (2, 1), 1)
@@ -513,7 +513,7 @@ def test_what_came_early_is_forgotten_with_its_term() -> None:
     assert terms_of(table, "r2") == [1, 2]
 
 
-def test_what_comes_early_is_bounded_in_messages_and_in_bytes() -> None:
+def test_the_reorder_buffer_is_bounded_in_messages_and_in_bytes() -> None:
     """What has no room is refused, so that it comes again; what is over gives its room back."""
     table = Table(Raft(), 3)
     append(table, "r1", "r2", 1, (0, 0), 1)
@@ -752,7 +752,7 @@ def test_7_a_candidate_that_installs_a_snapshot_follows(pre_vote: bool) -> None:
     assert node.log.base.index == node.committed == node.log.last_index
 
 
-def test_7_the_log_is_cut_at_snapshots_but_for_a_tail() -> None:
+def test_7_the_log_is_compacted_at_snapshots_but_for_a_tail() -> None:
     table = cluster(snapshot_every=10, lag_max=5, batch_max=1)
     for number in range(57):
         table.write(number)
@@ -760,7 +760,7 @@ def test_7_the_log_is_cut_at_snapshots_but_for_a_tail() -> None:
         assert len(state(table, node).log) <= 10 + 5 + 1
 
 
-def test_7_nothing_is_cut_before_the_snapshot_is_durable() -> None:
+def test_7_nothing_is_compacted_before_the_snapshot_is_durable() -> None:
     table = cluster(snapshot_every=10, lag_max=0, batch_max=1)
     table.auto_save = False
     for number in range(25):
@@ -932,7 +932,7 @@ def test_followers_keep_the_promise_that_leases_rest_on() -> None:
 # --- D 3.10: leadership transfer ------------------------------------------------------------------
 
 
-def test_d_3_10_who_is_invited_campaigns_at_once_and_without_pre_votes() -> None:
+def test_d_3_10_an_invited_server_campaigns_at_once_and_without_pre_votes() -> None:
     table = cluster()
     table.put("r1", "r3", TimeoutNow(1))
     table.deliver(TimeoutNow)
@@ -962,7 +962,7 @@ def test_without_a_majority_clients_get_an_indefinite_answer_at_their_deadline()
     assert table.saw("stepped_down", "r1")
 
 
-def test_commands_beyond_the_queue_are_refused_and_tried_again() -> None:
+def test_commands_beyond_the_queue_are_rejected_and_tried_again() -> None:
     table = Table(Raft(queue_max=1, pipeline_max=1, batch_max=1), 3, clients=4)
     table.run(0)
     for number in range(1, 5):
@@ -1024,7 +1024,7 @@ def test_pipeline_max_bounds_what_is_not_committed() -> None:
     assert {len(e.commands) for _, _, m in table.find(AppendEntries) for e in m.entries} == {4}
 
 
-def test_a_slow_command_does_not_breed_copies_of_itself() -> None:
+def test_a_slow_command_is_not_proposed_twice() -> None:
     table = cluster(reads="log")
     table.ask(Append("x", "!"))
     (request,) = table.take(Request)
@@ -1071,7 +1071,7 @@ def test_a_follower_names_the_leader() -> None:
         {"window_max": 0},
     ],
 )
-def test_what_cannot_work_is_refused_in_one_line(params: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected_in_one_line(params: dict[str, Any]) -> None:
     with pytest.raises(BadInput) as caught:
         Raft(**params).validate(5)
     assert "\n" not in str(caught.value)

@@ -1,4 +1,4 @@
-"""A server that lost its disk comes back under another name (recovery.py)."""
+"""A server that lost its disk rejoins under a new name."""
 
 import pytest
 
@@ -18,7 +18,7 @@ from tests.protocols.harness import Table, apart
 from tests.protocols.raft.helpers import cluster, leader, obeyed, order, state, voters
 
 
-def test_a_name_is_an_address_and_when_its_memory_began() -> None:
+def test_a_name_is_an_address_and_an_incarnation() -> None:
     assert name_of("r3", 0) == "r3"
     assert name_of("r3", 7) == "r3#7"
     assert [(server_of(n), born_of(n)) for n in ("r3", "r3#7")] == [("r3", 0), ("r3", 7)]
@@ -104,7 +104,7 @@ def test_a_crash_of_the_leader_during_recovery_delays_it(steps: int) -> None:
     assert table.read() == "kept"
 
 
-def test_what_the_new_memory_says_does_not_count_for_the_old() -> None:
+def test_messages_of_the_new_incarnation_do_not_count_for_the_old() -> None:
     """r3 held an entry that r1 counts on; its successor's acknowledgement is not r3's."""
     table = cluster(3)
     table.ask(Put("x", 1))
@@ -119,7 +119,7 @@ def test_what_the_new_memory_says_does_not_count_for_the_old() -> None:
     assert node.progress[-1].match == 0
 
 
-def test_a_late_acknowledgement_of_the_old_memory_is_not_the_new_ones() -> None:
+def test_a_late_acknowledgement_of_the_old_incarnation_is_not_the_new_ones() -> None:
     table = cluster(3)
     table.ask(Put("x", 1))
     table.deliver(Request)
@@ -143,7 +143,7 @@ def test_votes_of_a_name_that_is_in_no_configuration_do_not_count() -> None:
     assert state(table, "r1").role == "candidate"
 
 
-def test_a_late_vote_for_the_old_memory_does_not_elect_its_successor() -> None:
+def test_a_late_vote_for_the_old_incarnation_does_not_elect_its_successor() -> None:
     table = cluster(3, pre_vote=False, check_quorum=False)
     table.wipe("r3")
     table.run(2)
@@ -161,7 +161,7 @@ def test_a_late_vote_for_the_old_memory_does_not_elect_its_successor() -> None:
     assert state(table, "r3").role == "leader"
 
 
-def test_one_vote_is_not_given_to_two_memories_of_a_server() -> None:
+def test_one_vote_is_not_given_to_two_incarnations_of_a_server() -> None:
     table = Table(Raft(pre_vote=False, check_quorum=False), 3)
     for name in ("r3", "r3#2"):
         table.put("r3", "r2", RequestVote(5, name, 9, 4, False))
@@ -187,7 +187,7 @@ def test_a_restart_that_finds_nothing_takes_a_new_name() -> None:
     assert state(table, "r3").recovering
 
 
-def test_a_wiped_server_gets_a_snapshot_when_the_log_was_cut() -> None:
+def test_a_wiped_server_gets_a_snapshot_when_the_log_was_compacted() -> None:
     table = cluster(3, snapshot_every=10, lag_max=0, batch_max=1)
     for number in range(30):
         table.write(number)
