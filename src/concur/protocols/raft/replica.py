@@ -135,6 +135,7 @@ class Replica(
     installing: int = 0  # last index of a snapshot that is loaded but not yet durable, or 0
     configurations: tuple[tuple[int, Configuration], ...] = ()  # by index, from the last committed
     waiting_clients: Map[int, tuple[str, ...]] = Map()  # by index; only on a leader
+
     # Elections.
     votes: tuple[Name, ...] = ()
     invited: bool = False  # the leader requested this election with TimeoutNow
