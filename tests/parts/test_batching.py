@@ -72,7 +72,7 @@ def test_a_lagging_replica_catches_up_by_bounded_messages(kind: Any) -> None:
             for replica in ("r1", "r3"):
                 for name in list(table.timers[replica]):
                     if name in ("heartbeat", "catch-up", "resend"):
-                        table.ring(replica, name)
+                        table.fire(replica, name)
         longest = max([longest, *(len(encode(message)) for _, _, message in table.wires)])
         table.deliver()
         if table.nodes["r3"].executed == table.nodes["r1"].executed:
@@ -87,7 +87,7 @@ def test_a_promise_of_long_votes_comes_in_parts() -> None:
     for key in range(10):
         table.ask(Put(f"k{key}", "x" * 700))
         table.settle()
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     node = table.nodes["r2"]
     source = acceptor.Prepare((99, "r3"), 1, table.nodes["r3"].reborn)
     sent = node.step(Deliver("r3", source), table.inputs)

@@ -72,7 +72,7 @@ def test_silence_turns_the_client_to_each_replica_in_turn() -> None:
     op = table.ask(Put("x", 2))
     asked = [target(table)]
     for _ in range(4):
-        table.ring("c1", ("retry", op))
+        table.fire("c1", ("retry", op))
         asked.append(target(table))
     assert asked == ["r1", "r2", "r3", "r1", "r2"]
 
@@ -95,7 +95,7 @@ def test_a_stale_hint_to_a_dead_replica_does_not_stop_the_rotation() -> None:
     seq = sent(table).command.seq
     asked = []
     for _ in range(3):
-        table.ring("c1", ("retry", op))
+        table.fire("c1", ("retry", op))
         asked.append(target(table))
         if asked[-1] == "r2":
             answer(table, NotLeader("c1.s", seq, "r1"), "r2")
@@ -175,7 +175,7 @@ def test_an_overloaded_replica_makes_a_command_wait() -> None:
     request = sent(table)
     answer(table, Overloaded("c1.s", request.command.seq))
     assert ("c1", op) not in table.answers
-    table.ring("c1", ("retry", op))
+    table.fire("c1", ("retry", op))
     assert sent(table).command == request.command
 
 

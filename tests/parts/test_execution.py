@@ -66,5 +66,5 @@ def test_a_follower_that_acknowledges_first_executes_in_a_step_of_its_own(first:
         assert table.result(asked) is None
     if first:
         assert follower.executed == before
-        table.ring("r2", "execute")
+        table.fire("r2", "execute")
     assert follower.executed == before + 1

@@ -31,10 +31,10 @@ def lagging(**params: Any) -> Table:
     for number in range(26):
         table.ask(_put(number))
         table.settle(cut=apart("r3"))
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver()
     table.take()
-    table.ring("r3", "catch-up")
+    table.fire("r3", "catch-up")
     table.deliver(LearnRequest)
     return table
 
@@ -71,7 +71,7 @@ def test_a_lost_chunk_is_asked_for_again_and_nothing_else_is() -> None:
     table.deliver(SnapshotChunk)
     table.deliver(FetchSnapshot)
     (lost,) = table.take(SnapshotChunk)
-    table.ring("r3", "transfer")
+    table.fire("r3", "transfer")
     table.deliver(FetchSnapshot)
     (again,) = table.find(SnapshotChunk)
     assert again[2] == lost[2]
@@ -87,7 +87,7 @@ def test_a_transfer_goes_on_with_another_source() -> None:
     table.take(SnapshotChunk)
     table.crash("r1")
     for _ in range(3):
-        table.ring("r3", "transfer")
+        table.fire("r3", "transfer")
     (request,) = table.take(FetchSnapshot, to="r2")
     assert request[2].offset == 100  # type: ignore[attr-defined]
     table.hand(request)

@@ -33,7 +33,7 @@ def test_a_replica_that_offers_a_snapshot_replaces_a_silent_source():
     table.hand(other)
     assert not table.take(FetchSnapshot, to="r2"), "the first source still has time to answer"
     for _ in range(TIMEOUTS_MAX):
-        table.ring("r3", "transfer")
+        table.fire("r3", "transfer")
     table.hand(other)
     (request,) = table.take(FetchSnapshot, to="r2")
     table.hand(request)

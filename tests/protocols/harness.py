@@ -222,7 +222,7 @@ class Table:
 
     # --- time ------------------------------------------------------------------------------------
 
-    def ring(self, node: str, name: TimerName) -> None:
+    def fire(self, node: str, name: TimerName) -> None:
         """Fire an armed timer now."""
         del self.timers[node][name]
         self.step(node, Timer(name))
@@ -239,7 +239,7 @@ class Table:
                 break
             at, node, _, name = min(due)
             self.time_ns = max(self.time_ns, at)
-            self.ring(node, name)
+            self.fire(node, name)
             self.settle(cut=cut)
         self.time_ns = end
 

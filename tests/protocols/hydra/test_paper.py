@@ -54,7 +54,7 @@ def force_gap_agreement(table: Table) -> None:
     """Let r1 ask for what it lacks, and get no answer; its GapCommit is on its way."""
     flush(table, "s1", "s2")
     while not table.find(GapCommit):
-        table.ring("r1", "drop")
+        table.fire("r1", "drop")
         table.take(SlotLookup)
 
 
@@ -102,7 +102,7 @@ def test_a_message_that_the_leader_gives_up_leaves_its_place_in_other_logs() -> 
     flush(table, "s1", "s2")
     assert [len(bodies(table, r)) for r in ("r1", "r2", "r3")] == [0, 2, 2]
     for _ in range(2):
-        table.ring("r1", "drop")
+        table.fire("r1", "drop")
         table.take(SlotLookup)
     table.take(RequestReply)
     table.deliver(GapCommit)
@@ -126,7 +126,7 @@ def test_a_no_op_survives_a_merge_with_a_log_that_has_only_the_next_one() -> Non
     table.take(GapCommit, to="r3")
     table.settle()
     for receivers in ("r2", "r4"), ("r2",):
-        table.ring("r1", "sync")
+        table.fire("r1", "sync")
         for replica in receivers:
             table.deliver(SyncPrepare, to=replica)
         table.take(SyncPrepare)
@@ -141,7 +141,7 @@ def test_a_no_op_survives_a_merge_with_a_log_that_has_only_the_next_one() -> Non
     table.crash("r1")
     table.take()
     for _ in range(2):  # the first one would be for r2 to lead
-        table.ring("r3", "leader")
+        table.fire("r3", "leader")
         table.settle(cut=apart("r2"))
     assert state(table, "r3").leads()
     table.run(1)
@@ -165,7 +165,7 @@ def test_a_raised_place_is_lowered_again_in_a_view_with_a_lower_floor() -> None:
     table.take(GapCommit, to="r2")
     table.settle()
     begin_session("s1", now - 3)
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.settle()
     stamp(table, "s1", "a")
     table.deliver(Stamped, to="r3")
@@ -190,9 +190,9 @@ def test_a_new_leader_with_a_snapshot_has_each_message_once() -> None:
     while leader.log.last_index < 10:
         table.ask(Put("x", "a"))
         table.run(0.005, cut=apart("r2"))
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.settle(cut=apart("r1", "r2"))
-    table.ring("r2", "drop")
+    table.fire("r2", "drop")
     table.settle(cut=apart("r1", "r2"))
     assert (follower.synced, len(follower.log)) == (10, 0)
     while leader.log.last_index < 15:
@@ -201,7 +201,7 @@ def test_a_new_leader_with_a_snapshot_has_each_message_once() -> None:
     assert [state(table, r).synced for r in ("r1", "r2", "r3", "r4")] == [15, 10, 10, 5]
     table.crash("r1")
     table.take()
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.settle(cut=apart("r5"))
     assert [m.number for m in follower.log] == [11, 12, 13, 14, 15]
     table.run(0.3)
@@ -215,13 +215,13 @@ def test_a_snapshot_ends_before_another_message_than_the_slot_tells() -> None:
     table.take(Stamped, source="s2", to="r1")
     table.deliver(Stamped)
     force_gap_agreement(table)
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.settle(cut=apart("r3"))
     assert [len(state(table, r).log) for r in ("r1", "r3")] == [1, 2]
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.deliver(SyncPrepare, to="r3")
     table.take()
-    table.ring("r3", "drop")
+    table.fire("r3", "drop")
     table.settle()
     assert state(table, "r3").synced == 3
     assert [m.command for m in state(table, "r3").log] == [other]

@@ -189,7 +189,7 @@ def test_a_sync_says_in_one_checksum_what_backups_have_guessed_right() -> None:
         table.deliver(ClientReply)
         table.result(op)
     assert len(state(table, "r2").guesses) == 5
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.deliver(Sync, to="r2")
     assert not len(state(table, "r2").guesses)
     assert [type(m) for _, _, m in table.find(source="r2")] == [PrepareOk]
@@ -236,7 +236,7 @@ def test_a_command_sent_twice_is_executed_once() -> None:
 
 def test_a_client_in_an_old_view_falls_back_to_the_new_primary() -> None:
     table = group()
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.settle()
     assert state(table, "r2").leads()
     op = table.ask(Put("x", 2))
@@ -292,7 +292,7 @@ def test_what_is_committed_outlives_a_sync_from_before_the_restart_of_the_primar
     table = group()
     table.off_s["c1"] = 0.04  # fast, and within `ahead_s`
     table.write("older")
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     (late,) = table.find(Sync, to="r2")
     table.settle()
     table.restart("r1")  # which forgets how far clients' clocks were, and counts anew
@@ -311,11 +311,11 @@ def test_a_slow_path_command_keeps_its_place_however_old_it_is() -> None:
     """c2's clock is slow. r1 has refused its command and then ordered it as its client asked, so a
     Sync that speaks of later times is no reason for r2 to forget it: c1's command rests on it."""
     table = group()
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     (early,) = table.find(Sync, to="r2")
     table.settle()
     table.write("a")
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     (late,) = table.find(Sync, to="r2")
     table.settle()
     table.hand(early)  # r2 takes old commands again
@@ -346,10 +346,10 @@ def test_a_wrong_guess_that_the_log_was_cut_over_does_not_spoil_those_behind_it(
     late = table.take(ClientRequest, to="r1")
     first = table.ask(Put("x", "in its place"), "c3")
     table.wires.clear()
-    table.ring("c3", ("retry", first))
+    table.fire("c3", ("retry", first))
     for what in (Request, Prepare, PrepareOk):
         table.deliver(what)
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver(Commit, to="r2")
     table.hand(("r2", "r2", TakeSnapshot()))
     assert not len(state(table, "r2").log)

@@ -101,7 +101,7 @@ def leader_alone_has_it(table: Table) -> None:
     table.deliver(Reply)
     answered = ("c1", op) in table.answers
     table.restart("s1")
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.run(1.0, cut=apart("r1"))
     assert not answered or table.read() == "mine", "it was answered, and is gone"
 
@@ -127,7 +127,7 @@ def test_replies_that_take_longer_than_the_switch_remembers_reach_the_client_in_
     op = table.ask(Put("x", 2))
     for attempt in range(2):
         if attempt:
-            table.ring("c1", ("retry", op))
+            table.fire("c1", ("retry", op))
         table.deliver(Request)
         table.deliver(Stamped)
         late = table.take(RequestReply)

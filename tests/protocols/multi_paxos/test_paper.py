@@ -94,7 +94,7 @@ def test_a_repeated_prepare_is_promised_again() -> None:
 
 def elect(table: Table, candidate: str, promises: dict[str, dict[int, Vote]]) -> tuple[int, str]:
     """Let `candidate` campaign and hear made-up promises."""
-    table.ring(candidate, "election")
+    table.fire(candidate, "election")
     ballot: tuple[int, str] = state(table, candidate).ballot
     table.take()
     for acceptor, votes in promises.items():
@@ -157,7 +157,7 @@ def test_a_ballot_is_never_used_twice() -> None:  # mutant P7
     used = {state(table, "r1").ballot}
     for _ in range(3):
         table.restart("r1")
-        table.ring("r1", "election")
+        table.fire("r1", "election")
         assert state(table, "r1").ballot not in used
         used.add(state(table, "r1").ballot)
         table.take()
@@ -188,7 +188,7 @@ def test_a_large_promise_comes_in_parts() -> None:
     table.deliver(Accept)
     table.crash("r1")
     table.wires.clear()
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     table.settle(cut=apart("r1"))
     assert len(table.saw("leader", "r3")) == 1
     table.run(2, cut=apart("r1"))
@@ -214,7 +214,7 @@ def test_a_new_leader_finishes_what_the_old_one_began() -> None:
     table.deliver(Accept, to="r2")
     table.crash("r1")
     table.wires.clear()
-    table.ring("r2", "election")
+    table.fire("r2", "election")
     table.settle()
     assert table.read() == "begun"
 
@@ -249,7 +249,7 @@ def test_a_vote_of_an_older_ballot_is_not_executed_on_a_newer_commit_index() -> 
     table.put("r2", "r3", Heartbeat((2, "r2"), slot, 1))
     table.deliver(Heartbeat)
     assert follower.committed == slot - 1
-    table.ring("r3", "catch-up")
+    table.fire("r3", "catch-up")
     assert [m.slot for _, to, m in table.take(LearnRequest) if to == "r2"] == [slot]
     table.put("r2", "r3", Learn(slot, (value("chosen"),), slot))
     table.deliver(Learn)
@@ -319,7 +319,7 @@ def test_a_candidate_that_lags_behind_a_compacted_log_catches_up_first() -> None
         table.settle(cut=apart("r3"))
     table.crash("r1")
     table.wires.clear()
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     table.settle()
     assert not table.saw("leader", "r3")
     assert table.saw("snapshot_installed", "r3")
@@ -428,7 +428,7 @@ def test_reads_of_one_turn_share_a_heartbeat_round() -> None:
 
 def test_a_round_that_began_before_the_read_does_not_confirm_it() -> None:
     table = cluster()
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver(Heartbeat)
     table.ask(Get("x"))
     table.deliver(Read)
@@ -439,7 +439,7 @@ def test_a_round_that_began_before_the_read_does_not_confirm_it() -> None:
 def test_a_deposed_leader_answers_no_read() -> None:
     table = cluster(deadline_s=5.0)
     away = apart("r1", "c2")
-    table.ring("r2", "election")
+    table.fire("r2", "election")
     table.settle(cut=away)
     table.ask(Put("x", "newer"))
     table.run(3, cut=away)

@@ -33,7 +33,7 @@ def test_a_wiped_replica_casts_no_vote() -> None:
     table.take()
     table.put("r3", "r2", Prepare((9, "r3"), 1, Map()))
     table.put("r1", "r2", Accept((1, "r1"), 9, value("x"), 0))
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver()
     assert not [w for w in table.wires if w[0] == "r2" and isinstance(w[2], VOTES)]
     assert state(table, "r2").promised == (0, "")
@@ -88,7 +88,7 @@ def test_a_stray_promise_from_before_the_wipe_elects_no_leader() -> None:
     table = cluster(5)
     leader = state(table, "r1")
     # r5 campaigns; r2 and r4 promise, r2 forgets it, and the promises arrive late.
-    table.ring("r5", "election")
+    table.fire("r5", "election")
     asked = state(table, "r5").ballot
     table.take(Prepare, to="r1")
     table.take(Prepare, to="r3")
@@ -123,7 +123,7 @@ def test_a_late_promise_for_a_ballot_that_is_used_again_does_not_count() -> None
     table = cluster(5)
     for _ in range(2):
         table.take()
-        table.ring("r2", "election")
+        table.fire("r2", "election")
     ballot = state(table, "r2").ballot
     table.deliver(Prepare, to="r3")
     (late,) = table.take(Promise)
@@ -136,7 +136,7 @@ def test_a_late_promise_for_a_ballot_that_is_used_again_does_not_count() -> None
     table.wipe("r5")
     table.deliver(Rejoin, to="r2")
     table.take()
-    table.ring("r2", "election")
+    table.fire("r2", "election")
     assert state(table, "r2").ballot == ballot
     table.hand(late)
     assert "r3" not in state(table, "r2").promises
@@ -181,7 +181,7 @@ def test_a_leader_that_crashes_meanwhile_is_replaced() -> None:
     table = cluster(5)
     table.write("kept")
     table.wipe("r2")
-    table.ring("r2", "rejoin")
+    table.fire("r2", "rejoin")
     table.deliver(Rejoin, to="r1")
     table.crash("r1")
     table.run(10)

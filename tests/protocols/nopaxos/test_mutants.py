@@ -70,7 +70,7 @@ class AppendTable(Table):
         self.settle(cut=cut)
         for _ in self.config.members:
             if not self.nodes[replica].leads():  # type: ignore[attr-defined]
-                self.ring(replica, "leader")
+                self.fire(replica, "leader")
                 self.settle(cut=cut)
         self.run(0.2, cut=cut)
 
@@ -89,7 +89,7 @@ def leader_misses_a_message_that_others_have(table: AppendTable) -> None:
     table.append("a", "c1", to=("r2", "r3"))
     table.append("b", "c2", to=ALL)
     for _ in range(2):  # it asks in vain, and gives the slot up
-        table.ring("r1", "drop")
+        table.fire("r1", "drop")
         table.take(SlotLookup)
     table.take(GapCommit)
     table.deliver(RequestReply)
@@ -101,7 +101,7 @@ def quorum_gives_up_a_message_that_one_has(table: AppendTable) -> None:
     table.append("a", "c1", to=("r3",))
     table.append("b", "c2", to=("r1", "r2"))
     for _ in range(2):
-        table.ring("r1", "drop")
+        table.fire("r1", "drop")
         table.take(SlotLookup)
     table.deliver(GapCommit, to="r2")
     table.take(GapCommit)
@@ -113,7 +113,7 @@ def quorum_gives_up_a_message_that_one_has(table: AppendTable) -> None:
 
 def minority_has_what_the_others_give_up(table: AppendTable) -> None:
     table.append("a", "c1", to=("r1", "r2"))
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.deliver(SyncPrepare, to="r2")
     table.take()
     table.lead("r3", without=("r1", "r2"))
@@ -131,7 +131,7 @@ def leader_alone_has_a_command(table: AppendTable) -> None:
 
 
 def start_view_comes_again(table: AppendTable) -> None:
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.deliver(ViewChangeRequest)
     table.deliver(ViewChange)
     late = table.find(StartView, to="r3")[0]
@@ -145,14 +145,14 @@ def start_view_comes_again(table: AppendTable) -> None:
 
 
 def view_is_left_and_forgotten(table: AppendTable) -> None:
-    table.ring("r3", "leader")
+    table.fire("r3", "leader")
     old = table.take(ViewChange)[0]
     table.take(ViewChangeRequest)
     table.wipe("r3")
     for kind in (Recovery, RecoveryResponse, SlotLookup, SlotLookupReply):
         table.deliver(kind)
     table.append("a", "c1", to=("r1", "r3"))
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.take()
     table.hand(old)
     table.take()

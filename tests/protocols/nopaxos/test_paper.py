@@ -119,9 +119,9 @@ def test_followers_execute_what_is_synchronized_and_no_more() -> None:
     stamped(table, "b")
     table.settle()
     assert (state(table, "r1").executed, state(table, "r2").executed) == (3, 2)
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.settle()
-    table.ring("r1", "sync")
+    table.fire("r1", "sync")
     table.settle()
     assert state(table, "r2").executed == 3
 
@@ -142,7 +142,7 @@ def dropped(table: Table, at: tuple[str, ...]) -> None:
 def test_a_leader_asks_for_what_it_missed_before_it_gives_it_up() -> None:
     table = group(clients=2)
     dropped(table, ("r1",))
-    table.ring("r1", "drop")
+    table.fire("r1", "drop")
     assert table.find(SlotLookup, source="r1")
     table.settle()
     assert not table.saw("gap_agreement")
@@ -153,9 +153,9 @@ def test_a_leader_replies_for_what_follows_a_gap_when_a_quorum_has_the_no_op() -
     table = group(5, clients=2)
     dropped(table, ("r1", "r2", "r3", "r4", "r5"))
     table.take(RequestReply)
-    table.ring("r1", "drop")
+    table.fire("r1", "drop")
     table.settle()
-    table.ring("r1", "drop")
+    table.fire("r1", "drop")
     table.deliver(GapCommit)
     table.take(RequestReply)
     table.deliver(GapCommitReply, source="r2")
@@ -174,7 +174,7 @@ def test_in_a_view_change_a_no_op_beats_a_message() -> None:
         assert node.log.last_index + number == 5
         table.put("r1", "r2", GapCommit(View(0, (0,)), 5, (entry,)))
     table.deliver(GapCommit)
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.take(to="r1")
     table.settle(cut=lambda source, to: "r1" in (source, to))
     assert state(table, "r2").leads()
@@ -189,7 +189,7 @@ def test_a_leader_finds_a_message_that_waits_for_others_at_a_follower() -> None:
             table.deliver(Stamped, to=replica)
         table.take(Stamped)
     assert [state(table, r).log.last_index for r in ("r1", "r2")] == [7, 6]
-    table.ring("r1", "drop")
+    table.fire("r1", "drop")
     table.settle()
     table.run(0.1)
     assert not table.saw("gap_agreement")
@@ -206,12 +206,12 @@ def test_a_new_leader_looks_up_a_missing_message_before_it_uses_a_no_op() -> Non
     table.take()
     table.crash("r1")
     for _ in range(3):
-        table.ring("r2", "drop")
-    table.ring("r2", "leader")
+        table.fire("r2", "drop")
+    table.fire("r2", "leader")
     table.settle()
     assert state(table, "r2").leads()
     table.hand(late)
-    table.ring("r2", "drop")
+    table.fire("r2", "drop")
     table.settle()
     assert [m.client for m in state(table, "r2").log][-2:] == ["c1", "c2"]
 
@@ -229,12 +229,12 @@ def test_a_no_op_does_not_outlive_its_view_where_it_had_no_place_yet() -> None:
     table.deliver(Stamped, to="r1")
     table.take(Stamped)
     for _ in range(2):
-        table.ring("r1", "drop")
+        table.fire("r1", "drop")
         table.take(SlotLookup)
     table.deliver(GapCommit, to="r3")
     table.crash("r1")
     table.take()
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.settle()
     table.hand(late)
     table.run(0.2)
@@ -259,14 +259,14 @@ def test_replicas_that_left_for_different_views_meet_in_one_that_follows_both() 
     stamped(table, "b")
     table.deliver(Stamped, to="r3")  # to session 2
     table.take(Stamped)
-    table.ring("r2", "leader")  # to leader 1
+    table.fire("r2", "leader")  # to leader 1
     table.settle()
     assert {state(table, r).view for r in ("r1", "r2", "r3")} == {View(1, (2,))}
 
 
 def test_a_start_view_of_the_same_view_does_not_shorten_a_log() -> None:
     table = group()
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     table.deliver(ViewChangeRequest)
     table.deliver(ViewChange)
     late = table.find(StartView, to="r3")[0]
@@ -290,7 +290,7 @@ def test_the_status_names_the_leader_of_a_started_view_only() -> None:
     table = group()
     r1, r2 = state(table, "r1"), state(table, "r2")
     assert (r1.replica_status().leads, r2.replica_status().leader) == (True, "r1")
-    table.ring("r2", "leader")
+    table.fire("r2", "leader")
     assert (r2.replica_status().leads, r2.replica_status().leader) == (False, "")
     table.settle()
     assert (r2.replica_status().leads, r1.replica_status().leader) == (True, "r2")
@@ -300,7 +300,7 @@ def test_the_status_names_the_leader_of_a_started_view_only() -> None:
 def test_every_member_may_lead() -> None:
     table = group(5)
     for leader in ("r2", "r3", "r4", "r5", "r1"):
-        table.ring(leader, "leader")
+        table.fire(leader, "leader")
         table.settle()
         assert state(table, leader).leads()
 

@@ -464,15 +464,15 @@ def test_a_lost_invitation_is_repeated() -> None:
 
 def test_d_3_10_a_leader_that_has_invited_holds_no_lease_any_more() -> None:
     table = cluster(3, reads="lease")
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.settle()
     assert state(table, "r1").holds_lease()
     order(table, lead="r3")
     table.deliver(TransferLeadership)
     assert table.take(TimeoutNow)
-    table.ring("r1", "transfer-leadership")
+    table.fire("r1", "transfer-leadership")
     table.take(RequestVote)
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.settle(cut=lambda source, to: False)
     node: Any = state(table, "r1")
     assert node.role != "leader" or not node.holds_lease()

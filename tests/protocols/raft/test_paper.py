@@ -56,7 +56,7 @@ def ask_vote(table: Table, to: str, term: int, last: tuple[int, int], source: st
 
 def elect(table: Table, candidate: str, *voters: str) -> None:
     """Let `candidate` campaign outright and hear these votes."""
-    table.ring(candidate, "election")
+    table.fire(candidate, "election")
     term = state(table, candidate).term
     table.take()
     for voter in voters:
@@ -86,7 +86,7 @@ def test_5_2_a_candidate_that_restarts_does_not_use_its_term_again() -> None:
     table = Table(Raft(**OUTRIGHT), 3)
     used = set()
     for _ in range(3):
-        table.ring("r2", "election")
+        table.fire("r2", "election")
         used.add(state(table, "r2").term)
         table.restart("r2")
     assert len(used) == 3
@@ -109,8 +109,8 @@ def test_5_2_votes_of_outsiders_and_repeated_ones_do_not_count() -> None:
 
 def test_5_2_votes_of_another_term_do_not_count() -> None:
     table = Table(Raft(**OUTRIGHT), 3)
-    table.ring("r1", "election")
-    table.ring("r1", "election")
+    table.fire("r1", "election")
+    table.fire("r1", "election")
     table.put("r2", "r1", Vote(1, "r1", True, "r2"))
     table.deliver(Vote)
     assert state(table, "r1").role == "candidate"
@@ -118,7 +118,7 @@ def test_5_2_votes_of_another_term_do_not_count() -> None:
 
 def test_5_2_a_candidate_follows_a_leader_of_its_term() -> None:
     table = Table(Raft(**OUTRIGHT), 3)
-    table.ring("r1", "election")
+    table.fire("r1", "election")
     append(table, "r2", "r1", 1, (0, 0))
     assert (state(table, "r1").role, state(table, "r1").leader) == ("follower", "r2")
 
@@ -143,9 +143,9 @@ def test_5_1_a_message_of_a_lower_term_is_rejected_with_the_term() -> None:
 
 def test_5_2_lost_requests_are_repeated() -> None:
     table = Table(Raft(), 3)
-    table.ring("r1", "election")
+    table.fire("r1", "election")
     assert table.take(RequestPreVote)
-    table.ring("r1", "ask")
+    table.fire("r1", "ask")
     assert {to for _, to, _ in table.find(RequestPreVote)} == {"r2", "r3"}
 
 
@@ -203,7 +203,7 @@ def test_d_9_6_a_follower_with_a_live_leader_grants_no_pre_vote() -> None:
 def test_a_pre_candidate_whose_term_is_over_learns_the_new_one() -> None:
     table = Table(Raft(), 3)
     give_log(table, "r2", 1, 1, 6)
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     table.deliver(RequestPreVote, to="r2")
     table.deliver(PreVote)
     assert (state(table, "r3").term, state(table, "r3").role) == (6, "follower")
@@ -275,7 +275,7 @@ def test_an_older_log_cannot_win_however_often_it_asks() -> None:
     table.crash("r1")
     table.wires.clear()
     for _ in range(3):
-        table.ring("r5", "election")
+        table.fire("r5", "election")
         table.settle()
         assert state(table, "r5").role != "leader"
     table.run(3)
@@ -339,7 +339,7 @@ def test_5_3_any_follower_is_brought_to_agree(
     give_log(table, "r2", *theirs)
     give_log(table, "r3", term=9)
     while state(table, "r1").role != "leader":  # r3, whose log is empty, votes for it
-        table.ring("r1", "election")
+        table.fire("r1", "election")
         table.settle()
     table.run(1)
     assert terms_of(table, "r2") == terms_of(table, "r1")
@@ -350,7 +350,7 @@ def test_5_3_a_leader_goes_back_by_terms_and_not_by_entries() -> None:
     give_log(table, "r1", *(1,) * 10, *(5,) * 400)
     give_log(table, "r2", *(1,) * 10, *(2,) * 100, *(3,) * 100, *(4,) * 100)
     table.crash("r3")
-    table.ring("r1", "election")
+    table.fire("r1", "election")
     table.settle()
     refusals = 0
     while True:
@@ -396,7 +396,7 @@ def test_a_follower_commits_nothing_beyond_what_is_the_leaders() -> None:  # mut
 
 def test_an_answer_to_an_earlier_term_proves_nothing() -> None:  # R6
     table = cluster()
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     round, acked = state(table, "r1").round, state(table, "r1").acked
     table.put("r2", "r1", Appended(0, True, 99, 0, 0, round, "r2"))
     table.deliver(Appended)
@@ -553,7 +553,7 @@ def test_loss_is_noticed_when_a_round_trip_takes_several_heartbeats() -> None:
     late: list[Any] = []
     for _ in range(12):
         table.time_ns += 50_000_000
-        table.ring("r1", "heartbeat")
+        table.fire("r1", "heartbeat")
         table.deliver(AppendEntries)
         late.append(table.take(Appended))
         for wire in late.pop(0) if len(late) > 3 else ():
@@ -727,7 +727,7 @@ def test_7_a_candidate_that_installs_a_snapshot_follows(pre_vote: bool) -> None:
     table.deliver(InstallSnapshot)
     table.deliver(FetchSnapshot)
     table.time_ns += 2_000_000_000
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     node = state(table, "r3")
     term, voted_for = node.term, node.voted_for
     assert (node.role, term) == (("pre-candidate", 1) if pre_vote else ("candidate", 2))
@@ -741,13 +741,13 @@ def test_7_a_candidate_that_installs_a_snapshot_follows(pre_vote: bool) -> None:
         table.put("r2", "r3", Vote(term, "r3", True, "r2"))
     table.take(source="r3")
     table.deliver(to="r3")
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     assert (node.role, node.term) == ("follower", term)
     assert not table.find((Vote, RequestVote, RequestPreVote), source="r3")
     table.auto_save = True
     table.save()
     assert not node.installing
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     assert node.role == ("pre-candidate" if pre_vote else "candidate"), "now it may try again"
     assert node.log.base.index == node.committed == node.log.last_index
 
@@ -812,7 +812,7 @@ def test_d_6_4_reads_of_one_turn_share_a_heartbeat_round() -> None:
 
 def test_d_6_4_a_round_that_began_before_the_read_does_not_confirm_it() -> None:
     table = cluster()
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver(AppendEntries)
     table.ask(Get("x"))
     table.deliver(Read)
@@ -853,7 +853,7 @@ def test_8_a_new_leader_reads_only_after_its_first_entry() -> None:  # mutant R9
 
 def leased(**params: Any) -> Table:
     table = cluster(reads="lease", **params)
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.settle()
     return table
 
@@ -888,7 +888,7 @@ def test_d_6_4_1_a_lease_lasts_as_long_as_any_clock_keeps_the_promise(
 
 def test_d_6_4_1_a_lease_begins_when_the_heartbeat_is_sent_not_when_it_is_answered() -> None:
     table = leased()
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     sent = table.time_ns
     table.time_ns += 100_000_000
     table.settle()
@@ -924,7 +924,7 @@ def test_followers_keep_the_promise_that_leases_rest_on() -> None:
     node = state(table, "r2")
     table.timers["r2"]["election"] = table.time_ns
     assert node.quiet_until > table.time_ns
-    table.ring("r2", "election")
+    table.fire("r2", "election")
     assert node.role == "follower"
     assert table.timers["r2"]["election"] == node.quiet_until
 

@@ -136,7 +136,7 @@ def test_a_late_acknowledgement_of_the_old_incarnation_is_not_the_new_ones() -> 
 
 def test_votes_of_a_name_that_is_in_no_configuration_do_not_count() -> None:
     table = Table(Raft(pre_vote=False, check_quorum=False), 3)
-    table.ring("r1", "election")
+    table.fire("r1", "election")
     for name in ("r2#5", "r3#2"):
         table.put(server_of(name), "r1", Vote(1, "r1", True, name))
     table.deliver(Vote)
@@ -150,7 +150,7 @@ def test_a_late_vote_for_the_old_incarnation_does_not_elect_its_successor() -> N
     table.wires.clear()
     table.crash("r1")
     table.time_ns += 1_000_000_000
-    table.ring("r3", "election")
+    table.fire("r3", "election")
     term = state(table, "r3").term
     table.take()
     table.put("r2", "r3", Vote(term, "r3", True, "r2"))
@@ -237,7 +237,7 @@ def test_a_server_that_asks_again_and_again_sets_off_no_heartbeats() -> None:
         ("r4", "r4#2", before + 1),
         ("r5", "r5#2", before + 1),
     )
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver(AppendEntries)
     table.deliver(Appended, source="r2")
     assert [to for _, to, _ in table.take(NotNeeded)] == ["r4", "r5"]
@@ -249,7 +249,7 @@ def test_asking_again_does_not_put_off_the_answer() -> None:
     for _ in range(3):
         table.put("r4", "r1", Rejoin("r4#2"))
         table.deliver(Rejoin)
-        table.ring("r1", "heartbeat")
+        table.fire("r1", "heartbeat")
     first, *_ = table.take(AppendEntries, to="r2")
     table.hand(first)
     table.deliver(Appended)

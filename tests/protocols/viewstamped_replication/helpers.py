@@ -66,7 +66,7 @@ def propose_change(table: Table, *members: str) -> int:
     op = order(table, *members)
     table.settle()
     if not state(table, "r1").ending and state(table, "r1").epoch == 0:
-        table.ring("r1", "warm-up")
+        table.fire("r1", "warm-up")
         table.deliver(WarmUp)
         table.deliver(Warm)
     assert state(table, "r1").ending

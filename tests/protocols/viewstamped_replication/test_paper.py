@@ -43,7 +43,7 @@ def test_a_command_takes_one_round_trip_and_2n_messages(on: str) -> None:
 def test_the_primary_of_a_view_follows_from_its_number() -> None:
     table = group(5)
     for expected in ("r2", "r3", "r4", "r5", "r1"):
-        table.ring(next(i for i in table.timers if "view" in table.timers[i]), "view")
+        table.fire(next(i for i in table.timers if "view" in table.timers[i]), "view")
         table.settle()
         assert primary(table) == expected
 
@@ -88,7 +88,7 @@ def test_backups_learn_what_is_committed_with_the_next_prepare_or_commit() -> No
     table.settle()
     committed = state(table, "r1").committed
     assert state(table, "r2").committed == committed - 1
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.settle()
     assert state(table, "r2").committed == state(table, "r3").committed == committed
 
@@ -110,7 +110,7 @@ def test_a_lost_prepare_is_asked_for_and_a_lost_acknowledgement_repeated() -> No
 
 def test_messages_of_an_earlier_view_are_ignored() -> None:
     table = group()
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.settle()
     before = state(table, "r3").log
     table.put("r1", "r3", Prepare(0, 0, state(table, "r3").op_number + 1, entry("old"), 0))
@@ -133,7 +133,7 @@ def test_only_the_primary_of_a_view_is_listened_to() -> None:
 
 def test_a_replica_votes_only_after_a_quorum_has_left() -> None:
     table = group(5)
-    table.ring("r3", "view")
+    table.fire("r3", "view")
     table.deliver(StartViewChange, to="r4")
     assert not table.find(DoViewChange), "two of five"
     table.deliver(StartViewChange, source="r4", to="r3")
@@ -174,7 +174,7 @@ def test_a_new_view_has_what_was_committed_before() -> None:
     table.deliver(Prepare, to="r2")
     table.crash("r1")
     table.wires.clear()
-    table.ring("r3", "view")
+    table.fire("r3", "view")
     table.settle()
     assert primary(table) == "r2"
     assert table.read() == "kept"
@@ -208,7 +208,7 @@ def test_a_replica_that_returns_deposes_the_primary_once() -> None:
 
 def test_a_view_that_began_here_is_not_begun_again() -> None:
     table = group()
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.deliver(StartViewChange)
     table.deliver()
     (start,) = [m for _, to, m in table.find(StartView) if to == "r3"]
@@ -238,7 +238,7 @@ def test_large_logs_come_in_parts() -> None:
         return "r1" in (source, to)
 
     # r3 is the primary of view 2: it has to fetch all that r2 has.
-    table.ring("r3", "view")
+    table.fire("r3", "view")
     table.run(5, cut=measured)
     assert len({state(table, n).op_number for n in ("r2", "r3")}) == 1
     assert state(table, "r3").op_number == last + 1500
@@ -380,7 +380,7 @@ def test_reads_of_one_turn_share_a_round_of_commits() -> None:
 def test_a_primary_that_was_replaced_answers_no_read() -> None:
     table = group(clients=2, deadline_s=5.0)
     away = apart("r1", "c2")
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.settle(cut=away)
     table.put("c2", "r1", Read("c2", 1, KV.encode(Get("x"))))
     table.settle(cut=away)
@@ -389,7 +389,7 @@ def test_a_primary_that_was_replaced_answers_no_read() -> None:
 
 def test_rounds_from_before_a_restart_confirm_nothing() -> None:
     table = group(on="disk")
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.deliver(Commit)
     late = table.take(CommitOk)
     table.restart("r1")
@@ -408,7 +408,7 @@ def test_a_new_primary_reads_only_after_what_it_inherited_is_committed() -> None
     table.deliver(Prepare, to="r2")
     table.crash("r1")
     table.wires.clear()
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.deliver(StartViewChange, to="r3")
     table.deliver(to="r2")
     table.take(StartView)

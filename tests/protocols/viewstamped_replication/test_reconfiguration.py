@@ -109,7 +109,7 @@ def test_a_new_primary_finishes_a_change_that_it_inherits() -> None:
 
 def test_the_primary_goes_on_as_the_primary_if_it_stays() -> None:
     table = group(spares=1)
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.settle()
     assert primary(table) == "r2"
     order(table, "r1", "r2", "r4")
@@ -241,7 +241,7 @@ def test_an_unchanged_membership_is_confirmed_by_a_round() -> None:
     order(table, "r3", "r2", "r1")
     table.deliver(to="r1")
     assert not table.find(Done)
-    table.ring("r1", "heartbeat")
+    table.fire("r1", "heartbeat")
     table.settle(cut=lambda source, to: to == "o1")
     assert state(table, "r1").pending_orders == ()
     table.run(3)
@@ -330,7 +330,7 @@ def test_a_change_that_reached_only_replicas_that_leave_is_completed(on, primary
         if table.wires:
             table.hand(table.wires.pop(0))
         else:
-            table.ring("r1", "warm-up")
+            table.fire("r1", "warm-up")
     table.run(3, cut=apart("r1", "r2"))
     assert [state(table, f"r{n}").epoch for n in range(1, 6)] == [1, 1, 0, 0, 0]
     if primary_fails:

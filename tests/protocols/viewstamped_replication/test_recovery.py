@@ -153,7 +153,7 @@ def test_one_answer_is_no_quorum_and_none_counts_without_the_primary() -> None:
 def test_in_a_view_change_nobody_answers() -> None:
     table = group()
     table.wipe("r3")
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.put("r3", "r2", Recovery(2))
     table.deliver(Recovery, to="r2")
     assert not table.find(RecoveryResponse, source="r2")
@@ -196,7 +196,7 @@ def _with(answer: RecoveryResponse, **changes: object) -> RecoveryResponse:
 def test_a_stray_do_view_change_begins_no_view() -> None:  # mutant V2
     """Replay the transcript whose schedule loses an operation in the published protocol."""
     table = group()
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     left = table.take(StartViewChange, to="r3")
     table.take()
     table.wipe("r2")
@@ -211,7 +211,7 @@ def test_a_stray_do_view_change_begins_no_view() -> None:  # mutant V2
     assert state(table, "r3").view == 0
     table.ask(Put("x", "committed"))
     table.settle(cut=apart("r2"))
-    table.ring("r2", "view")
+    table.fire("r2", "view")
     table.take()
     for wire in stray:
         table.hand(wire)
