@@ -104,7 +104,7 @@ async def calm(system: ConcurSystem, seconds: float, folder: Path) -> int:
         flush=True,
     )
     if elections:
-        print("\n".join(system.log_lines("lead", "campaign", "a sync took", "nothing ran")))
+        print("\n".join(system.log_lines("lead", "campaign", "slow sync", "stalled")))
     return elections
 
 

@@ -2,7 +2,7 @@
 
 `tests/verify/mutants_found.py` says which, and within which bounds. Those that take seconds are
 looked for here with a seed that soon finds them; all of them, with any seed, by
-`benchmarks/verify_mutants.py`, and here with `-m campaign`.
+`benchmarks/checkers/verify_mutants.py`, and here with `-m campaign`.
 """
 
 import pytest
