@@ -10,7 +10,7 @@ LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo docs test test-long test-lowest verify lint fix bench campaign clean env-plots env-dev
+.PHONY: help demo test test-long test-lowest docs verify lint fix bench campaign clean env-plots env-dev
 
 help:
 	@echo "make demo         compare the protocols under faults, write concur-report.html"

@@ -6,7 +6,6 @@ the views cycle through every set of f backups, so any f crashes leave some view
 """
 
 from functools import lru_cache
-from math import comb
 
 MEMBERS_MAX = 21
 """With more members, a few years of view changes could take the view number to COUNT_MAX."""
@@ -55,3 +54,13 @@ def next_view(after: int, quorum: tuple[str, ...], members: tuple[str, ...]) -> 
     if view <= after:
         view += -(-(after + 1 - view) // (sets * n)) * sets * n
     return view
+
+
+def comb(n: int, k: int) -> int:
+    """Return the binomial coefficient. Protocols do not import `math` (docs/contract.md, rule
+    13).
+    """
+    result = 1
+    for i in range(k):
+        result = result * (n - i) // (i + 1)
+    return result
