@@ -15,6 +15,7 @@ rewritten and it recovers from its peers.
 
 import asyncio
 import fcntl
+import random
 import re
 import secrets
 import shutil
@@ -298,7 +299,7 @@ def name_of(protocol: Protocol) -> str:
 def free_ports(count: int) -> list[int]:
     """Return unused ports. If another process takes one first, the node reports that and exits."""
     ports: list[int] = []
-    for port in secrets.SystemRandom().sample(PORTS, len(PORTS)):
+    for port in random.Random().sample(PORTS, len(PORTS)):
         if len(ports) == count:
             return ports
         with suppress(OSError), socket.create_server(("127.0.0.1", port)):
