@@ -44,7 +44,11 @@ async def members(server: Server, *names: str) -> None:
     assert status == 200, body
 
 
-@pytest.mark.parametrize("protocol", [Raft(), ViewstampedReplicationOnDisk()], ids=lambda p: p.name)
+@pytest.mark.parametrize(
+    "protocol",
+    [Raft(), pytest.param(ViewstampedReplicationOnDisk(), marks=pytest.mark.long)],
+    ids=lambda p: p.name,
+)
 def test_a_member_is_added_and_another_removed_under_load(
     tmp_path: Path, protocol: Protocol
 ) -> None:

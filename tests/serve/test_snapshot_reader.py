@@ -30,7 +30,11 @@ KINDS = [
 ]
 
 
-@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
+@pytest.mark.parametrize(
+    "kind",
+    [pytest.param(k, marks=() if k.name == "raft" else pytest.mark.long) for k in KINDS],
+    ids=lambda kind: kind.name,
+)
 def test_a_transfer_survives_newer_snapshots(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: type[Protocol]
 ) -> None:
