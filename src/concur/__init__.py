@@ -33,7 +33,7 @@ if TYPE_CHECKING:
         ViewstampedReplicationOnDisk,
     )
     from concur.score.compare import compare
-    from concur.score.results import Comparison
+    from concur.score.comparison import Comparison
     from concur.simulate.simulation import Simulation
     from concur.status import ReplicaStatus
     from concur.values import Map, Set
@@ -42,7 +42,7 @@ compiled.prefer()
 sys.meta_path.insert(0, moved.Importer())
 
 _HOME = {
-    "Comparison": "concur.score.results",
+    "Comparison": "concur.score.comparison",
     "History": "concur.histories",
     "Hydra": "concur.protocols.hydra",
     "JITPaxos": "concur.protocols.jit_paxos",

@@ -8,7 +8,8 @@ from concur.histories import Verdict
 from concur.properties import Violation
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.unreplicated import Unreplicated
-from concur.score.results import Comparison, Row, row_of
+from concur.score.comparison import Comparison
+from concur.score.results import Row, row_of
 from concur.score.run import BINS, LATENCY_STEPS, Run
 from concur.score.setting import setting
 

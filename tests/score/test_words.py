@@ -2,7 +2,7 @@
 
 import pytest
 
-from concur.cli.compare import print_comparison
+from concur.cli.comparison_table import print_comparison
 from concur.score.compare import Row
 from concur.score.findings import findings
 from concur.score.formatting import numbered, spread

@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from concur.cli.comparison_table import print_comparison
 from concur.cli.options import (
     OUTPUT,
     RUN,
@@ -150,6 +149,7 @@ def compare(
     All protocols get the same load and the same faults. A metric is the median over the seeds; from
     four seeds on, differences beyond their spread are ranked.
     """
+    from concur.cli.comparison_table import print_comparison
     from concur.cli.terminal import err, print_json, progress
     from concur.score.compare import Stopped, execute, prepare
 

@@ -2,12 +2,18 @@
 
 import textwrap
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from rich.console import Console
+from rich.cells import cell_len
+from rich.console import Console
+from rich.text import Text
 
-    from concur.score.results import Comparison, Row
+from concur.cli.terminal import out, printable
+from concur.score import conditions
+from concur.score.candidates import EXHIBIT, NO_LOG
+from concur.score.findings import findings
+from concur.score.formatting import figure, numbered, spread
+from concur.score.results import Results, Row
+from concur.simulate.named_metrics import METRICS
 
 Cell = tuple[str, str]
 """Text and style."""
@@ -29,15 +35,11 @@ BY_IMPORTANCE = (
 TEXT_WIDTH_MAX = 100
 
 
-def print_comparison(found: "Comparison") -> None:
+def print_comparison(found: Results) -> None:
     """Print the findings, the metrics, latency by region, the sweep and the conditions."""
-    from concur.cli.terminal import out
-    from concur.score import conditions
-    from concur.score.formatting import numbered
-
     found, legend = numbered(found)
     console, given, seeds = out(), found.setting, found.seeds
-    for line in found.findings():
+    for line in findings(found):
         _paragraph(console, f"- {line}")
     numbers = f"seed {seeds[0]}" if len(seeds) == 1 else f"seeds {seeds[0]} to {seeds[-1]}"
     console.print()
@@ -64,19 +66,15 @@ def print_comparison(found: "Comparison") -> None:
         console.print(_skipped(found, console.width), style="dim", soft_wrap=True)
 
 
-def _paragraph(console: "Console", text: str, style: str = "") -> None:
-    from concur.cli.terminal import printable
-
+def _paragraph(console: Console, text: str, style: str = "") -> None:
     width = min(console.width, TEXT_WIDTH_MAX)
     text = printable(text, console.encoding)
     for line in textwrap.wrap(text, width, subsequent_indent="  ", break_on_hyphens=False):
         console.print(line, style=style, soft_wrap=True)
 
 
-def _skipped(found: "Comparison", width: int) -> str:
+def _skipped(found: Results, width: int) -> str:
     """Return one line that groups the skipped protocols by reason."""
-    from concur.score.candidates import EXHIBIT, NO_LOG
-
     groups: dict[str, list[str]] = {"single site only": [], "no log": [], "incorrect": []}
     for name, reason in found.skipped.items():
         groups[{NO_LOG: "no log", EXHIBIT: "incorrect"}.get(reason, "single site only")] += [name]
@@ -87,10 +85,7 @@ def _skipped(found: "Comparison", width: int) -> str:
     return line
 
 
-def _metrics(console: "Console", found: "Comparison") -> None:
-    from concur.score.formatting import figure, spread
-    from concur.simulate.named_metrics import METRICS
-
+def _metrics(console: Console, found: Results) -> None:
     rows = found.rows
 
     def two_lines(heading: str, cells: Sequence[tuple[Cell, str]]) -> Column:
@@ -130,12 +125,10 @@ def _metrics(console: "Console", found: "Comparison") -> None:
 
 
 def _count(value: float | None) -> str:
-    from concur.score.formatting import figure
-
     return figure(None) if value is None else f"{value:,.0f}"
 
 
-def _history(row: "Row") -> Cell:
+def _history(row: Row) -> Cell:
     if row.valid is True:
         return row.consistency, "green"
     if row.valid == "unknown":
@@ -144,9 +137,7 @@ def _history(row: "Row") -> Cell:
     return row.consistency.upper() if inconsistent else "VIOLATION", "bold red"
 
 
-def _regions(console: "Console", found: "Comparison") -> None:
-    from concur.score.formatting import figure
-
+def _regions(console: Console, found: Results) -> None:
     latencies = {row.protocol: row.latency_ms_by_region for row in found.rows if row.figures}
     regions = sorted({region for each in latencies.values() for region in each})
     if len(found.setting.network.regions) > 1 and regions:
@@ -157,9 +148,7 @@ def _regions(console: "Console", found: "Comparison") -> None:
         _wide_table(console, "p50 ms by region", list(latencies), columns)
 
 
-def _sweeps(console: "Console", found: "Comparison") -> None:
-    from concur.score.formatting import figure
-
+def _sweeps(console: Console, found: Results) -> None:
     for row in found.rows:
         if row.sweep is None:
             continue
@@ -183,7 +172,7 @@ def _column(heading: str, cells: list[str]) -> Column:
 
 
 def _wide_table(
-    console: "Console", heading: str, names: list[str], columns: dict[str, list[str]]
+    console: Console, heading: str, names: list[str], columns: dict[str, list[str]]
 ) -> None:
     """Print a table in as many parts as the width requires; each part repeats the names."""
     parts = [[_column(heading, names)]]
@@ -197,20 +186,12 @@ def _wide_table(
         _table(console, part)
 
 
-def _width(console: "Console", column: Column) -> int:
-    from rich.cells import cell_len
-
-    from concur.cli.terminal import printable
-
+def _width(console: Console, column: Column) -> int:
     return max(cell_len(printable(text, console.encoding)) for text, _ in column)
 
 
-def _table(console: "Console", columns: list[Column]) -> None:
+def _table(console: Console, columns: list[Column]) -> None:
     """Print columns side by side, the first aligned left. No cell is wrapped or cut."""
-    from rich.text import Text
-
-    from concur.cli.terminal import printable
-
     widths = [_width(console, column) for column in columns]
     for cells in zip(*columns, strict=True):
         texts = [Text(printable(text, console.encoding), style) for text, style in cells]

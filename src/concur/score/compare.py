@@ -20,9 +20,10 @@ from concur.faults.schedule import Schedule
 from concur.faults.timeline import FaultSpan
 from concur.machines import Machine
 from concur.score.candidates import Named, chosen
+from concur.score.comparison import Comparison
 from concur.score.faults import fault_spans, restrict_schedule, shared_schedule, withheld
 from concur.score.placement import Placement, place
-from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Comparison, Row, row_of
+from concur.score.results import ROW_METRICS, SEEDS_TO_RANK, Row, row_of
 from concur.score.run import Run, Task, run
 from concur.score.setting import REPLICAS, Setting, cores, seeds_of, setting
 from concur.score.sweep import Sweep, at_rate, rate_range

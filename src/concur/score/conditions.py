@@ -3,11 +3,11 @@
 from collections import Counter
 
 from concur.score.formatting import counted, figure, names
-from concur.score.results import Comparison, Row
+from concur.score.results import Results, Row
 from concur.workloads import Recorded
 
 
-def load(found: Comparison) -> str:
+def load(found: Results) -> str:
     """Return the workload with its clients and its offered load."""
     given = found.setting
     clients = counted(given.clients, "client")
@@ -19,7 +19,7 @@ def load(found: Comparison) -> str:
     return f"{given.workload.name} from {clients} in a closed loop"
 
 
-def measured(found: Comparison) -> str:
+def measured(found: Results) -> str:
     """Return the part of each run that is measured."""
     given = found.setting
     cut = isinstance(given.workload, Recorded) and given.workload.first is not None
@@ -29,7 +29,7 @@ def measured(found: Comparison) -> str:
     return f"{span} after {given.warmup_s:g} s of warm-up" if given.warmup_s else span
 
 
-def placements(found: Comparison) -> list[str]:
+def placements(found: Results) -> list[str]:
     """Return where the leader and the replicas are: one sentence for each distinct placement."""
     groups: dict[tuple[str | None, tuple[str, ...]], list[Row]] = {}
     for row in [row for row in found.rows if not row.baseline] or found.rows:
@@ -53,7 +53,7 @@ def placements(found: Comparison) -> list[str]:
     return lines
 
 
-def modelled(found: Comparison) -> str:
+def modelled(found: Results) -> str:
     """Return the quantities that come from the cost model and not from a measurement."""
     costs, network = found.setting.costs, found.setting.network
     jitter = "no" if network.distribution == "constant" else f"{network.jitter:.0%}"

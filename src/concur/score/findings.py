@@ -5,7 +5,7 @@ import statistics
 from collections import Counter
 
 from concur.score.formatting import counted, figure, listed, names
-from concur.score.results import SEEDS_TO_RANK, Comparison, Row
+from concur.score.results import SEEDS_TO_RANK, Results, Row
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.named_metrics import METRICS
 
@@ -29,7 +29,7 @@ QUEUED_SHARE_MIN = 0.01
 WINDOW = f"{IN_FLIGHT_MAX} requests in flight per client"
 
 
-def findings(found: Comparison) -> list[str]:
+def findings(found: Results) -> list[str]:
     """Return the findings: violations first, then the ranking, explanations and the verdict."""
     measured = [row for row in found.rows if row.valid is not False]
     contenders = [row for row in measured if not row.baseline]
@@ -48,13 +48,13 @@ def findings(found: Comparison) -> list[str]:
     ]
 
 
-def favours_near_clients(found: Comparison) -> bool:
+def favours_near_clients(found: Results) -> bool:
     """Return whether clients near the leader send more requests than distant ones."""
     given = found.setting
     return not given.workload.open_loop and len(given.network.regions) > 1
 
 
-def ranks(found: Comparison, name: str) -> bool:
+def ranks(found: Results, name: str) -> bool:
     """Return whether a metric can distinguish protocols under this load."""
     if name == "throughput":  # in an open loop it is the offered load, unless that is too much
         return not found.setting.workload.open_loop or any(r.saturated_at for r in found.rows)
@@ -81,7 +81,7 @@ def has_rank(row: Row, name: str) -> bool:
 # --- correctness ----------------------------------------------------------------------------------
 
 
-def _violations(found: Comparison) -> list[str]:
+def _violations(found: Results) -> list[str]:
     lines = []
     for row in found.rows:
         if row.valid is False:
@@ -97,7 +97,7 @@ def _violations(found: Comparison) -> list[str]:
     return lines
 
 
-def _verdict(found: Comparison) -> list[str]:
+def _verdict(found: Results) -> list[str]:
     passed = [row for row in found.rows if row.valid is True]
     lines = []
     for model in dict.fromkeys(row.consistency for row in passed):
@@ -131,7 +131,7 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
     ]
 
 
-def _saturation(found: Comparison, rows: list[Row]) -> list[str]:
+def _saturation(found: Results, rows: list[Row]) -> list[str]:
     given, lines = found.setting, []
     for row in rows:
         if row.saturated_at is not None:
@@ -201,7 +201,7 @@ def _knees(rows: list[Row]) -> list[str]:
 # --- ranking --------------------------------------------------------------------------------------
 
 
-def _ranking(found: Comparison, rows: list[Row]) -> list[str]:
+def _ranking(found: Results, rows: list[Row]) -> list[str]:
     rows = [row for row in rows if row.figures.get("latency_ms_p50") is not None]
     if len(rows) > 1 and min(len(row.runs) for row in rows) < SEEDS_TO_RANK:
         rows = [row for row in rows if has_rank(row, "latency_ms_p50")] or rows
@@ -220,14 +220,14 @@ def _ranking(found: Comparison, rows: list[Row]) -> list[str]:
     return [line for metric in RANKED if (line := _best(found, rows, *metric))]
 
 
-def _summary(found: Comparison, row: Row) -> str:
+def _summary(found: Results, row: Row) -> str:
     text = f"{row.protocol}: median latency {_with_range(row, 'latency_ms_p50', 'ms')}"
     if ranks(found, "latency_ms_p99"):
         text += f", p99 {_with_range(row, 'latency_ms_p99', 'ms')}"
     return f"{text}, downtime {_with_range(row, 'unavailable_s', 's')}."
 
 
-def _best(found: Comparison, rows: list[Row], name: str, best_is: str, what: str, unit: str) -> str:
+def _best(found: Results, rows: list[Row], name: str, best_is: str, what: str, unit: str) -> str:
     rows = [row for row in rows if has_rank(row, name)]
     if len(rows) < 2 or not ranks(found, name):
         return ""
@@ -288,7 +288,7 @@ def _fast_paths(rows: list[Row]) -> list[str]:
     return lines
 
 
-def _against_baseline(found: Comparison, contenders: list[Row]) -> list[str]:
+def _against_baseline(found: Results, contenders: list[Row]) -> list[str]:
     name = "latency_ms_p50"
     base = next((row for row in found.rows if row.baseline and row.figures.get(name)), None)
     rows = [row for row in contenders if row.figures[name] is not None]

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from concur.score.results import Comparison, Row
+from concur.score.results import Results, Row
 
 NAMES_MAX = 3
 """The most protocols that a sentence names; the rest are only counted."""
@@ -15,7 +15,7 @@ SAME_MAX = 4
 """Rows of one protocol are numbered if there are more than this, or their labels are too long."""
 
 
-def numbered(found: Comparison) -> tuple[Comparison, dict[str, str]]:
+def numbered(found: Results) -> tuple[Results, dict[str, str]]:
     """Return the comparison with names that fit tables and charts, and a key to those names.
 
     Rows of one protocol are labelled with their parameters. If those labels are many or long, they

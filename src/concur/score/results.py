@@ -1,29 +1,24 @@
-"""The result of `compare`: one row for each protocol, as Python objects, JSON, tables and plots.
+"""Aggregate the runs of a comparison into one row for each protocol, and rank the rows.
 
 A metric is the median over the seeds, and its spread is their range. Two protocols are ranked only
 if a Mann-Whitney U test on the seeds' values separates them at the 3 % level. That takes at least
 four seeds, and with four it means that the ranges do not overlap.
 """
 
-import importlib
 import math
 import statistics
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 import msgspec
 
 from concur.base import Protocol
-from concur.errors import BadInput
 from concur.faults.timeline import FaultSpan
 from concur.score.run import Run
 from concur.score.setting import Setting
 from concur.score.sweep import Sweep
 from concur.simulate.named_metrics import METRICS
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 SEEDS_TO_RANK = 4
 Z_TO_RANK = 2.16
@@ -142,12 +137,10 @@ class Row(msgspec.Struct, frozen=True):
         return f"<Row {self.protocol}: {latency}{self.reason or self.consistency}>"
 
 
-class Comparison(msgspec.Struct, frozen=True):
-    """What `compare` returns.
+class Results(msgspec.Struct, frozen=True):
+    """The data of a comparison, which findings and reports are made from.
 
-    `rows` has one `Row` for each protocol, and `skipped` the reason for each one that did not run.
-    `stories` lists the faults of each seed, and `left_out` those that could not be injected.
-    `notes` are about input that was ignored or completed. `complete` is False after Ctrl-C.
+    `concur.score.comparison.Comparison` documents the fields, and adds the methods for output.
     """
 
     setting: Setting
@@ -174,121 +167,10 @@ class Comparison(msgspec.Struct, frozen=True):
 
     @property
     def valid(self) -> "bool | Literal['unknown']":
-        """False if a row is incorrect; otherwise "unknown" if a check timed out; else True."""
+        """False if a row is incorrect; otherwise "unknown" if one is undecided; else True."""
         if any(row.valid is False for row in self.rows):
             return False
         return "unknown" if any(row.valid == "unknown" for row in self.rows) else True
-
-    def findings(self) -> list[str]:
-        """Return what the comparison shows, in sentences."""
-        from concur.score.findings import findings
-
-        return findings(self)
-
-    def as_json(self) -> dict[str, Any]:
-        """Return the comparison as `concur compare --json` prints it."""
-        import concur
-
-        given = self.setting
-        return {
-            "rows": [row.as_json() for row in self.rows],
-            "findings": self.findings(),
-            "notes": [*self.notes, *given.workload.notes()],
-            "skipped": [{"protocol": k, "reason": v} for k, v in self.skipped.items()],
-            "complete": self.complete,
-            "concur": concur.__version__,
-            "network": given.network.name,
-            "workload": given.workload.name,
-            "offered": given.offered(),
-            "machine": given.machine.name,
-            "faults": self.faults,
-            "faults_left_out": list(self.left_out),
-            "replicas": given.replicas,
-            "spares": given.spares,
-            "clients": given.clients,
-            "seconds": given.seconds,
-            "warmup_s": given.warmup_s,
-            "disk_sync_ms": given.costs.disk.sync_ns / 1e6,
-            "seeds": list(self.seeds),
-            "fault_stories": {
-                str(seed): [msgspec.structs.asdict(fault) for fault in faults]
-                for seed, faults in self.stories.items()
-            },
-        }
-
-    def to_records(self) -> list[dict[str, Any]]:
-        """Return one flat dict for each row.
-
-        Beside the scalar keys of the JSON rows there are `METRIC_min` and `METRIC_max` over the
-        seeds, `latency_ms_p50_REGION`, `latency_ms_p99_REGION`, and `knee` after a sweep.
-        """
-        regions = sorted({region for row in self.rows for region in row.latency_ms_by_region})
-        records = []
-        for row in self.rows:
-            record = {k: v for k, v in row.as_json().items() if not isinstance(v, dict | list)}
-            record.pop("sweep", None)
-            record["valid"] = None if row.valid == "unknown" else row.valid
-            for name in ROW_METRICS:
-                value = row.figures.get(name)
-                record[f"{name}_min"], record[f"{name}_max"] = row.spread.get(name, (value, value))
-            latencies = row.latency_ms_by_region
-            for name in ("p50", "p99"):
-                for region in regions:
-                    record[f"latency_ms_{name}_{region}"] = latencies.get(region, {}).get(name)
-            if any(row.sweep for row in self.rows):
-                record["knee"] = row.sweep and row.sweep.as_json()["knee"]
-            records.append(record)
-        return records
-
-    def to_pandas(self) -> Any:
-        """Return `to_records` as a `pandas.DataFrame`. Raises BadInput without pandas."""
-        return _library("pandas").DataFrame(self.to_records())
-
-    def to_polars(self) -> Any:
-        """Return `to_records` as a `polars.DataFrame`. Raises BadInput without polars."""
-        return _library("polars").DataFrame(self.to_records(), infer_schema_length=None)
-
-    def plot_latency(self) -> "Figure":
-        """Return a matplotlib figure of each protocol's latency distribution."""
-        return self._plot("latency")
-
-    def plot_regions(self) -> "Figure":
-        """Return a matplotlib figure of the median latency in each client region."""
-        return self._plot("regions")
-
-    def plot_timeline(self) -> "Figure":
-        """Return a matplotlib figure of throughput over time in the first seed, with its faults."""
-        return self._plot("timeline")
-
-    def plot_sweep(self) -> "Figure":
-        """Return a matplotlib figure of latency against throughput. Needs `sweep=True`."""
-        return self._plot("sweep")
-
-    def _plot(self, name: str) -> "Figure":
-        from concur.score.report.charts import figure_of
-
-        return figure_of(self, name)
-
-    def __repr__(self) -> str:
-        given = self.setting
-        count = f"{len(self.rows)} protocol{'s' * (len(self.rows) != 1)}"
-        seeds = f"{len(self.seeds)} seed{'s' * (len(self.seeds) != 1)}"
-        return (
-            f"<Comparison of {count} on {given.network.name}, {given.workload.name}, "
-            f"faults {self.faults}, {seeds}>"
-        )
-
-    def _repr_html_(self) -> str:
-        from concur.score.report.notebook import summary
-
-        return summary(self)
-
-
-def _library(name: str) -> Any:
-    try:
-        return importlib.import_module(name)
-    except ImportError:
-        raise BadInput(f"to_{name}: {name} is not installed, expected pip install {name}") from None
 
 
 def row_of(

@@ -21,7 +21,7 @@ from concur.plot.canvas import (
     short,
 )
 from concur.score.formatting import figure, numbered
-from concur.score.results import Comparison, Row
+from concur.score.results import Results, Row
 from concur.score.run import BINS, latency_ms
 
 if TYPE_CHECKING:
@@ -29,13 +29,13 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 
-def appearance(found: Comparison) -> dict[str, Look]:
+def appearance(found: Results) -> dict[str, Look]:
     """Return the colour, dash pattern and marker of each row, by label."""
     chosen = looks([row.baseline for row in found.rows])
     return {row.protocol: look for row, look in zip(found.rows, chosen, strict=True)}
 
 
-def drawable(found: Comparison) -> list[Row]:
+def drawable(found: Results) -> list[Row]:
     """Return the rows that have metrics."""
     return [row for row in found.rows if row.figures]
 
@@ -43,7 +43,7 @@ def drawable(found: Comparison) -> list[Row]:
 # --- the charts -----------------------------------------------------------------------------------
 
 
-def timeline(found: Comparison) -> Chart:
+def timeline(found: Results) -> Chart:
     """Draw throughput over time, with one panel for each protocol and the faults shaded."""
     rows = drawable(found)
     seconds = max(row.runs[0].seconds or found.setting.seconds for row in rows)
@@ -116,7 +116,7 @@ def _tags(axes: "Axes", spans: "list[tuple[float, float]]", seconds: float) -> N
                   fontweight="bold")  # fmt: skip
 
 
-def latencies(found: Comparison) -> Chart:
+def latencies(found: Results) -> Chart:
     """Draw the latency distribution: all commands on the left, the slowest tenth on the right."""
     rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
     look = appearance(found)
@@ -197,7 +197,7 @@ def _legend(drawn: "Figure", rows: "list[Row]", look: dict[str, Look], size: flo
 QUANTILES = (0.1, 0.5, 0.9, 0.99, 0.999)
 
 
-def quantiles(found: Comparison) -> Chart:
+def quantiles(found: Results) -> Chart:
     """Draw latency quantiles on one line for each protocol, when there are too many for curves."""
     rows = [row for row in drawable(found) if row.figures["latency_ms_p50"] is not None]
     rows.sort(key=lambda row: _number(row, "latency_ms_p50"))
@@ -243,7 +243,7 @@ CURVES_MAX = 8
 REGION_ROW_IN = 0.17
 
 
-def regions(found: Comparison) -> Chart:
+def regions(found: Results) -> Chart:
     """Draw the median latency of each protocol in each client region."""
     rows = [row for row in drawable(found) if row.latency_ms_by_region]
     each, look = [row.latency_ms_by_region for row in rows], appearance(found)
@@ -273,7 +273,7 @@ def regions(found: Comparison) -> Chart:
         return Chart(drawn, "regions", "Median latency by client region", what)
 
 
-def sweep(found: Comparison) -> Chart:
+def sweep(found: Results) -> Chart:
     """Draw latency against throughput along each protocol's sweep, with a ring at its knee."""
     swept = [(row, row.sweep) for row in found.rows if row.sweep]
     rows, look = [row for row, _ in swept], appearance(found)
@@ -306,7 +306,7 @@ def sweep(found: Comparison) -> Chart:
         return Chart(drawn, "sweep", "Throughput against latency", "; ".join(described))
 
 
-def figure_of(found: Comparison, name: str) -> "Figure":
+def figure_of(found: Results, name: str) -> "Figure":
     """Return the chart `latency`, `regions`, `timeline` or `sweep` as a pyplot figure.
 
     Raises BadInput if matplotlib is missing or the comparison has no data for it.
@@ -317,7 +317,7 @@ def figure_of(found: Comparison, name: str) -> "Figure":
         raise BadInput("plot_sweep: there is no sweep, expected compare(..., sweep=True)")
     if not any(row.figures.get("latency_ms_p50") for row in found.rows):
         raise BadInput(f"plot_{name}: no protocol has metrics, expected a valid run with answers")
-    draw: dict[str, Callable[[Comparison], Chart]] = {
+    draw: dict[str, Callable[[Results], Chart]] = {
         "latency": quantiles if len(drawable(found)) > CURVES_MAX else latencies,
         "regions": regions,
         "timeline": timeline,
@@ -344,7 +344,7 @@ NAME_MAX = 36
 """Charts truncate longer names. Every built-in name fits, with a row number after it."""
 
 
-def bars(found: Comparison, name: str, title: str, unit: str) -> Chart:
+def bars(found: Results, name: str, title: str, unit: str) -> Chart:
     """Draw one bar for each protocol, with its value and its spread over the seeds.
 
     More than `CURVES_MAX` bars are sorted in ascending order.

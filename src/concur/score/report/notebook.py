@@ -3,8 +3,9 @@
 from html import escape
 
 from concur.score import conditions
+from concur.score.findings import findings
 from concur.score.formatting import figure, spread
-from concur.score.results import Comparison, Row
+from concur.score.results import Results, Row
 from concur.simulate.named_metrics import METRICS
 
 COLUMNS = (
@@ -13,9 +14,9 @@ COLUMNS = (
 )  # fmt: skip
 
 
-def summary(found: Comparison) -> str:
+def summary(found: Results) -> str:
     """Return an HTML fragment that takes its style from the page around it."""
-    findings = "".join(f"<li>{escape(line)}</li>" for line in found.findings())
+    items = "".join(f"<li>{escape(line)}</li>" for line in findings(found))
     headings = ["protocol", "leader", *(METRICS[name].label for name in COLUMNS), "history"]
     head = "".join(f"<th>{heading}</th>" for heading in headings)
     body = "".join(map(_row, found.rows))
@@ -24,7 +25,7 @@ def summary(found: Comparison) -> str:
         f"{conditions.modelled(found)}"
     )
     return (
-        f"<div><ul>{findings}</ul><table><caption>{escape(caption)}</caption>"
+        f"<div><ul>{items}</ul><table><caption>{escape(caption)}</caption>"
         f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>"
     )
 

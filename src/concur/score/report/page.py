@@ -18,7 +18,7 @@ from concur.score import conditions
 from concur.score.findings import favours_near_clients, findings, has_rank, ranks
 from concur.score.formatting import figure, listed, names, numbered, spread
 from concur.score.report import charts
-from concur.score.results import Comparison, Row
+from concur.score.results import Results, Row
 from concur.simulate.liveness import PROPERTY
 from concur.simulate.named_metrics import METRICS
 from concur.simulate.simulation import LIVENESS_S
@@ -38,7 +38,7 @@ COLUMNS = (
 )
 
 
-def write_report(found: Comparison, path: str | Path, *, command: str = "") -> None:
+def write_report(found: Results, path: str | Path, *, command: str = "") -> None:
     """Write the report of the comparison `found` to `path`, atomically.
 
     `command` is the command line that reproduces it. Raises BadInput if matplotlib is missing or
@@ -48,7 +48,7 @@ def write_report(found: Comparison, path: str | Path, *, command: str = "") -> N
     write_whole("report", path, html(found, command=command))
 
 
-def html(found: Comparison, *, command: str = "") -> str:
+def html(found: Results, *, command: str = "") -> str:
     """Return the report that `write_report` writes. Needs matplotlib."""
     found, legend = numbered(found)
     parts = [
@@ -79,7 +79,7 @@ def html(found: Comparison, *, command: str = "") -> str:
 # --- header and findings --------------------------------------------------------------------------
 
 
-def _title(found: Comparison) -> str:
+def _title(found: Results) -> str:
     shown = [row.protocol for row in found.rows]
     kinds = {name.partition(" #")[0] for name in shown}
     many = "protocols" if len(kinds) == len(shown) else "configurations"
@@ -87,7 +87,7 @@ def _title(found: Comparison) -> str:
     return f"{what} on {found.setting.network.name}"
 
 
-def _header(found: Comparison) -> str:
+def _header(found: Results) -> str:
     given = found.setting
     seeds = (
         f"seed {found.seeds[0]}"
@@ -115,7 +115,7 @@ def _header(found: Comparison) -> str:
     )
 
 
-def _verdict(found: Comparison) -> str:
+def _verdict(found: Results) -> str:
     kind = {True: "verdict", False: "verdict bad", "unknown": "verdict unknown"}[found.valid]
     items = "".join(f"<li>{escape(line)}</li>" for line in findings(found))
     return f'<section class="{kind}" aria-label="Findings"><ul>{items}</ul></section>'
@@ -124,7 +124,7 @@ def _verdict(found: Comparison) -> str:
 # --- the table ------------------------------------------------------------------------------------
 
 
-def _table(found: Comparison, legend: dict[str, str]) -> str:
+def _table(found: Results, legend: dict[str, str]) -> str:
     look = charts.appearance(found)
     headings = ["Protocol", "history", *(label for _, label in COLUMNS)]
     text = {0, 1}
@@ -209,7 +209,7 @@ def _mark(row: Row) -> str:
     return f'<span class="no">✗ {escape(what)}</span>'
 
 
-def _best(found: Comparison, name: str) -> str:
+def _best(found: Results, name: str) -> str:
     """Return the protocol that leads all others by more than the noise, or ""."""
     rows = [r for r in found.rows if not r.baseline and has_rank(r, name)]
     if len(rows) < 2 or not ranks(found, name):
@@ -220,7 +220,7 @@ def _best(found: Comparison, name: str) -> str:
     return rows[0].protocol if ahead else ""
 
 
-def _regions(found: Comparison) -> str:
+def _regions(found: Results) -> str:
     rows = [(row, row.latency_ms_by_region) for row in found.rows]
     regions = sorted({region for _, latencies in rows for region in latencies})
     if not regions or len(found.setting.network.regions) == 1:
@@ -278,7 +278,7 @@ QUANTILES = (
 NEAR = " In a closed loop, clients near the leader send more commands and so count for more."
 
 
-def _charts(found: Comparison) -> str:
+def _charts(found: Results) -> str:
     rows = charts.drawable(found)
     if not rows:
         return ""
@@ -307,7 +307,7 @@ def _drawn(chart: Chart, caption: str, *, full: bool = True, below: str = "") ->
     )
 
 
-def _faults(found: Comparison) -> str:
+def _faults(found: Results) -> str:
     spans = found.stories[found.seeds[0]]
     if not spans:
         return '<p class="note">No faults in this run.</p>'
@@ -322,7 +322,7 @@ def _faults(found: Comparison) -> str:
 # --- what was checked, and under which conditions -------------------------------------------------
 
 
-def _checked(found: Comparison) -> str:
+def _checked(found: Results) -> str:
     rows = "\n".join(
         f'<tr><th scope="row">{escape(row.protocol)}</th>'
         f'<td class="text">{_mark(row)}</td>'
@@ -370,7 +370,7 @@ def _first_line(text: str | None) -> str:
     return first.partition(";")[0].rstrip(".") + "."
 
 
-def _conditions(found: Comparison) -> str:
+def _conditions(found: Results) -> str:
     given = found.setting
     lines = [
         f"{_capital(given.network.describe().splitlines()[0])}.",

@@ -1,0 +1,148 @@
+"""The result of `compare`, and its conversions to sentences, JSON, data frames and plots."""
+
+import importlib
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+import concur
+from concur.errors import BadInput
+from concur.score.findings import findings
+from concur.score.formatting import counted
+from concur.score.report.notebook import summary
+from concur.score.results import ROW_METRICS, Results
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+
+class Comparison(Results, frozen=True):
+    """The result of `compare`. A notebook displays it as a table.
+
+    Attributes
+    ----------
+    rows : tuple of Row
+        One for each protocol that ran.
+    valid : bool or "unknown"
+        False if any row has a violation; otherwise "unknown" if a history is undecided.
+    setting : Setting
+        The network, the workload and the other conditions that all runs shared.
+    faults : str
+        The faults as they were specified.
+    seeds : tuple of int
+        The seeds that ran.
+    skipped : dict
+        The reason for each protocol that did not run, by name.
+    stories : dict
+        The faults that were injected, by seed.
+    left_out : tuple of str
+        The faults that could not be injected, with the reasons.
+    notes : tuple of str
+        Warnings about the input, such as columns that were ignored.
+    complete : bool
+        False if Ctrl-C ended the comparison early.
+    """
+
+    def findings(self) -> list[str]:
+        """Return what the comparison shows, in sentences."""
+        return findings(self)
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the comparison as `concur compare --json` prints it."""
+        given = self.setting
+        return {
+            "rows": [row.as_json() for row in self.rows],
+            "findings": self.findings(),
+            "notes": [*self.notes, *given.workload.notes()],
+            "skipped": [{"protocol": k, "reason": v} for k, v in self.skipped.items()],
+            "complete": self.complete,
+            "concur": concur.__version__,
+            "network": given.network.name,
+            "workload": given.workload.name,
+            "offered": given.offered(),
+            "machine": given.machine.name,
+            "faults": self.faults,
+            "faults_left_out": list(self.left_out),
+            "replicas": given.replicas,
+            "spares": given.spares,
+            "clients": given.clients,
+            "seconds": given.seconds,
+            "warmup_s": given.warmup_s,
+            "disk_sync_ms": given.costs.disk.sync_ns / 1e6,
+            "seeds": list(self.seeds),
+            "fault_stories": {
+                str(seed): [msgspec.structs.asdict(fault) for fault in faults]
+                for seed, faults in self.stories.items()
+            },
+        }
+
+    def to_records(self) -> list[dict[str, Any]]:
+        """Return one flat dict for each row.
+
+        Beside the scalar keys of the JSON rows there are `METRIC_min` and `METRIC_max` over the
+        seeds, `latency_ms_p50_REGION`, `latency_ms_p99_REGION`, and `knee` after a sweep.
+        """
+        regions = sorted({region for row in self.rows for region in row.latency_ms_by_region})
+        records = []
+        for row in self.rows:
+            record = {k: v for k, v in row.as_json().items() if not isinstance(v, dict | list)}
+            record.pop("sweep", None)
+            record["valid"] = None if row.valid == "unknown" else row.valid
+            for name in ROW_METRICS:
+                value = row.figures.get(name)
+                record[f"{name}_min"], record[f"{name}_max"] = row.spread.get(name, (value, value))
+            latencies = row.latency_ms_by_region
+            for name in ("p50", "p99"):
+                for region in regions:
+                    record[f"latency_ms_{name}_{region}"] = latencies.get(region, {}).get(name)
+            if any(row.sweep for row in self.rows):
+                record["knee"] = row.sweep and row.sweep.as_json()["knee"]
+            records.append(record)
+        return records
+
+    def to_pandas(self) -> Any:
+        """Return `to_records` as a `pandas.DataFrame`. Raises BadInput without pandas."""
+        return _library("pandas").DataFrame(self.to_records())
+
+    def to_polars(self) -> Any:
+        """Return `to_records` as a `polars.DataFrame`. Raises BadInput without polars."""
+        return _library("polars").DataFrame(self.to_records(), infer_schema_length=None)
+
+    def plot_latency(self) -> "Figure":
+        """Return a matplotlib figure of each protocol's latency distribution."""
+        return self._plot("latency")
+
+    def plot_regions(self) -> "Figure":
+        """Return a matplotlib figure of the median latency in each client region."""
+        return self._plot("regions")
+
+    def plot_timeline(self) -> "Figure":
+        """Return a matplotlib figure of throughput over time in the first seed, with its faults."""
+        return self._plot("timeline")
+
+    def plot_sweep(self) -> "Figure":
+        """Return a matplotlib figure of latency against throughput. Needs `sweep=True`."""
+        return self._plot("sweep")
+
+    def _plot(self, name: str) -> "Figure":
+        from concur.score.report.charts import figure_of
+
+        return figure_of(self, name)
+
+    def __repr__(self) -> str:
+        given = self.setting
+        count, seeds = counted(len(self.rows), "protocol"), counted(len(self.seeds), "seed")
+        return (
+            f"<Comparison of {count} on {given.network.name}, {given.workload.name}, "
+            f"faults {self.faults}, {seeds}>"
+        )
+
+    def _repr_html_(self) -> str:
+        return summary(self)
+
+
+def _library(name: str) -> Any:
+    try:
+        return importlib.import_module(name)
+    except ImportError:
+        raise BadInput(f"to_{name}: {name} is not installed, expected pip install {name}") from None
