@@ -32,12 +32,13 @@ PLACEHOLDERS = {"int": "N", "float": "NUMBER", "path": "FILE", "file": "FILE"}
 
 
 class _PlainHelp:
-    """Shows placeholders such as `N` in --help, where typer would show Python types."""
+    """Keeps Python out of --help: placeholders such as `N` for types, and no "default: None"."""
 
     def get_params(self, ctx: Any) -> Any:
         params = super().get_params(ctx)  # type: ignore[misc]
         for param in params:
             shown = None
+            param.show_default = param.default is not None and getattr(param, "show_default", False)
             if param.param_type_name == "option" and not param.is_flag:
                 kind = param.bare_type().lower() if hasattr(param, "bare_type") else ""
                 shown = param.metavar or PLACEHOLDERS.get(kind, "TEXT")

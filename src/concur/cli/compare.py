@@ -1,5 +1,7 @@
 """`concur compare`: run protocols side by side."""
 
+import shlex
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -61,7 +63,6 @@ def compare(
             help="How many clients. Default: 50, more if rate_total needs them, or as many as a "
             "trace names.",
             rich_help_panel=WORLD,
-            show_default=False,
         ),
     ] = None,
     spares: Spares = None,
@@ -198,7 +199,7 @@ def compare(
     if html is not None:
         from concur.score.report.page import write_report
 
-        write_report(found, html, command=_command())
+        write_report(found, html, command=shlex.join(["concur", *sys.argv[1:]]))
         err().print(f"wrote {html}", soft_wrap=True)
     return {True: 0, False: 1, "unknown": 3}[found.valid]
 
@@ -218,10 +219,3 @@ def _candidates(names: list[str] | None, settings: list[str] | None) -> "list[Ca
     for one, values in zip(found, fixed, strict=True):
         one.protocol.set_params(**values)
     return found
-
-
-def _command() -> str:
-    import shlex
-    import sys
-
-    return shlex.join(["concur", *sys.argv[1:]])

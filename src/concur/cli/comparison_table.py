@@ -103,8 +103,7 @@ def _metrics(console: Console, found: Results) -> None:
         return two_lines(METRICS[name].label, cells)
 
     def wanted(name: str) -> bool:
-        if name in ("read_latency_ms_p50", "write_latency_ms_p50"):
-            kinds = ("read_latency_ms_p50", "write_latency_ms_p50")
+        if name in (kinds := ("read_latency_ms_p50", "write_latency_ms_p50")):
             return any(all(row.figures.get(kind) for kind in kinds) for row in rows)
         return name not in ("rejected", "unanswered") or any(r.figures.get(name) for r in rows)
 

@@ -33,7 +33,6 @@ Workload = Annotated[
         "--machine.",
         rich_help_panel=WORLD,
         metavar="NAME|FILE",
-        show_default=False,
     ),
 ]
 Faults = Annotated[
@@ -53,12 +52,7 @@ Spares = Annotated[
         help="Extra replicas that a membership change can add. Default: 2 if the faults include "
         "such a change.",
         rich_help_panel=WORLD,
-        show_default=False,
     ),
-]
-Clients = Annotated[
-    int,
-    typer.Option(help="How many clients, spread over the regions.", rich_help_panel=WORLD),
 ]
 Machine = Annotated[
     str | None,
@@ -67,17 +61,9 @@ Machine = Annotated[
         "Default: what the workload asks for.",
         rich_help_panel=WORLD,
         metavar="NAME",
-        show_default=False,
     ),
 ]
-Seed = Annotated[
-    int | None,
-    typer.Option(
-        help="The random seed. Default: 0.",
-        rich_help_panel=RUN,
-        show_default=False,
-    ),
-]
+Seed = Annotated[int | None, typer.Option(help="The random seed. Default: 0.", rich_help_panel=RUN)]
 Seeds = Annotated[
     str | None,
     typer.Option(

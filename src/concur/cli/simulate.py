@@ -53,33 +53,21 @@ def simulate(
             "own. Default: lan.",
             rich_help_panel=WORLD,
             metavar="NAME|FILE",
-            show_default=False,
         ),
     ] = None,
     workload: Workload = None,
     faults: Faults = "none",
     replicas: Annotated[
-        int | None,
-        typer.Option(
-            help="How many replicas. Default: 3.", rich_help_panel=WORLD, show_default=False
-        ),
+        int | None, typer.Option(help="Number of replicas. Default: 3.", rich_help_panel=WORLD)
     ] = None,
     clients: Annotated[
         int | None,
-        typer.Option(
-            help="How many clients, spread over the regions. Default: 10.",
-            rich_help_panel=WORLD,
-            show_default=False,
-        ),
+        typer.Option(help="Number of clients in all regions. Default: 10.", rich_help_panel=WORLD),
     ] = None,
     spares: Spares = None,
     seconds: Annotated[
         float | None,
-        typer.Option(
-            help="How long clients send commands, in virtual time. Default: 10.",
-            rich_help_panel=RUN,
-            show_default=False,
-        ),
+        typer.Option(help="Simulated seconds of load. Default: 10.", rich_help_panel=RUN),
     ] = None,
     machine: Machine = None,
     settings: Settings = None,
@@ -90,10 +78,7 @@ def simulate(
     ] = 1,
     check_s_max: Annotated[
         float,
-        typer.Option(
-            help="Seconds of real time that the check of one history may take.",
-            rich_help_panel=RUN,
-        ),
+        typer.Option(help="Seconds of real time for checking one history.", rich_help_panel=RUN),
     ] = 60.0,
     commands_min: Annotated[
         int,
@@ -155,14 +140,13 @@ def simulate(
             )
     one = as_protocol(protocol)
     with_settings([one], settings)
-    load, state = _load(workload, machine)
     options: dict[str, Any] = {
         "replicas": replicas,
         "clients": clients,
         "spares": spares,
         "network": network,
-        "workload": load,
-        "machine": state,
+        "workload": workload,
+        "machine": _machine(workload, machine),
         "faults": faults.strip(),
         "seconds": seconds,
         "check_s_max": check_s_max,
@@ -198,14 +182,14 @@ def _stopped(found: "Campaign", planned: int) -> str:
     return f"stopped after {found.runs:,} of {planned:,} runs"
 
 
-def _load(workload: str | None, machine: str | None) -> tuple[str | None, str]:
-    """Return the names of the workload (None for the machine's default) and its machine."""
+def _machine(workload: str | None, machine: str | None) -> str:
+    """Return the name of the machine. Raises BadInput if the workload is for another one."""
     from concur.score.setting import load_and_machine
 
     if workload is None:
-        return None, machine or "kv"
+        return machine or "kv"
     _, state = load_and_machine(workload, machine)
-    return workload, machine or state.name
+    return machine or state.name
 
 
 def _check(case: "Case") -> None:

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from concur.score.formatting import counted, figure, names
+from concur.score.formatting import capitalised, counted, figure, names
 from concur.score.results import Results, Row
 from concur.workloads import Recorded
 
@@ -45,7 +45,7 @@ def placements(found: Results) -> list[str]:
         text += " in " + ", ".join(f"{r} ({n})" if n > 1 else r for r, n in counts)
         if len(given.network.regions) == 1:
             text = f"{counted(len(regions), 'replica')} at one site"
-        lines.append(f"{names(rows)}: {text}." if len(groups) > 1 else f"{_capital(text)}.")
+        lines.append(f"{names(rows)}: {text}." if len(groups) > 1 else f"{capitalised(text)}.")
     unplaced = given.workload.client_regions(given.clients) is None
     if isinstance(given.workload, Recorded) and unplaced and len(given.network.regions) > 1:
         used = {region for row in found.rows for region in row.latency_ms_by_region}
@@ -61,7 +61,3 @@ def modelled(found: Results) -> str:
         f"Modelled: {costs.server.receive_ns / 1000:g} µs of CPU per message, "
         f"{figure(costs.disk.sync_ns / 1e6)} ms per disk sync, {jitter} jitter."
     )
-
-
-def _capital(text: str) -> str:
-    return text[:1].upper() + text[1:]

@@ -78,3 +78,8 @@ def listed(items: Sequence[str]) -> str:
 def counted(number: float, noun: str) -> str:
     """Return "1 seed" or "4 seeds"."""
     return f"{number:,.0f} {noun}{'s' * (number != 1)}"
+
+
+def capitalised(text: str) -> str:
+    """Return `text` with its first character in upper case, and the others unchanged."""
+    return text[:1].upper() + text[1:]

@@ -13,8 +13,9 @@ from concur.histories import Verdict
 from concur.properties import Violation
 from concur.score.measurement import Measurement
 from concur.score.placement import Placement
-from concur.score.setting import SECONDS_MAX, Setting
+from concur.score.setting import Setting
 from concur.simulate.metrics import Samples, percentile_ns
+from concur.simulate.simulation import SECONDS_MAX
 
 BINS = 150
 """The number of bars in the timeline."""

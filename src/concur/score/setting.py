@@ -15,6 +15,7 @@ from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.costs import Costs, Disk
 from concur.simulate.networks import Network, network
+from concur.simulate.simulation import CLIENTS_MAX, SECONDS_MAX
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload
 
 REPLICAS = 5
@@ -25,10 +26,8 @@ FAR_NS = 1_000_000
 """From this mean delay on, a run lasts `FAR_S` instead of `NEAR_S`, to see enough commands."""
 
 SEEDS_MAX = 1_000_000
-CLIENTS_MAX = 100_000
 CLIENTS_ADDED_MAX = 4000
 """The most clients that are created to carry a total rate; a replica keeps 4,096 sessions."""
-SECONDS_MAX = 1_000_000.0
 LONG_TRACE_S = 900.0
 DISK_SYNC_MS_MAX = 10_000.0
 

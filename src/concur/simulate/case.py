@@ -1,7 +1,7 @@
 """Describe a simulated run as one value, and give the shell command that reproduces it."""
 
 import shlex
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -11,10 +11,8 @@ from concur.machines import Machine
 from concur.protocols import as_protocol
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network
+from concur.simulate.simulation import Simulation
 from concur.workloads import Workload
-
-if TYPE_CHECKING:
-    from concur.simulate.simulation import Simulation
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,10 +45,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol))
 
-    def run(self, **options: Any) -> "Simulation":
+    def run(self, **options: Any) -> Simulation:
         """Run the case. `options` go to `Simulation.run`, for example `recorder` or `check`."""
-        from concur.simulate.simulation import Simulation
-
         return Simulation(
             self.protocol,
             replicas=self.replicas,
@@ -103,7 +99,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
         return f"  # {settings}" if settings else ""
 
 
-def failures(simulation: "Simulation") -> tuple[tuple[str, str], ...]:
+def failures(simulation: Simulation) -> tuple[tuple[str, str], ...]:
     """Return (property, reason) for each violation in a finished `simulation`.
 
     An inconsistent history is included, under the name of the consistency model.

@@ -276,9 +276,6 @@ class Host:
         self.tear = False  # crash in the middle of the next sync
         self._crash_rng = Stream(world.seed, "crash", name)
 
-    def add(self, slot: NodeSlot) -> None:
-        self.places.append(slot)
-
     # --- start, crash and other faults ------------------------------------------------------------
 
     def start(self, kind: str) -> bool:

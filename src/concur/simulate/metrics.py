@@ -2,7 +2,6 @@
 
 from array import array
 from collections import Counter
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -145,16 +144,16 @@ class Samples:
             "latency_ms_p50": percentile_ns(ordered, 0.5) / 1e6,
             "latency_ms_p99": percentile_ns(ordered, 0.99) / 1e6,
             "latency_ms_p999": percentile_ns(ordered, 0.999) / 1e6,
-            "read_latency_ms_p50": percentile_ns(sorted(self._latencies_of(True)), 0.5) / 1e6,
-            "write_latency_ms_p50": percentile_ns(sorted(self._latencies_of(False)), 0.5) / 1e6,
+            "read_latency_ms_p50": percentile_ns(self._sorted(read=True), 0.5) / 1e6,
+            "write_latency_ms_p50": percentile_ns(self._sorted(read=False), 0.5) / 1e6,
             "messages_per_command": messages / each,
             "bytes_per_command": size / each,
             "cpu_us_per_command": cpu_ns / each / 1e3,
             "unavailable_s": self.unavailable_ns() / 1e9,
         }
 
-    def _latencies_of(self, read: bool) -> Iterable[int]:
-        return [ns for ns, kind in zip(self.latencies, self.reads, strict=True) if kind == read]
+    def _sorted(self, read: bool) -> list[int]:
+        return sorted([ns for ns, r in zip(self.latencies, self.reads, strict=True) if r == read])
 
     def unavailable_ns(self) -> int:
         """Return the total length of the outages."""

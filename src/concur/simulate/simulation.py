@@ -198,9 +198,7 @@ class Simulation:
         whole("clients", self.clients, 1, CLIENTS_MAX)
         self.history_ = History(specification.name)
         history = self.history_ if self.record else None
-        spares = self.spares
-        if spares is None:
-            spares = spares_for(faults, self.protocol.tags)
+        spares = spares_for(faults, self.protocol.tags) if self.spares is None else self.spares
         if regions := requests.client_regions(self.clients):  # a trace places its clients
             net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
         replicated = preloaded(specification, requests, history) if preload else specification
@@ -270,10 +268,8 @@ class Simulation:
         deadline = max(end_ns, load.liveness.healed_ns) + 2 * load.bound_ns
         while not world.violations and load.busy() and world.now < deadline:
             world.run(min(deadline, world.now + SECOND // 10))
-        if not world.violations:
-            late = load.not_answered()
-            if late is not None:
-                world.violate(PROPERTY, *late)
+        if not world.violations and (late := load.not_answered()) is not None:
+            world.violate(PROPERTY, *late)
 
     def _check(self, specification: "Machine[Any, Any]", wanted: bool) -> Verdict:
         consistency = self.protocol.tags.consistency
@@ -320,11 +316,10 @@ class Simulation:
         ConcurError
             If the machine returned an error, or a property was violated.
         """
-        _, specification = self._resolve()
+        net, specification = self._resolve()
         world = self._live
         if world is None:
             whole("clients", self.clients, 1, CLIENTS_MAX)
-            net, _ = self._resolve()
             world = self._live = self._world(net, specification, None, self.spares or 0)
             world.completions = self._on_complete
             world.start()
@@ -375,8 +370,7 @@ class Simulation:
     def _resolve(self) -> "tuple[Network, Machine[Any, Any]]":
         needs_registers(self.protocol.tags.consistency)  # rejects an unknown model before the run
         net = network(self.network)
-        found = machine(self.machine) if isinstance(self.machine, str) else self.machine
-        return net, found
+        return net, machine(self.machine) if isinstance(self.machine, str) else self.machine
 
     def _world(
         self,

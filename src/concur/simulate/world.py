@@ -183,10 +183,8 @@ class World:
                 host = self.hosts.get(home)
                 if host is None:
                     host = self.hosts[home] = Host(self, home, region, role.cost)
-                host.add(NodeSlot(host, name, role, self.costs.of(role.cost)))
-        for host in self.hosts.values():
-            for slot in host.places:
-                self.places[slot.id] = slot
+                host.places.append(NodeSlot(host, name, role, self.costs.of(role.cost)))
+        self.places.update({slot.id: slot for h in self.hosts.values() for slot in h.places})
         self.replica_hosts = tuple(
             h.name for h in self.hosts.values() if any(p.role.place != "client" for p in h.places)
         )

@@ -1,6 +1,7 @@
 """Draw the charts of a comparison with matplotlib, for the HTML report and for notebooks."""
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
@@ -98,11 +99,6 @@ def _panel(axes: "Axes", row: Row, look: Look, seconds: float, *, zero: bool) ->
                   textcoords="offset points", ha="right", va="center", color=INK)  # fmt: skip
 
 
-def _over(axes: "Axes") -> Any:
-    """Coordinates whose x is seconds and whose y is a share of the panel's height."""
-    return axes.get_xaxis_transform()
-
-
 def _tags(axes: "Axes", spans: "list[tuple[float, float]]", seconds: float) -> None:
     """Draw a letter over each fault, moved right where it would overlap the one before."""
     last = -seconds
@@ -112,8 +108,8 @@ def _tags(axes: "Axes", spans: "list[tuple[float, float]]", seconds: float) -> N
         if at > seconds:
             return
         last = at
-        axes.text(at, 1.06, tag, transform=_over(axes), ha="center", color=INK, fontsize=FONT - 1,
-                  fontweight="bold")  # fmt: skip
+        axes.text(at, 1.06, tag, transform=axes.get_xaxis_transform(), ha="center", color=INK,
+                  fontsize=FONT - 1, fontweight="bold")  # fmt: skip
 
 
 def latencies(found: Results) -> Chart:
@@ -153,21 +149,21 @@ def latencies(found: Results) -> Chart:
             wspace=0.2,
         )
         _legend(drawn, rows, look, size)
-        what = "; ".join(
-            f"{row.protocol}: median {figure(row.figures['latency_ms_p50'])} ms, "
-            f"99 % within {figure(row.figures['latency_ms_p99'])} ms"
-            for row in rows
-        )
-        return Chart(drawn, "latency", "Latency distribution", what)
+        return _latency_chart(drawn, rows)
+
+
+def _latency_chart(drawn: "Figure", rows: list[Row]) -> Chart:
+    what = "; ".join(
+        f"{row.protocol}: median {figure(row.figures['latency_ms_p50'])} ms, "
+        f"99 % within {figure(row.figures['latency_ms_p99'])} ms"
+        for row in rows
+    )
+    return Chart(drawn, "latency", "Latency distribution", what)
 
 
 def _cdf(row: Row) -> tuple[list[float], list[float]]:
-    counts: dict[int, int] = {}
-    for run in row.runs:
-        for step, count in run.latencies.items():
-            counts[step] = counts.get(step, 0) + count
-    steps = sorted(counts)
-    total = sum(counts.values())
+    counts = sum((Counter(run.latencies) for run in row.runs), Counter[int]())
+    steps, total = sorted(counts), counts.total()
     shares = [done / total for done in accumulate(counts[step] for step in steps)]
     return [latency_ms(steps[0] - 1), *map(latency_ms, steps)], [0.0, *shares]
 
@@ -220,15 +216,10 @@ def quantiles(found: Results) -> Chart:
         axes.tick_params(axis="y", length=0, labelcolor=INK, labelsize=FONT)
         axes.set_ylim(len(rows) - 0.4, -0.6)
         axes.spines["left"].set_visible(False)
-        axes.set_xlabel("latency, ms (logarithmic; less is better: left)")
+        axes.set_xlabel("latency, ms (logarithmic; lower is better)")
         axes.grid(True, axis="both")
         drawn.subplots_adjust(left=_room(rows) + 0.02, right=0.985, top=0.985, bottom=0.45 / size)
-        what = "; ".join(
-            f"{row.protocol}: median {figure(row.figures['latency_ms_p50'])} ms, "
-            f"99 % within {figure(row.figures['latency_ms_p99'])} ms"
-            for row in rows
-        )
-        return Chart(drawn, "latency", "Latency distribution", what)
+        return _latency_chart(drawn, rows)
 
 
 def _quantiles(row: Row) -> list[float]:

@@ -16,7 +16,7 @@ from concur.plot.canvas import Chart, require_matplotlib, svg
 from concur.properties import STANDARD
 from concur.score import conditions
 from concur.score.findings import favours_near_clients, findings, has_rank, ranks
-from concur.score.formatting import figure, listed, names, numbered, spread
+from concur.score.formatting import capitalised, figure, listed, names, numbered, spread
 from concur.score.report import charts
 from concur.score.results import Results, Row
 from concur.simulate.liveness import PROPERTY
@@ -373,7 +373,7 @@ def _first_line(text: str | None) -> str:
 def _conditions(found: Results) -> str:
     given = found.setting
     lines = [
-        f"{_capital(given.network.describe().splitlines()[0])}.",
+        f"{capitalised(given.network.describe().splitlines()[0])}.",
         f"Workload {given.workload.describe()}.",
         *given.workload.notes(),
         *found.notes,
@@ -397,10 +397,6 @@ def _conditions(found: Results) -> str:
         '<section aria-label="Conditions"><h2>Conditions</h2>'
         f"<ul>{items}</ul><ul>{about}</ul></section>"
     )
-
-
-def _capital(text: str) -> str:
-    return text[:1].upper() + text[1:]
 
 
 def _reproduce(command: str) -> str:
