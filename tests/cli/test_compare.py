@@ -7,9 +7,13 @@ import subprocess
 import sys
 
 import pytest
+from msgspec.structs import replace
 
 from concur.cli import app, main
-from tests.cli.helpers import concur, concur_json
+from concur.cli.comparison_table import print_comparison
+from tests.cli.helpers import TINY, concur, concur_json
+from tests.score.made import comparison, row
+from tests.score.made import run as made_run
 
 FAR = ("--network", "wan-3", "--seconds", "1", "--clients", "3", "--jobs", "1")
 ASCII = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "PYTHONIOENCODING": ""}
@@ -81,3 +85,20 @@ def test_an_internal_error_does_not_exit_with_the_status_of_a_violation(monkeypa
         main()
     assert stopped.value.code == 70
     assert "internal error" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["simulate", "compare"])
+def test_a_weaker_model_is_named_and_an_unknown_verdict_has_its_reason(command):
+    arguments = (command, "tests.small.gossip:Gossip", *TINY, "--jobs", "1", "--workload")
+    passed, unknown = concur(*arguments, "ycsb-a"), concur(*arguments, "mixed")
+    assert (passed.exit_code, unknown.exit_code) == (0, 3)
+    assert "very history satisfies eventual consistency" in " ".join(passed.stdout.split())
+    assert "the model needs reads and writes" in " ".join(unknown.stdout.split())
+
+
+def test_a_violation_of_a_weaker_model_is_named(capsys):
+    bad = replace(row("ape", 0, [made_run(0, 0, valid=False)]), guarantee="eventual")
+    print_comparison(comparison([replace(bad, consistency="not eventual")]))
+    printed = capsys.readouterr().out
+    assert "ape VIOLATED its declared eventual consistency" in printed
+    assert "EVENTUAL VIOLATED" in printed

@@ -157,7 +157,7 @@ def test_simulate_is_readable_for_people() -> None:
 def test_what_failed_is_explained_below_the_table() -> None:
     done = concur("simulate", "multi-paxos", *TINY, "--workload", "mixed", "--seconds", "1")
     printed = " ".join(done.stdout.split())
-    assert "operations: fail: certainly changed nothing, as a compare-and-set that found" in printed
+    assert "operations: fail: had no effect, such as a rejected command" in printed
     assert "operations: info:" not in printed, "there was none"
 
 
@@ -265,7 +265,7 @@ def test_help_shows_an_example(verb: str) -> None:
 def test_help_says_how_one_protocol_of_a_comparison_gets_a_parameter() -> None:
     for verb in ("compare", "simulate"):
         shown = re.sub(r"[\s│]+", " ", concur(verb, "--help").stdout)
-        assert "PROTOCOL.NAME=VALUE, as in raft.batch_max=16, is for one" in shown
+        assert "PROTOCOL.NAME=VALUE, as in raft.batch_max=16, applies to one" in shown
 
 
 def test_help_and_version_need_no_verb() -> None:

@@ -65,7 +65,7 @@ def test_what_the_network_cannot_offer_is_skipped_unless_it_is_named(
     monkeypatch.setattr("concur.protocols.all_protocols", lambda: (Ordered, Unreplicated))
     monkeypatch.setattr("concur.protocols.exhibits", lambda: ())
     far = prepare(network="wan-3")
-    assert far.skipped == {"ordered": "needs what only a single site has: sequencer"}
+    assert far.skipped == {"ordered": "needs a single-site network with: sequencer"}
     assert far.labels == ("unreplicated",)
     assert prepare(network="lan").labels == ("ordered", "unreplicated")
     assert prepare([Ordered], network="wan-3").labels == ("ordered",)
@@ -131,7 +131,7 @@ def test_ctrl_c_among_several_seeds_keeps_those_that_every_protocol_went_through
         ({"seconds": float("nan")}, "seconds: nan"),
         ({"warmup_s": 3.0}, "warmup: 3.0"),
         ({"machine": "toaster"}, "machine 'toaster': unknown"),
-        ({"machine": "counter", "workload": "ycsb-a"}, "asks a kv machine"),
+        ({"machine": "counter", "workload": "ycsb-a"}, "is for the kv machine"),
         ({"jobs": 0}, "jobs: 0"),
         ({"seeds": ()}, "seeds: 0 given"),
     ],
@@ -352,7 +352,7 @@ def test_an_undecided_history_is_flagged_and_keeps_its_numbers() -> None:
     assert found.valid == "unknown"
     assert found.as_json()["rows"][0]["consistency"] == "undecided"
     assert found.as_json()["rows"][0]["throughput"] == 100
-    assert any("Not decided in time" in line for line in findings(found))
+    assert any("It is unknown whether" in line for line in findings(found))
 
 
 def test_no_command_means_no_latency() -> None:

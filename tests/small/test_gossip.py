@@ -94,7 +94,7 @@ def test_compare_shows_the_guarantee_beside_the_speed():
     assert done.exit_code == 0, done.output
     rows = {line.split()[0]: line.split() for line in done.stdout.splitlines() if line.strip()}
     assert (rows["raft"][-1], rows["gossip"][-1]) == ("linearizable", "eventual")
-    assert "gossip has only eventual consistency" in " ".join(done.stdout.split())
+    assert "gossip satisfies eventual consistency" in " ".join(done.stdout.split())
 
 
 @pytest.mark.parametrize(

@@ -150,7 +150,7 @@ app.command("bench", cls=Command, epilog=bench.EXAMPLES)(bench.bench)
 
 admins = typer.Typer(
     cls=Group,
-    help="Have nodes of a real cluster do something.",
+    help="Send admin commands to a running cluster.",
     epilog=admin.EXAMPLES,
     callback=admin.show_help,
     invoke_without_command=True,
@@ -184,7 +184,7 @@ def main() -> None:
             raise
         sys.stdout = None  # its buffer would fail to flush again at exit
         where = f" {error.filename}" if error.filename else ""
-        sys.exit(_fail(f"cannot write{where}: {error.strerror}, expected room for the output"))
+        sys.exit(_fail(f"cannot write{where}: {error.strerror}"))
     except Exception:
         traceback.print_exc()
         _fail("internal error; please report it with the command and the traceback above")
@@ -217,4 +217,4 @@ def _one_line(text: str) -> str:
 def _usage(error: Any) -> str:
     text = " ".join(error.format_message().split())
     path = error.ctx.command_path if error.ctx is not None else "concur"
-    return f"{text.rstrip('.')}, expected what {path} --help lists"
+    return f"{text.rstrip('.')}; see {path} --help"

@@ -60,7 +60,7 @@ def compare(
     clients: Annotated[
         int | None,
         typer.Option(
-            help="How many clients. Default: 50, more if rate_total needs them, or as many as a "
+            help="Number of clients. Default: 50, more if rate_total needs them, or as many as a "
             "trace names.",
             rich_help_panel=WORLD,
         ),
@@ -145,10 +145,11 @@ def compare(
     ] = None,
     json: Json = False,
 ) -> int:
-    """Simulate protocols side by side, check every history, and say which is best for what.
+    """Simulate protocols side by side, check every history, and rank the results.
 
-    All protocols get the same load and the same faults. A metric is the median over the seeds; from
-    four seeds on, differences beyond their spread are ranked.
+    All protocols get the same load and the same faults. Each is checked against the consistency
+    model that it declares. A metric is the median over the seeds; with four or more seeds,
+    significant differences are ranked.
     """
     from concur.cli.comparison_table import print_comparison
     from concur.cli.terminal import err, print_json, progress

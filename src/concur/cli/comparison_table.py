@@ -11,7 +11,7 @@ from concur.cli.terminal import out, printable
 from concur.score import conditions
 from concur.score.candidates import EXHIBIT, NO_LOG
 from concur.score.findings import findings
-from concur.score.formatting import figure, numbered, spread
+from concur.score.formatting import figure, numbered, spread, violation
 from concur.score.results import Results, Row
 from concur.simulate.named_metrics import METRICS
 
@@ -108,7 +108,7 @@ def _metrics(console: Console, found: Results) -> None:
         return name not in ("rejected", "unanswered") or any(r.figures.get(name) for r in rows)
 
     first = two_lines("protocol", [((r.protocol, ""), "  (baseline)" * r.baseline) for r in rows])
-    last = two_lines("history", [(_history(row), "") for row in rows])
+    last = two_lines("consistency", [(_history(row), "") for row in rows])
     room = console.width - _width(console, first) - _width(console, last) - len(GAP)
     chosen: dict[str, Column] = {}
     for name in filter(wanted, BY_IMPORTANCE):
@@ -133,7 +133,7 @@ def _history(row: Row) -> Cell:
     if row.valid == "unknown":
         return "undecided", "yellow"
     inconsistent = row.consistency.startswith("not ")
-    return row.consistency.upper() if inconsistent else "VIOLATION", "bold red"
+    return violation(row).upper() if inconsistent else "VIOLATION", "bold red"
 
 
 def _regions(console: Console, found: Results) -> None:

@@ -9,8 +9,8 @@ from concur.errors import BadInput
 if TYPE_CHECKING:
     from concur.base import Protocol
 
-WORLD = "The world"
-RUN = "The run"
+WORLD = "Cluster and load"
+RUN = "Run"
 OUTPUT = "Output"
 
 Network = Annotated[
@@ -40,12 +40,12 @@ Faults = Annotated[
     typer.Option(
         help="none, all (a random schedule from the seed), steered, kind=count,... such as "
         "leader-crash,partition=2 or region-down:tokyo, or a .json schedule (docs/faults.md). A "
-        "kind that a protocol cannot have is rejected, or left out of a comparison with a note.",
+        "kind that a protocol does not support is rejected; a comparison omits it with a note.",
         rich_help_panel=WORLD,
         metavar="FAULTS",
     ),
 ]
-Replicas = Annotated[int, typer.Option(help="How many replicas.", rich_help_panel=WORLD)]
+Replicas = Annotated[int, typer.Option(help="Number of replicas.", rich_help_panel=WORLD)]
 Spares = Annotated[
     int | None,
     typer.Option(
@@ -57,8 +57,8 @@ Spares = Annotated[
 Machine = Annotated[
     str | None,
     typer.Option(
-        help="What is replicated: kv, register, counter, lock, queue or package.module:Class. "
-        "Default: what the workload asks for.",
+        help="The state machine: kv, register, counter, lock, queue or package.module:Class. "
+        "Default: the one that the workload is for.",
         rich_help_panel=WORLD,
         metavar="NAME",
     ),
@@ -66,17 +66,15 @@ Machine = Annotated[
 Seed = Annotated[int | None, typer.Option(help="The random seed. Default: 0.", rich_help_panel=RUN)]
 Seeds = Annotated[
     str | None,
-    typer.Option(
-        help="Many seeds: from A up to, not including, B.", rich_help_panel=RUN, metavar="A:B"
-    ),
+    typer.Option(help="A range of seeds, from A to B-1.", rich_help_panel=RUN, metavar="A:B"),
 ]
 Settings = Annotated[
     list[str] | None,
     typer.Option(
         "--param", "--set", "-p",
-        help="A parameter of the protocol, as in batch_max=16; may be given again. In a comparison "
-        "it is for every protocol that has it; PROTOCOL.NAME=VALUE, as in raft.batch_max=16, is "
-        "for one.",
+        help="A parameter of the protocol, as in batch_max=16; repeatable. In a comparison it "
+        "applies to every protocol that has it; PROTOCOL.NAME=VALUE, as in raft.batch_max=16, "
+        "applies to one.",
         rich_help_panel=WORLD,
         metavar="NAME=VALUE",
     ),

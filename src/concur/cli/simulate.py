@@ -43,7 +43,7 @@ def simulate(
     protocol: Annotated[
         str,
         typer.Argument(
-            metavar="PROTOCOL", help="A name as concur list prints it, or package.module:Class."
+            metavar="PROTOCOL", help="A name from concur list, or package.module:Class."
         ),
     ],
     network: Annotated[
@@ -74,7 +74,7 @@ def simulate(
     seed: Seed = None,
     seeds: Seeds = None,
     jobs: Annotated[
-        int, typer.Option(help="Processes; -1 is one for each core.", rich_help_panel=RUN)
+        int, typer.Option(help="Parallel runs; -1 uses every core.", rich_help_panel=RUN)
     ] = 1,
     check_s_max: Annotated[
         float,
@@ -84,7 +84,7 @@ def simulate(
         int,
         typer.Option(
             help="Commands that each run must complete. A seed with fewer is run again, for twice "
-            "and then four times the seconds.",
+            "and then four times as long.",
             rich_help_panel=RUN,
         ),
     ] = 0,
@@ -99,7 +99,7 @@ def simulate(
     history: Annotated[
         Path | None,
         typer.Option(
-            help="Write what the clients of the run saw, .jsonl or .edn, for concur check.",
+            help="Write the clients' history as .jsonl or .edn, for concur check.",
             rich_help_panel=OUTPUT,
             metavar="FILE",
         ),
@@ -108,16 +108,17 @@ def simulate(
         bool,
         typer.Option(
             "--shrink",
-            help="Reduce the first violation to the least that still shows it; its schedule goes "
+            help="Minimise the first failing run, and write its fault schedule "
             "to PROTOCOL-SEED.json.",
             rich_help_panel=OUTPUT,
         ),
     ] = False,
     json: Json = False,
 ) -> int:
-    """Run a protocol in the simulated world and check what its clients saw.
+    """Simulate a protocol, and check its properties and its clients' history.
 
-    A violation prints the line that reproduces it, and gives exit status 1.
+    The history is checked against the consistency model that the protocol declares. A violation
+    prints the command that reproduces it, and gives exit status 1.
 
     With --faults all and --seeds the campaign is a swarm: each seed also draws the replicas,
     clients, network, load, length and protocol parameters of its run, and most runs steer their
@@ -136,7 +137,7 @@ def simulate(
         check_target(what, target)
         if numbers[1:]:
             raise BadInput(
-                f"--{what} {target}: a {what} is of one run, expected --seed, not --seeds"
+                f"--{what} {target}: a {what} records one run, expected --seed, not --seeds"
             )
     one = as_protocol(protocol)
     with_settings([one], settings)
@@ -273,10 +274,9 @@ def _campaign(
 
 
 COVERAGE_NOTES = {
-    "operations: fail": "certainly changed nothing, as a compare-and-set that found another value, "
-    "or a command that was refused",
-    "operations: info": "nobody knows whether they happened: the client crashed or gave up waiting",
-    "runs made longer": "too few commands for --commands-min at first; the longer run is counted",
+    "operations: fail": "had no effect, such as a rejected command or a failed compare-and-set",
+    "operations: info": "outcome unknown, because the client crashed or timed out",
+    "runs made longer": "rerun to reach --commands-min; only the longer run is counted",
 }
 """Notes printed below the coverage table, for rows whose names are not self-explanatory."""
 
@@ -286,18 +286,18 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
     from rich.table import Table
 
     from concur.cli.terminal import err, out
+    from concur.score.formatting import counted, satisfies, undecided_advice
 
-    console = out()
-    runs = f"{found.runs:,} run{'s'[: found.runs != 1]}"
+    console, model = out(), case.protocol.tags.consistency
     console.print(
-        f"{case.protocol.label}: {runs}, {found.commands:,} commands, "
+        f"{case.protocol.label}: {counted(found.runs, 'run')}, {found.commands:,} commands, "
         f"{found.deliveries:,} messages delivered in {found.seconds:.1f} s "
-        f"({found.deliveries_per_second:,.0f} a second)"
+        f"({found.deliveries_per_second:,.0f} per second)"
     )
     if found.coverage:
         table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False)
-        table.add_column("what happened")
-        table.add_column("times", justify="right")
+        table.add_column("event")
+        table.add_column("count", justify="right")
         for key, count in found.coverage.items():
             table.add_row(key, f"{count:,}")
         console.print()
@@ -311,15 +311,16 @@ def _print(case: "Case", found: "Campaign", trace: Path | None) -> None:
         console.print(f"  {violation.reason}", soft_wrap=True)
         console.print(f"  {violation.replay}", soft_wrap=True)
     for needed in found.missing if found.runs >= found.required_from else ():
-        console.print(f"NEVER HAPPENED: {needed.key} ({needed.why})", style="bold red")
+        console.print(f"NOT COVERED: {needed.key} ({needed.why})", style="bold red")
     if found.unknown:
-        console.print(f"undecided within {case.check_s_max:g} s: seeds {_listed(found.unknown)}")
+        console.print(f"UNKNOWN, seeds {_listed(found.unknown)}: {found.unknown_reason}")
+        console.print(undecided_advice(model))
     if found.too_short:
         console.print(f"too few commands: seeds {_listed(found.too_short)}")
     if found.exit_status == 0 and found.runs:
         console.print(
-            f"No violation: every history is {case.protocol.tags.consistency}, every property "
-            "held, and every command was answered after healing.",
+            f"No violation: every history {satisfies(model)}, every property held, "
+            "and every command was answered after healing.",
             style="green",
         )
     if trace is not None:

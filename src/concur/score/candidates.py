@@ -72,7 +72,7 @@ def chosen(
         for protocol in named:
             if needs := given.network.lacks(protocol.tags.needs):
                 features = ", ".join(needs).replace("_", " ")
-                skipped[protocol.label] = f"needs what only a single site has: {features}"
+                skipped[protocol.label] = f"needs a single-site network with: {features}"
     for one in found:
         if one.protocol.label not in skipped or one.protocol != type(one.protocol)():
             one.protocol.validate(one.replicas or given.replicas)

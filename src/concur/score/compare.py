@@ -244,7 +244,7 @@ def prepare(
     if given.spares and not any(protocol.tags.membership for protocol in wanted):
         names = ", ".join(dict.fromkeys(protocol.label for protocol in wanted))
         raise BadInput(
-            f"spares: {given.spares}, but {names} never change their members, expected others or 0"
+            f"spares: {given.spares}, but {names} never change their members; omit --spares"
         )
     placements = tuple(
         place(

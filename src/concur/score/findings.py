@@ -4,7 +4,7 @@ import math
 import statistics
 from collections import Counter
 
-from concur.score.formatting import counted, figure, listed, names
+from concur.score.formatting import counted, figure, listed, names, satisfies, undecided_advice
 from concur.score.results import SEEDS_TO_RANK, Results, Row
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate.named_metrics import METRICS
@@ -85,14 +85,18 @@ def _violations(found: Results) -> list[str]:
     lines = []
     for row in found.rows:
         if row.valid is False:
-            inconsistent = row.consistency.startswith("not ")
-            what = f"is {row.consistency.upper()}" if inconsistent else "VIOLATED A PROPERTY"
+            what = "VIOLATED A PROPERTY"
+            if row.consistency == "not linearizable":
+                what = "is NOT LINEARIZABLE"
+            elif row.consistency.startswith("not "):
+                what = f"VIOLATED its declared {row.guarantee} consistency"
             lines.append(f"{row.protocol} {what} ({row.reason}). Its metrics are left out.")
     undecided = [row for row in found.rows if row.valid == "unknown"]
-    if undecided:
+    for model in dict.fromkeys(row.guarantee for row in undecided):
+        rows = [row for row in undecided if row.guarantee == model]
         lines.append(
-            f"Not decided in time: whether the history of {names(undecided)} is consistent. "
-            "Raise --check-s-max."
+            f"It is unknown whether the history of {names(rows)} {satisfies(model)} "
+            f"({rows[0].reason}). {undecided_advice(model)}"
         )
     return lines
 
@@ -105,8 +109,8 @@ def _verdict(found: Results) -> list[str]:
         operations = counted(sum(run.operations for row in rows for run in row.runs), "operation")
         runs = counted(sum(len(row.runs) for row in rows), "run")
         which = "Every history" if len(rows) == len(found.rows) else f"The history of {names(rows)}"
-        what = "is linearizable" if model == "linearizable" else f"has only {model} consistency"
-        lines.append(f"{which} {what} ({operations} in {runs}).")
+        weaker = "" if model == "linearizable" else ", which is weaker than linearizability"
+        lines.append(f"{which} {satisfies(model)}{weaker} ({operations} in {runs}).")
     return lines
 
 

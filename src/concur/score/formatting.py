@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from concur.histories.declared import needs_registers
 from concur.score.results import Results, Row
 
 NAMES_MAX = 3
@@ -83,3 +84,22 @@ def counted(number: float, noun: str) -> str:
 def capitalised(text: str) -> str:
     """Return `text` with its first character in upper case, and the others unchanged."""
     return text[:1].upper() + text[1:]
+
+
+def satisfies(model: str) -> str:
+    """Return the predicate for a history that has a consistency model, as in "is linearizable"."""
+    return "is linearizable" if model == "linearizable" else f"satisfies {model} consistency"
+
+
+def violation(row: Row) -> str:
+    """Return the short verdict on a row with a violation, as in "not linearizable"."""
+    if not row.consistency.startswith("not "):
+        return "property violated"
+    return row.consistency if row.guarantee == "linearizable" else f"{row.guarantee} violated"
+
+
+def undecided_advice(model: str) -> str:
+    """Return the next step for a history that could not be checked against `model`."""
+    if needs_registers(model):
+        return "Use a workload of only reads and writes, such as ycsb-a, or raise --check-s-max."
+    return "Raise --check-s-max."

@@ -238,8 +238,8 @@ def load_and_machine(
         return found, own
     if chosen.name != own.name:
         raise BadInput(
-            f"workload {found.name}: asks a {own.name} machine, but the machine is {chosen.name}; "
-            f"expected a workload for it, such as {default_workload(chosen).name}"
+            f"workload {found.name}: is for the {own.name} machine, not {chosen.name}; "
+            f"expected a workload for {chosen.name}, such as {default_workload(chosen).name}"
         )
     return found, chosen
 

@@ -81,6 +81,8 @@ class Run(msgspec.Struct, frozen=True):
     valid: bool | str
     failures: tuple[tuple[str, str], ...]
     coverage: dict[str, int]
+    reason: str = ""
+    """The explanation of the verdict on the history."""
 
 
 class Campaign(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,6 +98,8 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
         How often each fault and other event occurred.
     unknown : tuple of int
         The seeds whose history could not be decided.
+    unknown_reason : str
+        Why the first of them could not be decided.
     too_short : tuple of int
         The seeds that completed fewer than `commands_min` commands.
     required : tuple of Needed
@@ -120,6 +124,7 @@ class Campaign(msgspec.Struct, frozen=True, kw_only=True):
     interrupted: bool
     seconds: float
     required_from: int = REQUIRED_FROM
+    unknown_reason: str = ""
 
     @property
     def deliveries_per_second(self) -> float:
@@ -214,7 +219,8 @@ def campaign(
     needed = required(case)
     coverage: Counter[str] = Counter()
     found: list[Found] = []
-    unknown, too_short = [], []
+    unknown: dict[int, str] = {}
+    too_short = []
     runs = commands = deliveries = 0
     interrupted = False
     started_s = time.perf_counter()
@@ -232,7 +238,7 @@ def campaign(
                 replay = msgspec.structs.replace(draw(run.seed), seconds=run.seconds).replay()
                 found += [Found(run.seed, *one, replay, run.seconds) for one in run.failures]
             elif run.valid == "unknown":
-                unknown.append(run.seed)
+                unknown[run.seed] = run.reason
             elif run.commands < commands_min:
                 too_short.append(run.seed)
             if progress is not None:
@@ -250,6 +256,7 @@ def campaign(
         coverage={key: coverage[key] for key in sorted(coverage)},
         deliveries=deliveries,
         unknown=tuple(unknown),
+        unknown_reason=next(iter(unknown.values()), ""),
         too_short=tuple(too_short),
         required=needed,
         missing=tuple(need for need in needed if not coverage[need.key]),
@@ -302,7 +309,7 @@ def required(case: Case) -> tuple[Needed, ...]:
     crashes = next((kind for kind in kinds if kind in CRASHES), "")
     if crashes:
         why["restarts"] = f"the faults include {crashes}, after which hosts restart"
-        why["dropped: host down"] = f"the faults include {crashes}, and others go on sending"
+        why["dropped: host down"] = f"the faults include {crashes}, and others keep sending"
         if tags.durable:
             why["lost unsynced records"] = f"the faults include {crashes}, and a disk is written"
     deposing = next((kind for kind in kinds if kind in DEPOSING), "")
@@ -311,7 +318,7 @@ def required(case: Case) -> tuple[Needed, ...]:
     if "wipe" in kinds:
         why["wiped replicas recovered"] = "the protocol recovers wiped replicas, and some are wiped"
         if tags.log:
-            why["snapshot transfers"] = "a wiped replica needs a snapshot once logs have been cut"
+            why["snapshot transfers"] = "a wiped replica needs a snapshot once logs are compacted"
     if case.clients > 1:
         why["contended operations"] = "there are several clients"
     return tuple(Needed(key, reason) for key, reason in why.items())
@@ -352,6 +359,7 @@ def run_case(case: Case) -> Run:
         valid=simulation.verdict_.valid,
         failures=failures(simulation),
         coverage=coverage,
+        reason=simulation.verdict_.reason,
     )
 
 

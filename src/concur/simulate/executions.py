@@ -90,7 +90,7 @@ def check_same_outcome(machine: Any, before: Any, one: Outcome, other: Outcome) 
     if not same(*states) or one[2] != other[2]:
         name = getattr(machine, "name", type(machine).__name__)
         raise RuntimeError(
-            f"machine {name} is not pure: one command on one state had two outcomes, "
+            f"machine {name} is not pure: the same command and state gave two outcomes, "
             f"with results {one[2]!r} and {other[2]!r}"
         )
 

@@ -31,35 +31,29 @@ METRICS: dict[str, Metric] = {
         ),
         Metric(
             "rejected", "rejected", "commands", "lower",
-            "unanswered commands that a limit ended: a full queue, or the deadline", 0,
+            "unanswered commands that hit a full queue or their deadline", 0,
         ),
         Metric(
             "throughput", "cmd/s", "commands/s", "higher",
-            "answered commands for each second of the measured time", 0,
+            "answered commands per second of the measured time", 0,
         ),
         Metric("latency_ms_mean", "mean ms", "ms", "lower", "mean latency seen by clients"),
         Metric("latency_ms_p50", "p50 ms", "ms", "lower", "median latency seen by clients"),
-        Metric(
-            "latency_ms_p99", "p99 ms", "ms", "lower",
-            "latency that 99 % of the commands stayed within",
-        ),
-        Metric(
-            "latency_ms_p999", "p99.9 ms", "ms", "lower",
-            "latency that 99.9 % of the commands stayed within",
-        ),
+        Metric("latency_ms_p99", "p99 ms", "ms", "lower", "99th percentile of latency"),
+        Metric("latency_ms_p999", "p99.9 ms", "ms", "lower", "99.9th percentile of latency"),
         Metric("read_latency_ms_p50", "read ms", "ms", "lower", "median latency of reads"),
         Metric("write_latency_ms_p50", "write ms", "ms", "lower", "median latency of writes"),
         Metric(
             "messages_per_command", "msg/cmd", "messages", "lower",
-            "messages sent by all nodes, clients included, for each answered command",
+            "messages sent by all nodes, clients included, per answered command",
         ),
         Metric(
             "bytes_per_command", "B/cmd", "bytes", "lower",
-            "bytes sent by all nodes, clients included, for each answered command", 0,
+            "bytes sent by all nodes, clients included, per answered command", 0,
         ),
         Metric(
             "cpu_us_per_command", "CPU µs/cmd", "µs", "lower",
-            "modelled CPU time of all servers together, for each answered command",
+            "modelled CPU time of all servers together, per answered command",
         ),
         Metric(
             "unavailable_s", "down s", "s", "lower",

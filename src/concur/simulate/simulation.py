@@ -354,7 +354,7 @@ class Simulation:
         Raises ConcurError before the first call of `propose`.
         """
         if self._live is None:
-            raise ConcurError("nothing has been proposed yet, so there is no live world")
+            raise ConcurError("the cluster has not started: call propose() before using live")
         return self._live
 
     def __repr__(self) -> str:

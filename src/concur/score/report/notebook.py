@@ -17,7 +17,7 @@ COLUMNS = (
 def summary(found: Results) -> str:
     """Return an HTML fragment that takes its style from the page around it."""
     items = "".join(f"<li>{escape(line)}</li>" for line in findings(found))
-    headings = ["protocol", "leader", *(METRICS[name].label for name in COLUMNS), "history"]
+    headings = ["protocol", "leader", *(METRICS[name].label for name in COLUMNS), "consistency"]
     head = "".join(f"<th>{heading}</th>" for heading in headings)
     body = "".join(map(_row, found.rows))
     caption = (

@@ -16,7 +16,7 @@ from concur.plot.canvas import Chart, require_matplotlib, svg
 from concur.properties import STANDARD
 from concur.score import conditions
 from concur.score.findings import favours_near_clients, findings, has_rank, ranks
-from concur.score.formatting import capitalised, figure, listed, names, numbered, spread
+from concur.score.formatting import capitalised, figure, listed, names, numbered, spread, violation
 from concur.score.report import charts
 from concur.score.results import Results, Row
 from concur.simulate.liveness import PROPERTY
@@ -70,8 +70,8 @@ def html(found: Results, *, command: str = "") -> str:
         '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'
         f"<title>{escape(_title(found))}</title>\n<style>\n{style}</style>\n</head>\n<body>\n"
         + "\n".join(filter(None, parts))
-        + f"\n<footer>Written by Concur {escape(concur.__version__)}. Everything ran in a "
-        "simulated world; the same command gives the same report.</footer>\n"
+        + f"\n<footer>Written by Concur {escape(concur.__version__)}. All runs are "
+        "simulated; the same command gives the same report.</footer>\n"
         f"<script>\n{script}</script>\n</body>\n</html>\n"
     )
 
@@ -126,7 +126,7 @@ def _verdict(found: Results) -> str:
 
 def _table(found: Results, legend: dict[str, str]) -> str:
     look = charts.appearance(found)
-    headings = ["Protocol", "history", *(label for _, label in COLUMNS)]
+    headings = ["Protocol", "consistency", *(label for _, label in COLUMNS)]
     text = {0, 1}
     head = "".join(
         f'<th scope="col"{_class("text" if i in text else "")}{_hint(i)}>'
@@ -148,7 +148,7 @@ def _table(found: Results, legend: dict[str, str]) -> str:
     skipped = f'<p class="note">Skipped: {escape(reasons)}.</p>' if reasons else ""
     return (
         '<section aria-label="Metrics"><h2>Metrics</h2>\n'
-        f'<p class="note">Press a heading to sort. Bars compare a column.{several}</p>'
+        f'<p class="note">Click a heading to sort. Bars are scaled per column.{several}</p>'
         '<div class="wide" tabindex="0" role="region" aria-label="Table of metrics">'
         '<table class="sortable"><caption>One row for each protocol.</caption>\n'
         f"<thead><tr>{head}</tr></thead>\n<tbody>\n{body}\n</tbody></table>"
@@ -205,8 +205,7 @@ def _mark(row: Row) -> str:
         return f'<span class="yes">✓ {escape(row.consistency)}</span>'
     if row.valid == "unknown":
         return '<span class="maybe">? undecided</span>'
-    what = row.consistency if row.consistency.startswith("not ") else "property violated"
-    return f'<span class="no">✗ {escape(what)}</span>'
+    return f'<span class="no">✗ {escape(violation(row))}</span>'
 
 
 def _best(found: Results, name: str) -> str:
@@ -347,7 +346,7 @@ def _checked(found: Results) -> str:
         "rejects it.</li></ul>"
         '<div class="wide" tabindex="0" role="region" aria-label="Table of verdicts"><table>'
         "<caption>Verdicts: operations are summed over the seeds.</caption><thead><tr>"
-        '<th scope="col">Protocol</th><th scope="col" class="text">history</th>'
+        '<th scope="col">Protocol</th><th scope="col" class="text">consistency</th>'
         '<th scope="col">operations</th><th scope="col" class="text">algorithm</th>'
         '<th scope="col" class="text">properties</th><th scope="col" class="text">remarks</th>'
         f"</tr></thead><tbody>\n{rows}\n</tbody></table></div></section>"
