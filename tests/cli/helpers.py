@@ -11,19 +11,19 @@ TINY = ("--seconds", "0.3", "--clients", "3", "--replicas", "3")
 
 
 def concur(*arguments: str) -> Result:
-    """Run the command line here; what is printed is in `.stdout` and `.stderr`."""
+    """Run the command line in this process; its output is in `.stdout` and `.stderr`."""
     return CliRunner().invoke(app, list(arguments), prog_name="concur")
 
 
 def concur_json(*arguments: str, status: int = 0) -> Any:
-    """The one JSON object that a verb prints with --json."""
+    """Return the JSON object that a command prints with --json."""
     done = concur(*arguments, "--json")
     assert done.exit_code == status, done.output
     return json.loads(done.stdout)
 
 
 def refused(*arguments: str) -> str:
-    """The one line that wrong input gets; anything else is a failure."""
+    """Assert that the input is rejected with one line on stderr, and return that line."""
     done = concur(*arguments)
     assert done.exit_code == 2, done.output
     assert done.stdout == ""

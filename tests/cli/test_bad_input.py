@@ -11,7 +11,7 @@ from tests.cli.helpers import TINY, concur, refused
 
 @pytest.fixture(autouse=True)
 def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """And whatever is written would be written here."""
+    """Fail if a simulation starts, and keep any written file in `tmp_path`."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Simulation, "_drive", lambda *_: pytest.fail("something ran"))
 
@@ -99,7 +99,7 @@ def test_wrong_input_gets_one_clear_line(arguments: str, complaint: str, tmp_pat
     "text",
     ["", "regions = [", 'regions = ["a"]\nrtt_ms = [[1.0, 2.0]]', "rtt_ms = 3", "\x00\xff"],
 )
-def test_a_malformed_network_file_is_refused(text: str, tmp_path: Path) -> None:
+def test_a_malformed_network_file_is_rejected(text: str, tmp_path: Path) -> None:
     file = tmp_path / "office.toml"
     file.write_text(text)
     for verb in ("compare", "simulate multi-paxos"):
@@ -107,7 +107,7 @@ def test_a_malformed_network_file_is_refused(text: str, tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [file]
 
 
-def test_a_malformed_schedule_is_refused(tmp_path: Path) -> None:
+def test_a_malformed_schedule_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "faults.json").write_text('{"faults": [{"fault": "Crash"}]}')
     assert "faults.json" in refused("simulate", "multi-paxos", "--faults", "faults.json")
 
@@ -120,7 +120,7 @@ def test_a_missing_matplotlib_is_found_before_anything_runs(
 
 
 @pytest.mark.parametrize("kept", [1, 3, -1])
-def test_a_truncated_trace_is_refused(
+def test_a_truncated_trace_is_rejected(
     kept: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.undo()
@@ -133,21 +133,23 @@ def test_a_truncated_trace_is_refused(
     assert "truncated" in refused("replay", "run.trace")
 
 
-def test_a_file_that_is_no_trace_is_refused(tmp_path: Path) -> None:
+def test_a_file_that_is_no_trace_is_rejected(tmp_path: Path) -> None:
     for content in (b"", b"hello\n", b"{}\n", b"\x00" * 100 + b"\n"):
         (tmp_path / "run.trace").write_bytes(content)
         assert "run.trace" in refused("replay", "run.trace")
 
 
-def test_only_its_owner_makes_a_node_insecure(
+def test_a_node_is_insecure_only_with_the_option(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "r1.toml").write_text(
         'cluster = "c"\nnode = "r1"\nprotocol = "raft"\ndirectory = "r1"\n'
         '[nodes]\nr1 = "127.0.0.1:7101"\n'
     )
-    told: list[bool] = []
-    monkeypatch.setattr(process, "run", lambda config, **_: told.append(config.security.insecure))
+    insecure: list[bool] = []
+    monkeypatch.setattr(
+        process, "run", lambda config, **_: insecure.append(config.security.insecure)
+    )
     for words in ((), ("--insecure",)):
         concur("serve", "--config", str(tmp_path / "r1.toml"), *words)
-    assert told == [False, True]
+    assert insecure == [False, True]

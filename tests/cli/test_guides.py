@@ -7,11 +7,19 @@ import sys
 from pathlib import Path
 
 from tests.cli.helpers import concur_json
+from tests.scale import LONG
 from tests.tidy.repository import ROOT
 
 
 def blocks(page, language):
     return re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / page).read_text("utf-8"), re.S)
+
+
+def shortened(block):
+    """In the short suite, replay only the start of the trace, in one process."""
+    if LONG or not block.startswith("concur compare"):
+        return block
+    return f"{block.rstrip()} --seconds 4 --jobs 1"
 
 
 def test_the_guide_to_choosing_a_protocol_reaches_its_decision(tmp_path):
@@ -20,7 +28,7 @@ def test_the_guide_to_choosing_a_protocol_reaches_its_decision(tmp_path):
     _, protocols, settings, region = (
         " ".join(
             subprocess.run(
-                ["sh", "-ec", block], cwd=tmp_path, env=os.environ | {"PATH": path},
+                ["sh", "-ec", shortened(block)], cwd=tmp_path, env=os.environ | {"PATH": path},
                 capture_output=True, text=True, check=True,
             ).stdout.split()
         )

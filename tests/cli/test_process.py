@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli.helpers import TINY, concur, concur_json, refused
 from tests.processes import hear_ctrl_c
 
 CONCUR = [sys.executable, "-m", "concur.cli"]
@@ -26,7 +27,7 @@ def run(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
 
 
 def test_stdout_is_one_json_object_and_stderr_is_silent(tmp_path: Path) -> None:
-    done = run("compare", "unreplicated", "multi-paxos", "--seconds", "0.3", "--clients", "3",
+    done = run("compare", "unreplicated", "multi-paxos", "--seconds", "0.1", "--clients", "3",
                "--jobs", "2", "--json", cwd=tmp_path)  # fmt: skip
     assert done.returncode == 0, done.stderr
     assert len(json.loads(done.stdout)["rows"]) == 2
@@ -35,7 +36,7 @@ def test_stdout_is_one_json_object_and_stderr_is_silent(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
-def test_a_reader_that_left_is_no_verdict(options: list[str], tmp_path: Path) -> None:
+def test_a_closed_pipe_gives_status_141(options: list[str], tmp_path: Path) -> None:
     (tmp_path / "h.jsonl").write_text(
         '{"process": 0, "type": "invoke", "f": "get", "key": "x", "time": 1}\n'
     )
@@ -68,20 +69,35 @@ def test_help_does_not_load_what_only_runs_need(verb: str) -> None:
     assert done.stderr.strip() == "[]"
 
 
+ANNOUNCING = """
+import os, pathlib
+from concur import Unreplicated
+
+class Announcing(Unreplicated):
+    def properties(self):  # called when a run starts
+        pathlib.Path(__file__).with_name(f"{os.getpid()}.pid").touch()
+        return super().properties()
+"""
+
+
 @pytest.mark.skipif(os.name == "nt", reason="signals are different there")
-@pytest.mark.parametrize("jobs", ["1", "2"])
-def test_ctrl_c_ends_a_comparison_at_once_and_leaves_nothing(jobs: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("jobs", [1, 2])
+def test_ctrl_c_ends_a_comparison_at_once_and_leaves_nothing(
+    jobs: int, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     """The whole process group gets the signal, as from a terminal."""
+    folder = tmp_path_factory.mktemp("protocol")
+    (folder / "own.py").write_text(ANNOUNCING)
     process = subprocess.Popen(
-        [*CONCUR, "compare", "unreplicated", "multi-paxos", "--seconds", "10000", "--seeds", "0:4",
-         "--jobs", jobs, "--html", "report.html"],
+        [*CONCUR, "compare", f"{folder}/own.py:Announcing", "--seconds", "10000", "--seeds", "0:4",
+         "--jobs", str(jobs), "--html", "report.html"],
         cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         start_new_session=True,
         preexec_fn=hear_ctrl_c,
     )  # fmt: skip
     try:
-        with pytest.raises(subprocess.TimeoutExpired):
-            process.communicate(timeout=5)
+        wait_for(lambda: len(list(folder.glob("*.pid"))) == jobs)
+        assert process.poll() is None
         os.killpg(process.pid, signal.SIGINT)
         _, error = process.communicate(timeout=60)
     finally:
@@ -113,7 +129,7 @@ CAMPAIGN = ("-m", "concur.cli", "simulate", "unreplicated", "--seconds", "100000
     [(CAMPAIGN, "SIGTERM"), (("-c", BUSY), "SIGTERM"), (("-c", BUSY), "SIGKILL")],
     ids=["campaign-SIGTERM", "library-SIGTERM", "library-SIGKILL"],
 )
-def test_workers_end_with_whoever_started_them(
+def test_workers_exit_with_their_parent(
     program: tuple[str, ...], number: str, tmp_path: Path
 ) -> None:
     process = subprocess.Popen(
@@ -153,30 +169,32 @@ def wait_for(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < deadline
+        time.sleep(0.02)
 
 
 @pytest.mark.parametrize("verb", [("compare", "unreplicated", "--html"), ("simulate", "--trace")])
-def test_a_link_is_not_replaced_by_a_result(verb: tuple[str, ...], tmp_path: Path) -> None:
+def test_a_link_is_not_replaced_by_a_result(
+    verb: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
     (tmp_path / "mine").write_text("precious")
     (tmp_path / "link").symlink_to("mine")
     protocol = ("multi-paxos",) if verb[0] == "simulate" else ()
-    command = (verb[0], *protocol, *verb[1:], "link", "--seconds", "0.1")
-    done = run(*command, cwd=tmp_path)
-    assert done.returncode == 2
-    assert "is a link or a device" in done.stderr
+    assert "is a link or a device" in refused(verb[0], *protocol, *verb[1:], "link")
     assert (tmp_path / "link").is_symlink()
     assert (tmp_path / "mine").read_text() == "precious"
 
 
-def test_two_traces_are_compared_to_their_first_difference(tmp_path: Path) -> None:
+def test_two_traces_are_compared_to_their_first_difference(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
     for seed in ("3", "4"):
-        run("simulate", "multi-paxos", "--seed", seed, "--seconds", "0.1",
-            "--trace", f"{seed}.jsonl", cwd=tmp_path)  # fmt: skip
-    same = run("replay", "3.jsonl", "--against", "3.jsonl", cwd=tmp_path)
-    assert (same.returncode, same.stdout.strip()) == (0, "the same, step by step")
-    other = run("replay", "3.jsonl", "--against", "4.jsonl", "--json", cwd=tmp_path)
-    assert other.returncode == 1
-    assert json.loads(other.stdout)["divergence"].startswith("step ")
+        concur("simulate", "multi-paxos", *TINY, "--seed", seed, "--trace", f"{seed}.jsonl")
+    same = concur("replay", "3.jsonl", "--against", "3.jsonl")
+    assert (same.exit_code, same.stdout.strip()) == (0, "the same, step by step")
+    other = concur_json("replay", "3.jsonl", "--against", "4.jsonl", status=1)
+    assert other["divergence"].startswith("step ")
 
 
 @pytest.mark.skipif(not Path("/dev/full").is_char_device(), reason="no /dev/full here")

@@ -1,4 +1,4 @@
-"""What `Agreement` remembers, and what it forgets."""
+"""The window of slots that the `Agreement` property keeps."""
 
 from unittest.mock import patch
 
@@ -14,7 +14,7 @@ WINDOW = 40
 
 
 @given(st.lists(st.integers(0, 4 * WINDOW), min_size=1))
-def test_it_holds_nodes_to_all_slots_of_its_window_and_keeps_no_more(slots: list[int]) -> None:
+def test_agreement_checks_every_slot_of_its_window_and_keeps_no_more(slots: list[int]) -> None:
     agreement = Agreement()
     state = agreement.initial()
     with patch("concur.properties.WINDOW_MAX", WINDOW):

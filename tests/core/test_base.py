@@ -146,12 +146,12 @@ def test_a_wrong_parameter_is_one_line_that_says_what_is_expected(
 
 
 @pytest.mark.parametrize("replicas", [0, -1, 1.5, True, "3", 10**6])
-def test_an_impossible_number_of_replicas_is_refused(replicas: Any) -> None:
+def test_an_impossible_number_of_replicas_is_rejected(replicas: Any) -> None:
     with pytest.raises(BadInput, match="replicas: "):
         Inner().validate(replicas)
 
 
-def test_right_parameters_pass() -> None:
+def test_valid_parameters_pass() -> None:
     fine = Inner(retry_s=1, quorum=3, timeout_s=(0.1, 0.1), mode="slow")
     assert fine.validate(3) is fine
 
@@ -183,7 +183,7 @@ def test_parameters_of_all_bases_are_there() -> None:
     assert Both().get_params() == {"left": 1, "right": 2}
 
 
-def test_a_parameter_needs_an_annotation_that_can_be_made_out() -> None:
+def test_a_parameter_needs_a_resolvable_annotation() -> None:
     with pytest.raises(TypeError, match="needs a type annotation"):
         type("Wrong", (Protocol,), {"x": parameter(default=1)})
     body = {

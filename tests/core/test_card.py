@@ -1,4 +1,4 @@
-"""The card of a protocol tells what it is and what was changed, in HTML that stands for itself."""
+"""A protocol's card shows its description and changed parameters as self-contained HTML."""
 
 import re
 import subprocess
@@ -34,7 +34,7 @@ class Made(Protocol):
 
 
 class Outline(HTMLParser):
-    """Sees to it that every element is closed in turn, and keeps the text of each table row."""
+    """Checks that elements are closed in order, and keeps the text of each table row."""
 
     def __init__(self, html: str) -> None:
         super().__init__()
@@ -94,7 +94,7 @@ def test_roles_say_how_many_where_and_by_what_links() -> None:
     assert outline.row("client")[1:3] == ["one for each client", "with the clients"]
 
 
-def test_what_a_person_wrote_is_escaped() -> None:
+def test_user_text_is_escaped() -> None:
     html = Made(word="<script>alert(1)</script>")._repr_html_()
     assert "<script" not in html
     assert "<i>Nowhere" not in html
@@ -124,14 +124,14 @@ def test_values_that_are_not_accepted_are_marked() -> None:
     assert outline.style_of("pair") == "concur-wrong"
 
 
-def test_a_bound_is_told_to_the_last_digit() -> None:
+def test_a_bound_is_shown_to_the_last_digit() -> None:
     class Large(Made):
         bytes_max: int = parameter(default=1, at_most=33_554_432)
 
     assert Outline(Large()._repr_html_()).row("bytes_max")[3] == "a whole number at most 33554432"
 
 
-def test_a_long_value_is_cut() -> None:
+def test_a_long_value_is_truncated() -> None:
     shown = Outline(Made(word="x" * 5_000)._repr_html_()).row("word")[1]
     assert len(shown) < VALUE_LENGTH_MAX + 20
     assert "..." in shown

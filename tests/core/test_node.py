@@ -1,4 +1,4 @@
-"""The one door: steps, durable fields, handlers, timers, messages to oneself, children."""
+"""`Node.step`: durable fields, handlers, timers, messages to self and children."""
 
 from typing import Any, cast
 
@@ -37,8 +37,8 @@ from concur.values import Map, MapDelta, Set
 CONFIG = Config(("r1", "r2"), (("replica", ("r1", "r2")), ("client", ("c1",))))
 
 
-class Still:
-    """Inputs that say the same all the time."""
+class ConstantInputs:
+    """Inputs that are constant."""
 
     def now(self) -> int:
         return 7
@@ -59,7 +59,7 @@ class Still:
         return node, address
 
 
-STILL = Still()
+INPUTS = ConstantInputs()
 PARAMS = Protocol()
 
 
@@ -73,7 +73,7 @@ class Trim(Message, frozen=True):
 
 
 class Poke(Message, frozen=True):
-    """Does what its name says: see `Recorder.poke`."""
+    """Triggers the named action of `Recorder.poke`."""
 
     what: str = ""
 
@@ -133,12 +133,12 @@ def make(kind: type[Node[Any]] = Recorder, **options: Any) -> Node[Any]:
 
 def started(kind: type[Node[Any]], **options: Any) -> Any:
     node = make(kind, **options)
-    node.step(Start("new", 1), STILL)
+    node.step(Start("new", 1), INPUTS)
     return node
 
 
 def deliver(node: Node[Any], message: Message, source: str = "r2", path: str = "") -> list[Any]:
-    return cast(list[Any], node.step(Deliver(source, message, path), STILL))
+    return cast(list[Any], node.step(Deliver(source, message, path), INPUTS))
 
 
 def kinds(effects: list[Any]) -> list[str]:
@@ -159,7 +159,7 @@ MESSAGES = st.lists(
 
 
 @given(MESSAGES)
-def test_what_is_persisted_adds_up_to_the_durable_fields(messages: list[Message]) -> None:
+def test_replaying_the_deltas_gives_the_durable_fields(messages: list[Message]) -> None:
     node = started(Recorder)
     image: dict[tuple[str, str], Any] = {}
     for message in messages:
@@ -206,7 +206,7 @@ def test_persist_comes_first_and_holds_only_what_changed() -> None:
 
 
 class Proposer(Node[Protocol]):
-    """Says each value before it writes it down, and that it did behind it."""
+    """Sends each value before persisting it, and a confirmation afterwards."""
 
     log: Log[int] = durable(Log())
 
@@ -219,7 +219,7 @@ class Proposer(Node[Protocol]):
         self.send(source, Poke())
 
 
-def test_what_is_released_stands_before_the_record_and_a_step_has_one() -> None:
+def test_released_sends_precede_the_single_record_of_a_step() -> None:
     node = started(Proposer)
     effects = deliver(node, Put(1, 2))
     assert kinds(effects) == ["Send", "Persist", "Send", "Send"]
@@ -228,7 +228,7 @@ def test_what_is_released_stands_before_the_record_and_a_step_has_one() -> None:
     assert kinds(deliver(node, Put(1, 2))) == ["Send", "Persist", "Send", "Send"]
 
 
-def test_nothing_is_released_that_may_rest_on_what_the_step_has_persisted() -> None:
+def test_nothing_is_released_that_may_depend_on_the_steps_writes() -> None:
     class Late(Proposer):
         @on(Poke)
         def poke(self, source: str, m: Poke) -> None:
@@ -296,10 +296,10 @@ def test_a_node_whose_step_raised_cannot_be_used_again(what: str) -> None:
         deliver(node, Poke(what))
     for event in (Deliver("r2", Poke()), TurnEnd()):
         with pytest.raises(RuntimeError, match="must not be used again"):
-            node.step(event, STILL)
+            node.step(event, INPUTS)
     with pytest.raises(RuntimeError, match="must not be used again"):
         node.deliver("r2", Poke())
-    node.restore(healthy)  # but going back in time is going back to health
+    node.restore(healthy)  # restoring an earlier snapshot makes it usable again
     assert deliver(node, Poke()) == []
     assert node.count == 0
 
@@ -312,25 +312,25 @@ def test_messages_to_oneself_are_handled_within_the_step() -> None:
     assert effects[0] == Persist((Change("", "count", 2),))
 
 
-def test_a_node_that_talks_to_itself_for_ever_fails() -> None:
+def test_an_endless_loop_of_messages_to_self_fails() -> None:
     node = started(Recorder)
     assert len(deliver(node, Echo(9_999))) == 1 + 2 * 10_000
     with pytest.raises(RuntimeError, match="messages to itself"):
         deliver(node, Echo(10_001))
 
 
-def test_a_message_that_nobody_handles_is_observed() -> None:
+def test_an_unhandled_message_is_observed() -> None:
     assert deliver(started(Node1), Poke()) == [Observe("unhandled", ("Poke",))]
 
 
 class Node1(Node[Protocol]):
-    """Hears nothing."""
+    """Has no handlers."""
 
 
 # --- verbs and inputs -----------------------------------------------------------------------------
 
 
-def test_verbs_note_down_effects_in_order_and_inputs_come_from_the_driver() -> None:
+def test_effects_are_recorded_in_order_and_inputs_come_from_the_driver() -> None:
     class Verbose(Node[Protocol]):
         heard: tuple[int | str, ...] = ()
 
@@ -349,7 +349,7 @@ def test_verbs_note_down_effects_in_order_and_inputs_come_from_the_driver() -> N
             assert self.peek("m1", 3) == ("m1", 3)
 
     node = make(Verbose)
-    assert node.step(Start("new", 1), STILL) == [
+    assert node.step(Start("new", 1), INPUTS) == [
         Send("r2", Poke()),
         Multicast("replica", Poke()),
         SetTimer("a", 500_000_000),
@@ -400,15 +400,15 @@ def test_events_reach_their_handlers_with_their_arguments() -> None:
         SnapshotSaved(9),
         TurnEnd(),
     ):
-        assert node.step(event, STILL) == []
+        assert node.step(event, INPUTS) == []
     assert node.heard == ("tick", 3, "x", 4, b"body", "r2", 9, "end")
     assert node.wants_turn_end
     assert not started(Recorder).wants_turn_end
 
 
-def test_nobody_can_ask_a_node_that_handles_no_invoke() -> None:
+def test_invoke_fails_on_a_node_without_a_handler_for_it() -> None:
     with pytest.raises(TypeError, match="no handler for Invoke"):
-        started(Recorder).step(Invoke(1, b""), STILL)
+        started(Recorder).step(Invoke(1, b""), INPUTS)
 
 
 # --- how a class becomes a node -------------------------------------------------------------------
@@ -461,7 +461,7 @@ def test_a_new_method_for_an_old_trigger_replaces_the_old_one() -> None:
         assert node.said == said
 
 
-def test_a_method_tagged_anew_answers_only_to_that() -> None:
+def test_a_retagged_method_handles_only_its_new_trigger() -> None:
     class Moved(Base):
         @on(Trim)
         def poke(self, source: str, m: Poke) -> None:
@@ -480,7 +480,7 @@ def test_a_handler_is_taken_away_by_none() -> None:
     assert kinds(deliver(started(Deaf), Poke())) == ["Observe"]
 
 
-def test_two_methods_for_one_trigger_are_refused() -> None:
+def test_two_methods_for_one_trigger_are_rejected() -> None:
     with pytest.raises(TypeError, match="one and two both handle"):
 
         class Twice(Node[Protocol]):
@@ -548,12 +548,14 @@ def test_a_subclass_may_make_a_durable_field_volatile_and_back() -> None:
         ({"f": on(int)(lambda self: None)}, "expected a message class"),
     ],
 )
-def test_what_cannot_be_a_node_is_refused_at_once(body: dict[str, Any], why: str) -> None:
+def test_an_invalid_node_class_is_rejected_when_it_is_defined(
+    body: dict[str, Any], why: str
+) -> None:
     with pytest.raises(TypeError, match=why):
         type("Wrong", (Node,), body)
 
 
-def test_a_message_with_fields_that_are_no_values_is_refused() -> None:
+def test_a_message_with_fields_that_are_no_values_is_rejected() -> None:
     class Loose(Message, frozen=True):
         items: list[int]
 
@@ -689,19 +691,19 @@ def test_timers_messages_and_links_find_the_child_by_its_path() -> None:
     node = started(Parent)
     persist(deliver(node, Put(0, 0)), {})
     node.child("a", Loglet)
-    node.step(Deliver("r2/a", Put(0, 0), "a"), STILL)  # makes a/inner
-    effects = node.step(Timer("tick", "a/inner"), STILL)
+    node.step(Deliver("r2/a", Put(0, 0), "a"), INPUTS)  # makes a/inner
+    effects = node.step(Timer("tick", "a/inner"), INPUTS)
     assert effects == [
         Persist((Change("a/inner", "count", 1),)),
         Multicast("replica", Poke(), "a/inner"),
     ]
     effects = deliver(node, Poke(), "r2/a", "a")
     assert Send("r2/a", Poke("back"), "a") in effects
-    node.step(LinkDown("r2"), STILL)
+    node.step(LinkDown("r2"), INPUTS)
     assert node.child("a").peer == "r2/a"
     assert node.child("a").child("inner").peer == "r2/a/inner"
     for event in (Timer("tick", "gone"), Deliver("r2", Poke(), "a/gone"), SnapshotSaved(1, "x/y")):
-        assert node.step(event, STILL) == []
+        assert node.step(event, INPUTS) == []
 
 
 CHILD_SCRIPT = st.lists(
@@ -726,7 +728,7 @@ def play(node: Any, script: list[Any], image: dict[tuple[str, str], Any]) -> lis
         if isinstance(what, Poke) and what.what == "swap b" and "b" not in node._children:
             continue
         event = Timer(what, path) if isinstance(what, str) else Deliver("r2", what, path)
-        done.append(persist(node.step(event, STILL), image))
+        done.append(persist(node.step(event, INPUTS), image))
     return done
 
 
@@ -749,7 +751,7 @@ def test_children_persist_snapshot_and_restart_with_their_parent(
     assert {k: v for k, v in persisted.items() if k in image} == image
     again: Any = make(Parent, durable=image)
     assert {k: v for k, v in again.persisted().items() if k in image} == image
-    again.step(Start("restart", 2), STILL)
+    again.step(Start("restart", 2), INPUTS)
     for name in again._children:
         assert again.child(name).count == image.get((name, "count"), 0)
         known = any(path == name for path, _ in image)
@@ -757,13 +759,13 @@ def test_children_persist_snapshot_and_restart_with_their_parent(
     assert {k: v for k, v in again.persisted().items() if k in image} == image
 
 
-def test_a_child_made_late_still_finds_what_was_its_own_even_in_a_clone() -> None:
+def test_a_child_created_late_finds_its_durable_state_even_in_a_clone() -> None:
     class Lazy(Parent):
         lazy: bool = True
 
     image: dict[tuple[str, str], Any] = {("a", "count"): 4, ("", "current"): "a", ("b", "count"): 1}
     node: Any = make(Lazy, durable=image)
-    node.step(Start("restart", 2), STILL)
+    node.step(Start("restart", 2), INPUTS)
     fresh, twin = node.snapshot(), node.clone()
     assert node.persisted() == {**image}
     for one in (node, twin):
@@ -781,7 +783,7 @@ def test_a_child_made_late_still_finds_what_was_its_own_even_in_a_clone() -> Non
 
 def test_in_a_wiped_node_an_unknown_child_is_wiped_too() -> None:
     node: Any = make(Parent)
-    node.step(Start("wiped", 2), STILL)
+    node.step(Start("wiped", 2), INPUTS)
     deliver(node, Poke("open a"))
     assert node.child("a").born == "wiped"
     node.child("b", Loglet, kind="new")
@@ -792,23 +794,23 @@ def test_a_child_starts_from_the_snapshot_that_it_saved() -> None:
     saved = Snapshot(3, (0, ""), None, None, ())
     image: dict[tuple[str, str], Any] = {("", "current"): "a", ("a", ""): saved}
     node: Any = make(Parent, durable=image)
-    node.step(Start("restart", 2), STILL)
+    node.step(Start("restart", 2), INPUTS)
     assert node.child("a").executed == 3
     assert node.child("a").born == "restart"
     assert ("a", "") not in node.persisted()
 
 
-def test_children_act_in_the_order_of_their_names_not_of_their_birth() -> None:
+def test_children_act_in_order_of_name_not_of_creation() -> None:
     one, other = started(Parent), started(Parent)
     for node, names in ((one, "abc"), (other, "cab")):
         for name in names:
             node.child(name, Loglet)
-        node.step(TurnEnd(), STILL)
+        node.step(TurnEnd(), INPUTS)
     assert one.snapshot() == other.snapshot()
     assert list(one._children) == list(other._children)
 
 
-def test_what_a_dropped_child_still_had_to_say_to_itself_is_not_heard() -> None:
+def test_a_dropped_childs_messages_to_itself_are_discarded() -> None:
     node, image = started(Parent), dict[tuple[str, str], Any]()
     play(node, [("", Poke("open b")), ("", Poke("swap b"))], image)
     assert node.child("b").count == 0
@@ -825,7 +827,7 @@ def test_a_childs_name_is_one_part_of_a_path() -> None:
         node.child("x")
 
 
-def test_a_journal_of_a_dropped_child_forgets_it_and_what_is_below_only() -> None:
+def test_dropping_a_child_deletes_only_its_state_and_its_descendants() -> None:
     image = {("a", "x"): 1, ("a/i", "x"): 2, ("ab", "x"): 3, ("", "x"): 4}
     patch(image, Persist((Change("a", "", None),)))
     assert image == {("ab", "x"): 3, ("", "x"): 4}

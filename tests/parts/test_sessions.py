@@ -1,4 +1,4 @@
-"""At most once: whatever is repeated and reordered inside the window takes effect once."""
+"""At most once: a command that is repeated or reordered within the window takes effect once."""
 
 from typing import Any
 
@@ -55,7 +55,7 @@ def test_each_command_of_a_window_takes_effect_exactly_once(choices: list[Any]) 
     assert state == len(results)
 
 
-def test_a_command_older_than_the_window_is_refused_and_not_repeated() -> None:
+def test_a_command_older_than_the_window_is_rejected_and_not_repeated() -> None:
     table, (name,) = opened("c1")
     state = 0
     for seq in range(1, IN_FLIGHT_MAX + 2):
@@ -93,7 +93,7 @@ def test_no_two_sessions_ever_share_a_name() -> None:
     assert len({*names, decode(result or b"", str)}) == 6
 
 
-def test_a_full_table_forgets_the_session_unused_for_the_most_commands(
+def test_a_full_table_evicts_the_least_recently_used_session(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "SESSIONS_MAX", 3)
@@ -161,7 +161,7 @@ class Echo:
 
 
 @given(st.lists(st.tuples(st.integers(0, IN_FLIGHT_MAX - 1), st.integers(1, 90)), max_size=40))
-def test_large_results_are_forgotten_oldest_first_and_nothing_is_executed_twice(
+def test_large_results_are_evicted_oldest_first_and_nothing_is_executed_twice(
     choices: list[Any],
 ) -> None:
     table, (name,) = opened("c1")
@@ -187,7 +187,7 @@ def test_large_results_are_forgotten_oldest_first_and_nothing_is_executed_twice(
     assert state == len(done)
 
 
-def test_what_was_forgotten_has_expired_and_what_came_last_has_not() -> None:
+def test_an_evicted_result_has_expired_and_the_latest_has_not() -> None:
     table, (name,) = opened("c1")
     state = 0
     for seq in (1, 2):
@@ -199,7 +199,7 @@ def test_what_was_forgotten_has_expired_and_what_came_last_has_not() -> None:
     assert [r is None for _, r in table.table[name].results] == [False, True, True]
 
 
-def test_all_sessions_together_remember_no_more_than_one_may() -> None:
+def test_all_sessions_share_one_limit_on_cached_results() -> None:
     """Every replica holds them, and every snapshot: thousands of clients have one limit."""
     table, names = opened(*(f"c{number}" for number in range(50)))
     state = 0

@@ -1,5 +1,6 @@
-"""The HTML report: well-formed, self-contained, escaped, deterministic, whole or not there."""
+"""The HTML report is well-formed, self-contained, escaped, deterministic and atomic."""
 
+import functools
 import re
 import shutil
 import subprocess
@@ -18,9 +19,11 @@ from concur.protocols import all_protocols
 from concur.score.compare import Comparison
 from concur.score.report import charts
 from concur.score.report.page import html, require_matplotlib, write_report
+from tests.scale import LONG, scaled
 from tests.score.made import comparison, configurations, many, row, run
 
 pytest.importorskip("matplotlib")
+pytestmark = pytest.mark.xdist_group("report")  # share the rendered reports
 
 SEEDS = (0, 1, 2, 3)
 NASTY = 'evil<script>alert("x")</script>&amp;'
@@ -29,6 +32,23 @@ NASTY = 'evil<script>alert("x")</script>&amp;'
 @pytest.fixture(scope="module")
 def text() -> str:
     return html(many(3, SEEDS), command="concur compare --seeds 0:4")
+
+
+@pytest.fixture
+def without_charts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Skip the slow charts in the short suite, for a test that does not look at them."""
+    if not LONG:
+        monkeypatch.setattr("concur.score.report.page._charts", lambda found: "")
+
+
+@functools.cache
+def with_longest_name(count: int) -> tuple[Comparison, str]:
+    """Return a comparison whose first row has the longest built-in name, and its report."""
+    longest = max((kind.name for kind in all_protocols()), key=len)
+    found = many(count, SEEDS)
+    first = msgspec.structs.replace(found.rows[0], protocol=longest, parameters={})
+    found = msgspec.structs.replace(found, rows=(first, *found.rows[1:]))
+    return found, html(found)
 
 
 def tree(report: str) -> ElementTree.Element:
@@ -79,7 +99,7 @@ def test_the_table_has_a_row_for_each_protocol(text: str) -> None:
     assert table.find("caption") is not None
 
 
-def test_every_chart_is_there_and_has_words(text: str) -> None:
+def test_every_chart_has_a_title_and_a_description(text: str) -> None:
     drawn = tags(text, "svg")
     titles = [words(e) for svg in drawn for e in svg if e.tag.endswith("title")]
     assert titles == [
@@ -122,15 +142,14 @@ def test_two_dozen_protocols_look_different() -> None:
     assert len({look.colour for look in chosen}) == len(HUES)
 
 
-@pytest.mark.parametrize("count", [1, 12, 24])
+@pytest.mark.parametrize("count", scaled([1], [1, 12, 24]))
 def test_any_number_of_rows_can_be_shown(count: int) -> None:
     report = html(many(count, faults=30))
     assert len(list(tags(report, "table")[0].iter("tr"))) == count + 1
 
 
-def test_two_dozen_rows_have_quantiles_for_curves_and_sorted_bars() -> None:
-    found = many(24, SEEDS)
-    report = html(found)
+def test_many_rows_have_quantiles_for_curves_and_sorted_bars(text: str) -> None:
+    found, report = with_longest_name(scaled(charts.CURVES_MAX + 1, 24))
     drawn = {svg.get("aria-labelledby", "").split("-title")[0]: svg for svg in tags(report, "svg")}
     assert drawn.keys() == {
         "timeline", "latency", "unavailable-s", "messages-per-command",
@@ -142,7 +161,7 @@ def test_two_dozen_rows_have_quantiles_for_curves_and_sorted_bars() -> None:
         row.protocol for row in by_latency
     ], "each line has its name beside it, and no legend repeats it"
     assert "middle 80 %" in report
-    assert "middle 80 %" not in html(many(charts.CURVES_MAX, SEEDS))
+    assert "middle 80 %" not in (html(many(charts.CURVES_MAX, SEEDS)) if LONG else text)
     by_cpu = sorted(found.rows, key=lambda row: row.figures["cpu_us_per_command"] or 0.0)
     named = [words(e) for e in drawn["cpu-us-per-command"].iter() if e.tag.endswith("text")]
     assert [n for n in named if n in {r.protocol for r in found.rows}] == [
@@ -150,6 +169,7 @@ def test_two_dozen_rows_have_quantiles_for_curves_and_sorted_bars() -> None:
     ]
 
 
+@pytest.mark.usefixtures("without_charts")
 def test_bars_in_the_table_compare_a_column() -> None:
     found = many(12)
     report = html(found)
@@ -160,6 +180,7 @@ def test_bars_in_the_table_compare_a_column() -> None:
         assert cell.get("style") == f"--share: {share:.1f}%"
 
 
+@pytest.mark.usefixtures("without_charts")
 def test_many_configurations_of_one_protocol_are_numbered_and_explained() -> None:
     report = html(comparison(configurations(13)))
     assert words(tags(report, "h1")[0]) == "13 configurations on wan-5"
@@ -172,12 +193,9 @@ def test_many_configurations_of_one_protocol_are_numbered_and_explained() -> Non
 
 
 @pytest.mark.parametrize("count", [3, charts.CURVES_MAX + 1])
-def test_the_longest_name_of_ours_is_whole_in_every_chart(count: int) -> None:
-    longest = max((kind.name for kind in all_protocols()), key=len)
-    found = many(count, SEEDS)
-    first = msgspec.structs.replace(found.rows[0], protocol=longest, parameters={})
-    found = msgspec.structs.replace(found, rows=(first, *found.rows[1:]))
-    drawn = tags(html(found), "svg")
+def test_the_longest_built_in_name_fits_every_chart(count: int) -> None:
+    found, report = with_longest_name(count)
+    longest, drawn = found.rows[0].protocol, tags(report, "svg")
     assert len(drawn) >= 6
     for chart in drawn:
         shown = [words(text) for text in chart.iter() if text.tag.endswith("}text")]
@@ -203,7 +221,7 @@ def test_an_inconsistent_protocol_has_no_number_and_no_bar() -> None:
     assert not any("wrong: " in words(svg) for svg in tags(report, "svg"))
 
 
-def test_a_report_without_any_figure_can_be_written() -> None:
+def test_a_report_without_metrics_can_be_written() -> None:
     report = html(comparison([row("wrong", 0, [run(0, 0, valid=False)])]))
     assert tags(report, "svg") == []
 
@@ -213,6 +231,7 @@ def test_a_run_without_commands_can_be_shown() -> None:
     assert "–" in words(tags(html(found), "table")[0])  # noqa: RUF001
 
 
+@pytest.mark.usefixtures("without_charts")
 def test_a_lead_is_marked_only_beyond_the_spread() -> None:
     assert 'class="best"' in html(many(3, SEEDS))
     assert 'class="best"' not in html(many(3))
@@ -232,6 +251,7 @@ def test_faults_are_listed_with_their_letters(text: str) -> None:
     assert letters(28)[-3:] == ["Z", "AA", "AB"]
 
 
+@pytest.mark.usefixtures("without_charts")
 def test_the_file_appears_whole_or_not_at_all(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -252,7 +272,7 @@ def test_the_file_appears_whole_or_not_at_all(
     assert [f.name for f in tmp_path.iterdir()] == ["report.html"]
 
 
-def test_a_place_where_nothing_can_be_written_is_refused(tmp_path: Path) -> None:
+def test_an_unwritable_path_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match="there is no folder"):
         check_target("report", tmp_path / "nowhere" / "report.html")
     with pytest.raises(BadInput, match="is a folder"):
@@ -269,6 +289,7 @@ CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="there is no chromium here")
+@pytest.mark.usefixtures("without_charts")
 def test_a_browser_shows_it_and_sorts_the_table(tmp_path: Path) -> None:
     """Presses a heading in headless Chromium, and reads the page back."""
     assert CHROMIUM is not None

@@ -1,4 +1,4 @@
-"""Comparisons made up for tests of tables and reports: no simulation runs."""
+"""Synthetic comparisons for tests of tables and reports, built without simulating."""
 
 import math
 
@@ -92,14 +92,16 @@ def configurations(count: int) -> list[Row]:
 def comparison(
     rows: list[Row], seeds: tuple[int, ...] = (0,), network: str = "wan-5", faults: int = 2
 ) -> Comparison:
-    told = tuple(FaultSpan(6.0 + 2 * i, 7.5 + 2.2 * i, f"crash of r{i + 1}") for i in range(faults))
+    spans = tuple(
+        FaultSpan(6.0 + 2 * i, 7.5 + 2.2 * i, f"crash of r{i + 1}") for i in range(faults)
+    )
     return Comparison(
         setting=setting(network=network, seconds=30.0),
         faults="leader-crash,partition",
         seeds=seeds,
         rows=tuple(rows),
         skipped={"paxos": "decides single values and runs no log of commands"},
-        stories=dict.fromkeys(seeds, told),
+        stories=dict.fromkeys(seeds, spans),
     )
 
 

@@ -1,4 +1,4 @@
-"""`compare`: the rows, the story that all share, and what is ranked."""
+"""`compare`: its rows, the shared fault schedule and the ranking."""
 
 from typing import Any
 
@@ -21,6 +21,7 @@ from concur.simulate.named_metrics import METRICS, metric
 from concur.simulate.networks import network
 from concur.simulate.simulation import Simulation
 from concur.simulate.world import World
+from tests.scale import scaled
 from tests.score.made import comparison, many, row, run
 
 KEYS = {
@@ -30,7 +31,7 @@ KEYS = {
     "consistency", "valid",
 }  # fmt: skip
 
-TINY: dict[str, Any] = {"seconds": 0.3, "clients": 3, "replicas": 3, "jobs": 1}
+TINY: dict[str, Any] = {"seconds": scaled(0.1, 0.3), "clients": 3, "replicas": 3, "jobs": 1}
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +72,7 @@ def test_what_the_network_cannot_offer_is_skipped_unless_it_is_named(
     assert prepare([Ordered], network="wan-3").labels == ("ordered",)
 
 
-def test_two_seeds_give_a_spread_around_the_figure(found: Comparison) -> None:
+def test_two_seeds_give_a_spread_around_the_median(found: Comparison) -> None:
     second = found.rows[1]
     low, high = second.spread["throughput"]
     assert low <= (second.figures["throughput"] or 0) <= high
@@ -86,7 +87,7 @@ def test_the_unreplicated_server_is_a_baseline_and_costs_least(found: Comparison
     assert 0 < cheap < dear
 
 
-def test_processes_change_nothing_but_the_time(found: Comparison) -> None:
+def test_results_do_not_depend_on_the_number_of_jobs(found: Comparison) -> None:
     again = compare(["unreplicated", "multi-paxos"], **TINY | {"jobs": 2}, seeds=range(2))
     assert again.as_json()["rows"] == found.as_json()["rows"]
 
@@ -136,7 +137,7 @@ def test_ctrl_c_among_several_seeds_keeps_those_that_every_protocol_went_through
         ({"seeds": ()}, "seeds: 0 given"),
     ],
 )
-def test_what_cannot_be_is_refused_before_anything_runs(
+def test_bad_input_is_rejected_before_anything_runs(
     given: dict[str, Any], complaint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("concur.score.compare.run", lambda task: pytest.fail("it ran"))
@@ -145,12 +146,12 @@ def test_what_cannot_be_is_refused_before_anything_runs(
     assert complaint in str(refused.value)
 
 
-def test_nothing_that_runs_a_log_is_refused() -> None:
+def test_a_comparison_without_a_log_protocol_is_rejected() -> None:
     with pytest.raises(BadInput, match="nothing to compare: paxos decides single values"):
         prepare(["paxos"])
 
 
-def test_the_same_protocol_twice_is_told_apart_by_its_parameters() -> None:
+def test_a_repeated_protocol_is_labelled_with_its_parameters() -> None:
     plan = prepare([MultiPaxos(), MultiPaxos(batch_max=16)])
     assert plan.labels == ("multi-paxos (defaults)", "multi-paxos (batch_max=16)")
 
@@ -164,19 +165,19 @@ def test_a_run_whose_protocol_raises_is_not_hidden(monkeypatch: pytest.MonkeyPat
         execute(prepare(["unreplicated"], clients=1, seconds=0.1), jobs=1)
 
 
-# --- the story ------------------------------------------------------------------------------------
+# --- shared faults --------------------------------------------------------------------------------
 
 
 def test_all_protocols_meet_the_same_faults() -> None:
     pair = [Unreplicated(), MultiPaxos()]
-    told = shared_schedule("all", pair, seed=3, replicas=5, clients=4, seconds=10)
+    schedule = shared_schedule("all", pair, seed=3, replicas=5, clients=4, seconds=10)
     again = shared_schedule("all", pair[::-1], seed=3, replicas=5, clients=4, seconds=10)
-    assert told == again
-    assert told.faults
+    assert schedule == again
+    assert schedule.faults
 
 
 def test_a_fault_on_an_absent_host_is_skipped() -> None:
-    told = Schedule(
+    schedule = Schedule(
         (
             Crash(at_s=1.0, for_s=1.0, host="r3"),
             Crash(at_s=1.0, for_s=1.0, host="leader"),
@@ -185,15 +186,15 @@ def test_a_fault_on_an_absent_host_is_skipped() -> None:
         heal_at_s=3.0,
         core=("r1", "r2", "r3"),
     )
-    mine = restrict_schedule(told, Unreplicated(), replicas=5, clients=2)
+    mine = restrict_schedule(schedule, Unreplicated(), replicas=5, clients=2)
     assert mine.faults == (
         Crash(at_s=1.0, for_s=1.0, host="leader"),
         Partition(at_s=1.0, for_s=1.0, groups=(("r1", "c1"), ("c2",))),
     )
-    assert restrict_schedule(told, MultiPaxos(), replicas=5, clients=2) == told
+    assert restrict_schedule(schedule, MultiPaxos(), replicas=5, clients=2) == schedule
 
 
-def test_what_is_not_inflicted_is_said_with_for_whom_and_why() -> None:
+def test_a_withheld_fault_is_reported_with_its_protocol_and_reason() -> None:
     asked = "crash,wipe,blackout,membership-change"
     able = [Unreplicated(), Raft(), ViewstampedReplication()]
     assert withheld(asked, able, replicas=5, clients=2) == (
@@ -210,7 +211,7 @@ def test_what_is_not_inflicted_is_said_with_for_whom_and_why() -> None:
         assert withheld(faults, able, replicas=5, clients=2) == ()
 
 
-def test_nobody_to_exchange_is_said_too() -> None:
+def test_a_missing_spare_is_reported() -> None:
     pair = [Raft(), ViewstampedReplication()]
     assert withheld("membership-change", pair, replicas=3, clients=2) == ()
     assert withheld("membership-change", pair, replicas=3, clients=2, spares=0) == (
@@ -239,8 +240,8 @@ def test_spares_are_for_protocols_whose_members_can_change(
 
 
 def test_the_only_server_is_never_left_out_of_the_core() -> None:
-    told = Schedule((), heal_at_s=3.0, core=("r2", "r3", "r4"))
-    assert restrict_schedule(told, Unreplicated(), replicas=5, clients=2).core == ()
+    schedule = Schedule((), heal_at_s=3.0, core=("r2", "r3", "r4"))
+    assert restrict_schedule(schedule, Unreplicated(), replicas=5, clients=2).core == ()
 
 
 def test_hosts_are_named_as_the_world_names_them() -> None:
@@ -280,7 +281,7 @@ def test_seeds_are_distinct_numbers() -> None:
             seeds_of(wrong)
 
 
-# --- ranking and words ----------------------------------------------------------------------------
+# --- ranking --------------------------------------------------------------------------------------
 
 SEEDS = (0, 1, 2, 3)
 
@@ -332,7 +333,7 @@ def test_an_inconsistent_row_reports_that_and_no_number() -> None:
     assert found.valid is False
 
 
-def test_a_broken_property_is_no_number_either() -> None:
+def test_a_row_with_a_violated_property_has_no_metrics() -> None:
     found = comparison([row("ape", 0, [run(0, 0, broken="agreement")])])
     plain = found.as_json()["rows"][0]
     assert plain["valid"] is False

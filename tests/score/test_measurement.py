@@ -9,6 +9,7 @@ from concur import BadInput, Raft, compare
 from concur.errors import InputWarning
 from concur.score.compare import prepare
 from concur.simulate.networks import WAN_5, network
+from tests.scale import scaled
 
 RTT_MS = {("dublin", "frankfurt"): 25, ("dublin", "virginia"): 68, ("frankfurt", "virginia"): 90}
 WRITES = "uniform:reads=0,updates=1,keys=20,rate_total=50"
@@ -34,7 +35,7 @@ def row_of(protocol, **options):
     return compare(protocol, **{"replicas": 3, "jobs": 1} | options).rows[0]
 
 
-@pytest.mark.parametrize("leader", WAN_5)
+@pytest.mark.parametrize("leader", scaled(WAN_5[:2], WAN_5))
 @pytest.mark.parametrize("name", ["raft", "multi-paxos"])
 def test_write_latency_is_within_five_percent_of_round_trip_arithmetic(name, leader):
     wan = network("wan-5")

@@ -33,7 +33,7 @@ def without_time(found: Campaign) -> Campaign:
     return msgspec.structs.replace(found, seconds=0.0)
 
 
-def test_a_right_protocol_passes_and_things_happened() -> None:
+def test_a_correct_protocol_passes_with_coverage() -> None:
     done = campaign(Solo(), range(6), faults="crash,client-crash,loss", **SMALL)
     assert done.violations == ()
     assert done.runs == 6
@@ -45,7 +45,7 @@ def test_a_right_protocol_passes_and_things_happened() -> None:
     assert done.exit_status == 0
 
 
-def test_a_wrong_protocol_is_caught_with_its_seed_and_a_line_that_replays_it() -> None:
+def test_an_incorrect_protocol_is_caught_with_its_seed_and_replay_command() -> None:
     done = campaign(Forgetful(), range(3), faults="leader-crash", **SMALL)
     assert {found.seed for found in done.violations} == {0, 1, 2}
     assert {found.property for found in done.violations} >= {"agreement"}
@@ -59,7 +59,7 @@ def test_a_wrong_protocol_is_caught_with_its_seed_and_a_line_that_replays_it() -
     assert case.run().violations_[0].property == "agreement"
 
 
-def test_a_replay_line_says_all_that_differs_from_the_defaults() -> None:
+def test_a_replay_command_has_every_non_default_setting() -> None:
     case = Case(protocol=Solo(retry_s=0.5), replicas=5, network="wan-3", workload="ycsb-a", seed=9)
     assert case.replay() == (
         "concur simulate tests.faults.solo:Solo --param retry_s=0.5 --replicas 5 --clients 10 "
@@ -75,7 +75,7 @@ def test_the_result_does_not_depend_on_the_number_of_jobs() -> None:
     assert without_time(one) == without_time(two)
 
 
-def test_progress_is_told_of_every_run_in_order() -> None:
+def test_progress_is_called_for_every_run_in_order() -> None:
     seen: list[int] = []
     campaign(Solo(), [5, 3, 9], progress=lambda run: seen.append(run.seed), **SMALL)
     assert seen == [5, 3, 9]
@@ -96,7 +96,7 @@ def test_a_seed_with_too_few_commands_is_run_again_for_longer() -> None:
     assert done.coverage == long.coverage | {"runs made longer": 1}
 
 
-def test_ctrl_c_keeps_what_there_is() -> None:
+def test_ctrl_c_keeps_the_finished_runs() -> None:
     def stop(run: object) -> None:
         seen.append(run)
         if len(seen) == 2:
@@ -142,7 +142,7 @@ def test_ctrl_c_ends_all_jobs_quietly() -> None:
     assert process.returncode == 0
 
 
-def test_what_raises_in_a_run_is_a_failure_of_that_seed() -> None:
+def test_an_exception_in_a_run_fails_that_seed() -> None:
     class Odd(Solo):
         def crash_tolerance(self, replicas: int) -> int:
             raise ZeroDivisionError("odd")
@@ -175,7 +175,7 @@ def test_what_raises_in_a_run_is_a_failure_of_that_seed() -> None:
     ],
     ids=str,
 )
-def test_bad_input_is_refused(wrong: dict[str, object]) -> None:
+def test_bad_input_is_rejected(wrong: dict[str, object]) -> None:
     arguments = {"seeds": [1], **SMALL, **wrong}
     with pytest.raises(BadInput):
         campaign(Solo(), arguments.pop("seeds"), **arguments)  # type: ignore[arg-type]
@@ -188,7 +188,7 @@ def keys(case: Case) -> set[str]:
     return {needed.key for needed in required(case)}
 
 
-def test_what_must_happen_follows_from_tags_and_faults() -> None:
+def test_required_coverage_follows_from_tags_and_faults() -> None:
     whole = keys(Case(protocol=Claims(), faults="all"))
     orders = {"membership changes", "leadership transfers"}
     assert whole == {kind.key for kind in KINDS.values()} - orders - {"switch crashes"} | {
@@ -216,7 +216,7 @@ def test_tags_take_away_what_cannot_happen() -> None:
     assert "leader changes" in needed
 
 
-def test_what_never_happened_fails_a_campaign_that_is_long_enough() -> None:
+def test_missing_coverage_fails_a_campaign_that_is_long_enough() -> None:
     done = campaign(Solo(), range(2), faults="loss", clients=1, network=NEAR, seconds=0.05)
     lacking = msgspec.structs.replace(done, missing=(Needed("dropped: loss", "why"),), runs=2)
     assert lacking.exit_status == 0

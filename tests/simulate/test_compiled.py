@@ -1,4 +1,4 @@
-"""What was translated to C does what its source does, and is used only while that is its source."""
+"""Compiled modules behave as their sources do, and are used only while they match them."""
 
 import copy
 import os
@@ -19,11 +19,16 @@ from concur import BadInput, MultiPaxos, Simulation, all_protocols, compiled
 from concur.simulate.costs import Costs, Cpu, Disk
 from concur.simulate.event_queue import EventQueue
 from tests.cli.helpers import concur
+from tests.scale import scaled
 
-needs_translations = pytest.mark.skipif(not compiled.IN_USE, reason="nothing is compiled here")
+needs_compiled = pytest.mark.skipif(not compiled.IN_USE, reason="nothing is compiled here")
 PureEventQueue = runpy.run_path(str(compiled.source_of("concur.simulate.event_queue")))[
     "EventQueue"
 ]
+
+
+SAMPLE = ("concur.simulate.hosts", "concur.simulate.world", "concur.node", "concur.values")
+"""A sample of the compiled modules, among them two that cimport each other."""
 
 
 def python(*arguments: str, **environment: str) -> str:
@@ -32,28 +37,30 @@ def python(*arguments: str, **environment: str) -> str:
 
 
 def test_where_there_is_a_compiler_the_core_is_compiled() -> None:
-    """Installing goes on if it fails, so nothing else would tell."""
+    """Installation continues if compiling fails, so only this test would notice."""
     compiler = os.environ.get("CC", sysconfig.get_config_var("CC")).split()[0]
     headers = Path(sysconfig.get_path("include"), "Python.h")
     if not shutil.which(compiler) or not headers.exists() or os.environ.get("CONCUR_PURE") == "1":
         pytest.skip("no compiler, no Python.h, or CONCUR_PURE=1")
-    assert compiled.IN_USE, "stale or refused: `pip install -v -e .` translates, or says why not"
+    assert compiled.IN_USE, "stale or failed build: run `pip install -v -e .` to see why"
 
 
-@needs_translations
-@pytest.mark.parametrize("name", [kind.name for kind in all_protocols()])
+@needs_compiled
+@pytest.mark.parametrize("name", scaled(["raft", "mu"], [kind.name for kind in all_protocols()]))
 def test_compiled_and_pure_write_the_same_trace(name: str, tmp_path: Path) -> None:
-    run = ("simulate", name, "--seed", "3", "--seconds", "4", "--faults", "all")
-    run += ("--workload", "mixed:think_s=0.05", "--trace")
+    run = ("simulate", name, "--seed", "3", "--seconds", scaled("2", "4"), "--faults", "all")
+    run += ("--workload", scaled("mixed:think_s=0.2", "mixed:think_s=0.05"), "--trace")
     one, other = tmp_path / "compiled.jsonl", tmp_path / "pure.jsonl"
     assert concur(*run, str(one)).exit_code == 0
     python("-m", "concur", *run, str(other), CONCUR_PURE="1")
     assert one.read_bytes() == other.read_bytes()
 
 
-@needs_translations
+@needs_compiled
 def test_after_an_edit_or_on_request_the_sources_run(tmp_path: Path) -> None:
-    shutil.copytree(compiled.HERE.parent, tmp_path / "concur")
+    shutil.copytree(
+        compiled.HERE.parent, tmp_path / "concur", ignore=shutil.ignore_patterns("*.pyc")
+    )
     which = "-c", "import concur.node; print(concur.node.__file__, end='')"
     assert python(*which, PYTHONPATH=str(tmp_path)).endswith(".so")
     assert python(*which, PYTHONPATH=str(tmp_path), CONCUR_PURE="1").endswith(".py")
@@ -62,26 +69,28 @@ def test_after_an_edit_or_on_request_the_sources_run(tmp_path: Path) -> None:
     assert python(*which, PYTHONPATH=str(tmp_path)).endswith(".py")
 
 
-@needs_translations
-@pytest.mark.parametrize("module", compiled.MODULES)
+@needs_compiled
+@pytest.mark.parametrize("module", scaled(SAMPLE, compiled.MODULES))
 def test_any_module_may_be_imported_first(module: str) -> None:
     python("-c", f"import {module}")
 
 
 @pytest.mark.parametrize("kind", [EventQueue, PureEventQueue], ids=["in use", "pure"])
 @given(delays=st.lists(st.none() | st.integers(0, 3) | st.integers(0, 300_000), max_size=200))
-def test_an_agenda_hands_out_by_time_and_then_by_order(kind: Any, delays: list[int | None]) -> None:
-    agenda, waiting = kind(), []
+def test_the_event_queue_orders_by_time_and_then_by_sequence_number(
+    kind: Any, delays: list[int | None]
+) -> None:
+    queue, waiting = kind(), []
     for number, delay in enumerate([*delays, *[None] * len(delays)]):
         if delay is not None:
-            waiting.append((agenda.time + delay, number * 37 % 211, object(), number))
-            agenda.add(*waiting[-1])
+            waiting.append((queue.time + delay, number * 37 % 211, object(), number))
+            queue.add(*waiting[-1])
         elif waiting:
             waiting.sort()
             time, _, action, argument = waiting.pop(0)
-            assert (agenda.take(), agenda.time, agenda.argument) == (action, time, argument)
+            assert (queue.take(), queue.time, queue.argument) == (action, time, argument)
     with pytest.raises(IndexError):
-        agenda.take()
+        queue.take()
 
 
 def test_histories_samples_and_nodes_are_pickled_and_copied() -> None:
@@ -94,7 +103,7 @@ def test_histories_samples_and_nodes_are_pickled_and_copied() -> None:
 
 
 @pytest.mark.parametrize("odd", [0.5, float("inf"), 10**19, -1])
-def test_costs_that_fit_no_c_integer_are_refused(odd: Any) -> None:
+def test_costs_that_fit_no_c_integer_are_rejected(odd: Any) -> None:
     for kind, name in ((Cpu, "byte_ps"), (Disk, "sync_ns"), (Costs, "inbox_max")):
         with pytest.raises(BadInput, match=f"{name}: .* expected a whole number"):
             kind(**{name: odd})

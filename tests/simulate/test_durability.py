@@ -1,4 +1,4 @@
-"""Durable before visible (CORE 5): what the simulated disk and the release queue promise."""
+"""Durable before visible (docs/contract.md, rule 5) with the simulated disk."""
 
 from typing import Any
 
@@ -114,7 +114,7 @@ def test_the_unsafe_variants_answer_too_early(broken: Any) -> None:
     assert {op for op, _ in done} == expected
 
 
-def test_a_crash_keeps_a_prefix_of_the_records_and_says_nothing_of_the_rest() -> None:
+def test_a_crash_keeps_a_prefix_of_the_records_and_acknowledges_no_other() -> None:
     kept = set()
     for at in range(1, 12):
         made, done = world(seed=at)

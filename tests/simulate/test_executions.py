@@ -1,4 +1,4 @@
-"""Replicas of a simulated cluster share what they execute, as long as that changes nothing."""
+"""Replicas share cached executions only where that changes no result."""
 
 from typing import Any
 
@@ -73,7 +73,7 @@ def test_an_outcome_is_shared_only_between_the_very_same_objects() -> None:
     assert shared.execute(*((once[1], KV, once[0], command)))[2] == once[2]  # a retry
 
 
-def test_only_the_latest_executions_are_remembered() -> None:
+def test_only_the_latest_executions_are_cached() -> None:
     shared = Executions(Map(), 5)
     state, sessions, result = shared.execute(Sessions(), KV, Map(), opening("c", 1))
     name = decode(result or b"", str)

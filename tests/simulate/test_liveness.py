@@ -1,9 +1,10 @@
-"""A system that never answers again after its faults have healed is found out."""
+"""A cluster that never answers again after its faults have healed violates liveness."""
 
 import pytest
 
 from concur import MultiPaxos, Simulation
 from concur.protocols.multi_paxos import Replica
+from tests.scale import scaled
 
 
 class NeverElectsAgain(Replica):
@@ -18,12 +19,14 @@ class Dead(MultiPaxos):
     replica = NeverElectsAgain
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(scaled(1, 5)))
 def test_a_cluster_without_a_leader_after_healing_is_a_violation(seed: int) -> None:
-    run = Simulation(Dead(), replicas=3, seed=seed).run(faults="leader-crash", seconds=10)
+    options = {"replicas": 3, "clients": scaled(2, 10), "seed": seed}
+    seconds = scaled(4, 10)
+    run = Simulation(Dead(), **options).run(faults="leader-crash", seconds=seconds)
     assert [v.property for v in run.violations_] == ["every_command_completes_after_healing"]
-    whole = Simulation(MultiPaxos(), replicas=3, seed=seed).run(faults="leader-crash", seconds=10)
-    assert whole.violations_ == ()
+    healthy = Simulation(MultiPaxos(), **options).run(faults="leader-crash", seconds=seconds)
+    assert healthy.violations_ == ()
 
 
 def test_every_client_is_served_once_more_after_a_late_healing() -> None:

@@ -1,4 +1,4 @@
-"""A simulation as its users hold it: talked to, printed, and misused."""
+"""The interface of `Simulation`: `propose`, its repr and bad input."""
 
 import pytest
 
@@ -13,17 +13,17 @@ def test_a_command_is_proposed_and_answered() -> None:
     assert simulation.propose(Get("name")) == "Ada"
 
 
-def test_what_is_no_command_of_the_machine_is_refused_with_the_ones_that_are() -> None:
+def test_an_unknown_command_is_rejected_with_the_known_ones() -> None:
     with pytest.raises(BadInput, match="command kv: 'text', expected one of Get, Put"):
         Simulation(MultiPaxos()).propose("text")
 
 
-def test_a_finished_run_says_what_came_of_it() -> None:
+def test_the_repr_of_a_finished_run_has_its_verdict() -> None:
     simulation = Simulation(MultiPaxos(batch_max=3), seed=7)
     assert repr(simulation) == "Simulation(MultiPaxos(batch_max=3), replicas=3, seed=7)"
     assert "operations, linearizable: True" in repr(simulation.run(seconds=0.1))
 
 
-def test_spares_are_refused_for_a_protocol_whose_members_never_change() -> None:
+def test_spares_are_rejected_for_a_protocol_whose_members_never_change() -> None:
     with pytest.raises(BadInput, match="spares: 2, but multi-paxos never changes its members"):
         Simulation(MultiPaxos(), spares=2).run(seconds=0.1)

@@ -1,4 +1,4 @@
-"""What the tidy tests look at: the repository's files, and who imports whom."""
+"""The repository's files, syntax trees and imports, for the tidy tests."""
 
 import ast
 import functools
@@ -6,6 +6,7 @@ import os
 import subprocess
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "src" / "concur"
@@ -58,14 +59,31 @@ def modules() -> dict[str, Path]:
     return found
 
 
+@functools.cache
+def tree(source: str) -> ast.Module:
+    """Return the syntax tree of `source`, parsed once for all tests."""
+    return ast.parse(source)
+
+
+@functools.cache
+def nodes(source: str, *kinds: type) -> tuple[Any, ...]:
+    """Return the nodes of the given kinds in the syntax tree of `source`."""
+    return tuple(node for node in _walk(source) if isinstance(node, kinds))
+
+
+@functools.cache
+def _walk(source: str) -> tuple[ast.AST, ...]:
+    return tuple(ast.walk(tree(source)))
+
+
 def imports(source: str, module: str, is_package: bool = False) -> Iterator[tuple[str, int]]:
     """(module, line) for each import of `source`, at the top or inside, for typing only or not.
 
-    `from concur.parts import sessions` is an import of `concur.sessions`, because that is a
+    `from concur import sessions` is an import of `concur.sessions`, because that is a
     module; `from concur.values import Map` is one of `concur.values`.
     """
     package = module if is_package else module.rpartition(".")[0]
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes(source, ast.Import, ast.ImportFrom):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 yield alias.name, node.lineno
@@ -84,12 +102,12 @@ def imports_of(module: str) -> Iterator[tuple[str, int]]:
     return imports(text(path), module, path.name == "__init__.py")
 
 
-def within(module: str, tree: str) -> bool:
-    """Whether `module` is `tree` or inside it."""
-    return module == tree or module.startswith(tree + ".")
+def within(module: str, package: str) -> bool:
+    """Whether `module` is `package` or inside it."""
+    return module == package or module.startswith(package + ".")
 
 
-def refuse(complaints: Iterable[str], advice: str) -> None:
+def assert_none(complaints: Iterable[str], advice: str) -> None:
     """Fail, naming every offence and saying what to do about them."""
     listed = sorted(set(complaints))
     assert not listed, "\n".join(["", *listed, f"-> {advice}"])

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tidy.repository import PACKAGE, ROOT, files, name, refuse, text
+from tests.tidy.repository import PACKAGE, ROOT, assert_none, files, name, text
 
 LINK = re.compile(
     r"\[[^\]]*\]\(\s*<?([^)\s>]+)>?(?:\s+\"[^\"]*\")?\s*\)|^\[[^\]]+\]:\s*(\S+)", re.M
@@ -73,21 +73,21 @@ def unknown_targets(document: str) -> Iterator[str]:
 
 
 def test_links_lead_somewhere() -> None:
-    refuse(
+    assert_none(
         (f"{name(d)}: {link}" for d in documents() for link in broken_links(text(d), d.parent)),
         "correct the link, or write what it should lead to",
     )
 
 
 def test_files_that_documents_name_exist() -> None:
-    refuse(
+    assert_none(
         (f"{name(d)}: {file}" for d in documents() for file in missing_files(text(d), d.parent)),
         "correct the name; a file that the reader would make is called `my_...` or `my-...`",
     )
 
 
 def test_make_targets_that_documents_name_exist() -> None:
-    refuse(
+    assert_none(
         (f"{name(d)}: make {target}" for d in documents() for target in unknown_targets(text(d))),
         "correct the name, or add the target to the Makefile",
     )
@@ -132,7 +132,7 @@ def missing_evidence(document: str) -> Iterator[str]:
 
 
 def test_evidence_exists() -> None:
-    refuse(
+    assert_none(
         (f"{name(d)}: {found}" for d in documents() for found in missing_evidence(text(d))),
         "name the test or the transcript that shows it",
     )
@@ -153,7 +153,7 @@ def test_missing_evidence_is_found(said: str, missing: list[str]) -> None:
 
 def test_documents_that_the_source_cites_exist() -> None:
     known = {name(path) for path in documents()} | {path.name for path in documents()}
-    refuse(
+    assert_none(
         (
             f"{name(path)}: {cited}"
             for path in files()

@@ -9,18 +9,21 @@ import pytest
 
 from tests.tidy.repository import (
     PACKAGE,
+    assert_none,
     files,
     imports,
     imports_of,
     modules,
     name,
-    refuse,
+    nodes,
     text,
     within,
 )
 
+pytestmark = pytest.mark.xdist_group("sources")  # share the parsed sources
+
 # A protocol and a shared part are pure functions of state, event and the inputs that come in
-# through the contract: whatever could read a clock, roll dice or touch a socket or disk is out.
+# through the contract: whatever could use a clock, randomness, a socket or a disk is out.
 PURE = {
     "__future__", "abc", "bisect", "collections.abc", "enum", "functools", "itertools", "msgspec",
     "operator", "types", "typing",
@@ -96,7 +99,7 @@ def offences(source: str, module: str) -> Iterator[str]:
 
 
 def test_imports_point_one_way() -> None:
-    refuse(
+    assert_none(
         (offence for module, path in modules().items() for offence in offences(text(path), module)),
         "take it as an input through the contract (a verb, an event, a parameter), or move the "
         "code to the layer that may do this; the rules are at the top of this file",
@@ -149,14 +152,12 @@ def test_an_ordinary_import_is_not_complained_about(module: str, line: str) -> N
 
 def test_nothing_runs_text_as_code() -> None:
     forbidden = {"eval", "exec", "compile", "__import__"}
-    refuse(
+    assert_none(
         (
             f"{name(path)}:{node.lineno} calls {node.func.id}()"
             for path in modules().values()
-            for node in ast.walk(ast.parse(text(path)))
-            if isinstance(node, ast.Call)
-            and isinstance(node.func, ast.Name)
-            and node.func.id in forbidden
+            for node in nodes(text(path), ast.Call)
+            if isinstance(node.func, ast.Name) and node.func.id in forbidden
         ),
         "parse what you expect (msgspec, tomllib, importlib for `package.module:Class`)",
     )
@@ -192,29 +193,30 @@ def test_no_module_is_dead() -> None:
         for imported, _ in imports_of(module):
             if imported != module:
                 used.add(imported)
-        for node in ast.walk(ast.parse(text(path))):  # lazy exports: {"Raft": ".protocols.raft"}
-            if isinstance(node, ast.Constant) and isinstance(node.value, str):
+        for node in nodes(text(path), ast.Constant):  # lazy exports: {"Raft": ".protocols.raft"}
+            if isinstance(node.value, str):
                 named = {node.value, f"{module}.{node.value.lstrip('.')}"}
-                used.update(named & (set(modules()) - {module}))
+                used.update((named & modules().keys()) - {module})
         if any(imported == "pkgutil" for imported, _ in imports_of(module)):
             used.update(other for other in modules() if within(other, module))
-    used.update(_used_outside())
+    used.update(_used_outside(modules().keys() - used))
     for module in list(used):  # importing a.b.c runs a and a.b too
         while "." in module:
             module = module.rpartition(".")[0]
             used.add(module)
-    refuse(
+    assert_none(
         (name(path) for module, path in modules().items() if module not in used),
         "import it where it is needed, say in the docs what it is for (`concur.its_name`), or "
         "delete it",
     )
 
 
-def _used_outside() -> Iterator[str]:
-    """Modules that tests, benchmarks and examples import, or that a document names."""
+def _used_outside(wanted: set[str]) -> Iterator[str]:
+    """Yield the `wanted` modules that tests, benchmarks or examples import, or a document names."""
+    last_parts = {module.rpartition(".")[2] for module in wanted}
     for path in files():
         if path.suffix == ".py" and PACKAGE not in path.parents:
-            for imported, _ in imports(text(path), "outside"):
-                yield imported
+            if any(part in text(path) for part in last_parts):  # parsing is slow
+                yield from (imported for imported, _ in imports(text(path), "outside"))
         elif path.suffix == ".md":
-            yield from (module for module in modules() if module in text(path))
+            yield from (module for module in wanted if module in text(path))

@@ -55,7 +55,7 @@ def test_help_is_the_default_and_lists_every_target(bare: Path) -> None:
 
 
 @pytest.mark.parametrize("target", ["demo", "test", "verify"])
-def test_an_old_python_is_refused_in_plain_words(bare: Path, target: str) -> None:
+def test_an_old_python_is_rejected_in_plain_words(bare: Path, target: str) -> None:
     done = make(bare, target, f"PYTHON={program(bare / 'old-python', TOO_OLD)}")
     assert done.returncode == 2
     assert "error: Concur needs Python 3.11 or newer" in done.stderr

@@ -5,15 +5,19 @@ import importlib
 import re
 import tomllib
 
-from tests.tidy.repository import PACKAGE, ROOT, files, modules, name, refuse, text
+import pytest
+
+from tests.tidy.repository import PACKAGE, ROOT, assert_none, files, modules, name, text, tree
+
+pytestmark = pytest.mark.xdist_group("sources")  # share the parsed sources
 
 # Spelled so that this file does not find itself.
 UNFINISHED = re.compile(r"\b(TO" r"DO|FIX" r"ME|XX" r"X)\b")
 
 
-def test_every_module_says_what_it_is_for() -> None:
-    refuse(
-        (name(path) for path in modules().values() if not ast.get_docstring(ast.parse(text(path)))),
+def test_every_module_has_a_docstring() -> None:
+    assert_none(
+        (name(path) for path in modules().values() if not ast.get_docstring(tree(text(path)))),
         "begin the file with a docstring that says what it is for and why",
     )
 
@@ -27,11 +31,11 @@ def test_exported_names_exist() -> None:
         listed = list(getattr(loaded, "__all__", []))
         complaints += [f"{module}.{export}" for export in listed if not hasattr(loaded, export)]
         complaints += [f"{module}.{n} is listed twice" for n in set(listed) if listed.count(n) > 1]
-    refuse(complaints, "define the name or take it out of __all__")
+    assert_none(complaints, "define the name or take it out of __all__")
 
 
 def test_nothing_is_left_for_later_in_a_comment() -> None:
-    refuse(
+    assert_none(
         (
             f"{name(path)}:{number}: {line.strip()}"
             for path in files()
@@ -46,7 +50,7 @@ def test_every_data_file_is_packaged() -> None:
     project = tomllib.loads(text(ROOT / "pyproject.toml"))
     patterns = project["tool"]["setuptools"]["package-data"]["concur"]
     packaged = {path for pattern in patterns for path in PACKAGE.glob(pattern)}
-    refuse(
+    assert_none(
         (
             name(path)
             for path in files()

@@ -6,11 +6,14 @@ import subprocess
 import tomllib
 from importlib import metadata
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import concur
-from tests.tidy.repository import PACKAGE, ROOT, files, modules, name, refuse, text
+from tests.tidy.repository import PACKAGE, ROOT, assert_none, files, modules, name, nodes, text
+
+pytestmark = pytest.mark.xdist_group("sources")  # share the parsed sources
 
 PROJECT = tomllib.loads(text(ROOT / "pyproject.toml"))["project"]
 DISTRIBUTION = PROJECT["name"]
@@ -28,7 +31,7 @@ def pins() -> dict[str, str]:
 
 
 def test_no_file_names_a_package_index_or_a_place_on_our_machines() -> None:
-    refuse(
+    assert_none(
         (
             f"{name(path)}:{number}: {line.strip()[:100]}"
             for path in files()
@@ -40,12 +43,12 @@ def test_no_file_names_a_package_index_or_a_place_on_our_machines() -> None:
 
 
 def test_the_version_has_one_source() -> None:
-    refuse(
+    assert_none(
         (
             f"{name(path)}:{node.lineno}"
             for path in modules().values()
-            for node in ast.walk(ast.parse(text(path)))
-            if isinstance(node, ast.Constant) and node.value == PROJECT["version"]
+            for node in nodes(text(path), ast.Constant)
+            if node.value == PROJECT["version"]
         ),
         "pyproject.toml alone says the version; read it with "
         f'importlib.metadata.version("{DISTRIBUTION}")',
@@ -65,7 +68,7 @@ def test_the_changelog_has_news_of_this_version() -> None:
 
 def test_constraints_are_exact_versions_and_nothing_else() -> None:
     lines = text(ROOT / "constraints.txt").splitlines()
-    refuse(
+    assert_none(
         (line for line in lines if not re.fullmatch(r"#.*|[\w.-]+==[\w.]+|", line)),
         "one name==version a line: no addresses, hashes, options or ranges",
     )
@@ -74,7 +77,7 @@ def test_constraints_are_exact_versions_and_nothing_else() -> None:
 def test_constraints_allow_what_pyproject_asks_for() -> None:
     extras = PROJECT["optional-dependencies"].values()
     asked = [Requirement(r) for group in (PROJECT["dependencies"], *extras) for r in group]
-    refuse(
+    assert_none(
         (
             f"{r}: pinned {pins().get(canonicalize_name(r.name), 'nowhere')}"
             for r in asked
@@ -103,7 +106,7 @@ def test_constraints_pin_whatever_comes_with_it() -> None:
             ):
                 to_visit.append(need)
     names = {canonicalize_name(Requirement(requirement).name) for requirement in seen}
-    refuse(
+    assert_none(
         names - set(pins()) - {DISTRIBUTION},
         "add the version that `pip install -e .[dev]` chooses to constraints.txt",
     )

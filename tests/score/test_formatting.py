@@ -35,9 +35,9 @@ def test_few_seeds_rank_nothing_and_differences_below_a_percent_are_none() -> No
     assert not any("throughput" in line for line in few)
     assert any("nothing is ranked" in line for line in few)
     many = comparison(rows(4, 100.0, 99.9, 50.0), seeds=(0, 1, 2, 3))
-    (said,) = [line for line in findings(many) if line.startswith("Highest throughput")]
-    assert "tied with p1" in said
-    assert "2.0 times p2" in said
+    (finding,) = [line for line in findings(many) if line.startswith("Highest throughput")]
+    assert "tied with p1" in finding
+    assert "2.0 times p2" in finding
 
 
 def test_two_long_labels_are_numbered_and_defaults_are_named() -> None:
@@ -48,7 +48,7 @@ def test_two_long_labels_are_numbered_and_defaults_are_named() -> None:
     assert meant["multi-paxos #1"] == "defaults"
 
 
-def test_a_spread_is_a_share_of_the_median_while_that_says_something() -> None:
+def test_a_spread_is_a_share_of_the_median_unless_it_exceeds_it() -> None:
     near = row("near", 0, [run(0, seed, throughput=100.0 + seed) for seed in range(3)])
     assert spread(near, "throughput") == "±1%"
     far = row("far", 0, [run(0, seed, throughput=10.0 * 30**seed) for seed in range(3)])

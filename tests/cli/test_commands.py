@@ -1,4 +1,4 @@
-"""The verbs: what they print, with which status, and what they leave behind."""
+"""The output, exit status and files of `list`, `compare`, `simulate` and `replay`."""
 
 import json
 import re
@@ -13,6 +13,7 @@ from concur.cli.comparison_table import print_comparison
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.simulate.simulation import Simulation
 from tests.cli.helpers import TINY, concur, concur_json
+from tests.scale import scaled
 from tests.score.made import many, verdict
 
 # --- list -----------------------------------------------------------------------------------------
@@ -38,14 +39,18 @@ def test_list_is_readable_for_people() -> None:
 # --- compare --------------------------------------------------------------------------------------
 
 
+LIGHT = scaled(("--workload", "ycsb-a:keys=20,rate_total=100"), ())
+
+
 @pytest.fixture(scope="module")
 def compared(tmp_path_factory: pytest.TempPathFactory) -> tuple[Any, Path]:
     pytest.importorskip("matplotlib")
     report = tmp_path_factory.mktemp("report") / "report.html"
-    done = concur("compare", *TINY, "--jobs", "1", "--html", str(report))
+    done = concur("compare", *TINY, *LIGHT, "--jobs", "1", "--html", str(report))
     return done, report
 
 
+@pytest.mark.xdist_group("compared")
 def test_compare_prints_a_table_that_fits_80_columns(compared: tuple[Any, Path]) -> None:
     done, _ = compared
     assert done.exit_code == 0, done.output
@@ -56,10 +61,11 @@ def test_compare_prints_a_table_that_fits_80_columns(compared: tuple[Any, Path])
     assert lines[-1] == "Skipped: paxos (no log); jit-paxos-2020 (incorrect)"
 
 
+@pytest.mark.xdist_group("compared")
 def test_compare_writes_a_report(compared: tuple[Any, Path]) -> None:
     done, report = compared
     assert report.read_text().endswith("</html>\n")
-    assert f"wrote {report}" in " ".join(done.stderr.split()).replace(" /", "/") or str(report.name)
+    assert f"wrote {report}" in done.stderr
     assert [f.name for f in report.parent.iterdir()] == ["report.html"]
 
 
@@ -105,7 +111,7 @@ def test_an_undecided_history_gives_status_3(monkeypatch: pytest.MonkeyPatch) ->
     assert "undecided" in done.stdout
 
 
-def test_ctrl_c_gives_status_130_what_there_is_and_no_report(
+def test_ctrl_c_gives_status_130_partial_results_and_no_report(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from concur.score import compare as module
@@ -177,7 +183,7 @@ def test_an_interrupted_run_prints_no_table(monkeypatch: pytest.MonkeyPatch) -> 
     assert (done.stdout, done.stderr) == ("", "concur: stopped after 0 of 1,000 runs\n")
 
 
-def test_a_long_campaign_says_now_and_then_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_campaign_prints_progress_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(terminal, "LINE_EVERY_S", 0.0)
     done = concur("simulate", "unreplicated", *TINY, "--seeds", "3:5", "--json")
     assert done.stderr.splitlines() == [
@@ -231,7 +237,7 @@ def test_a_trace_replays_to_its_end(trace: Path) -> None:
     assert found["steps"] == len(trace.read_bytes().splitlines()) - 2
 
 
-def test_a_replay_stops_where_it_is_told_and_shows_state(trace: Path) -> None:
+def test_a_replay_stops_at_the_given_step_and_shows_state(trace: Path) -> None:
     done = concur("replay", str(trace), "--stop-at", "40", "--show", "r1", "--steps", "2")
     assert done.exit_code == 0
     assert "40 steps, the same as in the trace" in done.stdout
@@ -268,7 +274,7 @@ def test_help_says_how_one_protocol_of_a_comparison_gets_a_parameter() -> None:
         assert "PROTOCOL.NAME=VALUE, as in raft.batch_max=16, applies to one" in shown
 
 
-def test_help_and_version_need_no_verb() -> None:
+def test_help_and_version_need_no_command() -> None:
     assert concur("--version").stdout.startswith("concur 0.")
     for arguments in ((), ("--help",), ("-h",)):
         done = concur(*arguments)
@@ -278,7 +284,7 @@ def test_help_and_version_need_no_verb() -> None:
         )
 
 
-def test_json_of_every_verb_is_one_object(trace: Path) -> None:
+def test_json_of_every_command_is_one_object(trace: Path) -> None:
     for arguments in (
         ("list",),
         ("compare", "unreplicated", *TINY, "--jobs", "1"),
