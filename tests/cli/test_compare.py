@@ -66,7 +66,7 @@ def test_ignored_input_gets_one_note(tmp_path):
 
 def test_list_explains_the_parameters_of_one_protocol():
     printed = " ".join(concur("list", "raft").stdout.split())
-    assert "reads=quorum linearizable reads: a heartbeat round" in printed
+    assert "reads=quorum how reads are made linearizable" in printed
     assert "multi-paxos" not in printed
 
 

@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 import msgspec
 import pytest
 
+from concur._internal.drawing import palette
 from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import HUES, VARIABLES, looks
 from concur._internal.output import check_target
@@ -129,7 +130,7 @@ def test_a_protocol_has_one_colour_everywhere(text: str) -> None:
 
 
 def test_both_themes_give_every_colour() -> None:
-    style = (Path(charts.__file__).parent / "palette.css").read_text()
+    style = (Path(palette.__file__).with_suffix(".css")).read_text()
     light, dark = style.split("@media (prefers-color-scheme: dark)")
     for colour, variable in VARIABLES.items():
         assert f"{variable}: {colour};" in light

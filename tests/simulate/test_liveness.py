@@ -8,7 +8,7 @@ from tests.scale import scaled
 
 
 class NeverElectsAgain(Replica):
-    def wait_for_leader(self) -> None:
+    def reset_election_timer(self) -> None:
         pass
 
 
