@@ -14,7 +14,7 @@ import pytest
 from concur.cli import terminal
 from concur.cli.verify import progress as searching
 from concur.cli.verify.options import budget_of, reductions_of, scenario_of, strategy_of
-from concur.cli.verify.report import Answer, in_words, script
+from concur.cli.verify.report import Report, describe_bounds, script
 from concur.errors import BadInput
 from concur.machines.counter import Counter
 from concur.machines.kv import Get, Put
@@ -22,7 +22,7 @@ from concur.protocols.paxos import Paxos
 from concur.verify import Counterexample, Verification
 from concur.verify.engine.interning import TooMany
 from concur.verify.reductions.reduced import REDUCTIONS
-from concur.verify.verify import Attack
+from concur.verify.verify import SearchStrategy
 from tests.cli.helpers import concur, concur_json, refused
 from tests.cli.test_process import CONCUR
 from tests.processes import hear_ctrl_c
@@ -258,7 +258,7 @@ def test_a_command_that_is_never_answered_is_told_until_its_client_gives_up() ->
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else value,
 )
-@pytest.mark.parametrize("strategy", [s.replace(" ", "-") for s in get_args(Attack)])
+@pytest.mark.parametrize("strategy", [s.replace(" ", "-") for s in get_args(SearchStrategy)])
 def test_a_budget_that_is_used_up_gives_status_3_and_what_there_is(
     strategy: str, arguments: tuple[str, ...], stopped_by: str
 ) -> None:
@@ -576,7 +576,7 @@ def test_without_a_limit_some_of_this_machine_s_memory_is_left() -> None:
 
 def test_help_lists_the_strategies_of_the_library() -> None:
     shown = re.sub(r"[\s│]+", " ", concur("verify", "--help").stdout)
-    for name in get_args(Attack):
+    for name in get_args(SearchStrategy):
         assert name.replace(" ", "-") in shown
         assert strategy_of(name) == strategy_of(name.replace(" ", "-")) == name
     for reduction in REDUCTIONS:
@@ -601,7 +601,7 @@ def test_the_examples_of_help_are_right(monkeypatch: pytest.MonkeyPatch, tmp_pat
 def test_bounds_in_words() -> None:
     bounds = {"replicas": 1, "crash": 2, "wipe": 0, "loss": "any", "timeouts": {"election": 2},
               "orders": ["leader=r2"], "turns": "batches", "gaps": 3, "parameters": {}}  # fmt: skip
-    assert in_words("raft", bounds) == (
+    assert describe_bounds("raft", bounds) == (
         "raft, 1 replica, 2 crashes, any loss, timeouts election=2, orders leader=r2, batches, "
         "gaps 3, no wipes"
     )
@@ -613,4 +613,4 @@ def test_nothing_is_claimed_to_be_exhausted_that_was_not() -> None:
         depth=2, seconds=0.0, bounds=typed().bounds(), covered="not exhausted (...)",
         strategy="walks",
     )  # fmt: skip
-    assert Answer(typed(), found, 0).covered == "not exhausted (...)"
+    assert Report(typed(), found, 0).covered == "not exhausted (...)"

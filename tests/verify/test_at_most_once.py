@@ -15,7 +15,7 @@ from concur.node import on
 from concur.parts.client import Reply, Request
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Server, Unreplicated, UnreplicatedClient
-from concur.verify.nodes.counting import AT_MOST_ONCE, Counting, repeated
+from concur.verify.nodes.counting import AT_MOST_ONCE, CountingMachine, repeated
 from concur.verify.scenario import Scenario
 from concur.verify.verify import Verification, verify
 
@@ -102,8 +102,8 @@ MACHINE = KeyValue()
 BODIES = [MACHINE.encode(Put("x", "a")), MACHINE.encode(Put("x", "b"))]
 
 
-def counting(machine: Machine[Any, Any] = MACHINE) -> Counting:
-    return Counting(machine, Tally(BODIES))
+def counting(machine: Machine[Any, Any] = MACHINE) -> CountingMachine:
+    return CountingMachine(machine, Tally(BODIES))
 
 
 def test_it_answers_as_the_machine_does() -> None:

@@ -6,8 +6,7 @@ import pytest
 from concur.parts.transfer import SnapshotChunk
 from concur.protocols import protocol
 from concur.verify import verify
-from concur.verify.nodes import histories
-from concur.verify.nodes import step as stage
+from concur.verify.nodes import histories, step
 from concur.verify.reductions.renaming import NotRenamed, Renaming
 from tests.cli.helpers import concur_json, refused
 
@@ -49,12 +48,12 @@ def test_a_wrong_claim_of_symmetry_is_bad_input():
 
 
 def test_an_undecided_linearizability_check_gives_unknown(monkeypatch):
-    check = histories.check
+    check = histories.check_declared
 
     def undecided(*arguments, **how):
         return msgspec.structs.replace(check(*arguments, **how), valid="unknown", reason="no time")
 
-    monkeypatch.setattr(histories, "check", undecided)
+    monkeypatch.setattr(histories, "check_declared", undecided)
     found = concur_json(*TINY, status=3)
     assert found["reason"] == "the linearizability check of a history is undecided: no time"
 
@@ -63,12 +62,12 @@ def test_a_lack_of_memory_within_a_step_gives_unknown(monkeypatch):
     def exhausted(*_):
         raise MemoryError
 
-    monkeypatch.setattr(stage.Seated, "jitter", exhausted)
+    monkeypatch.setattr(step.NodeSlot, "jitter", exhausted)
     found = concur_json("verify", "raft", "--timeouts", "1", status=3)
     assert (found["verdict"], found["stopped_by"]) == ("unknown", "memory")
 
 
 def test_an_error_in_checker_code_that_a_step_calls_is_not_a_violation(monkeypatch):
-    monkeypatch.setattr(stage, "TICK_NS", None)  # `Seated.now` multiplies by it
+    monkeypatch.setattr(step, "TICK_NS", None)  # `NodeSlot.now` multiplies by it
     with pytest.raises(TypeError, match="NoneType"):
         verify("jit-paxos", clients=1, commands=1, clock_max=1, states_max=5000)

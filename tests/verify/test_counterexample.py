@@ -22,9 +22,9 @@ from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.verify.budget import Budget
-from concur.verify.counterexamples.counterexample import Counterexample, NotSo
+from concur.verify.counterexamples.counterexample import Counterexample, ReplayMismatch
 from concur.verify.counterexamples.minimise import needed
-from concur.verify.counterexamples.replay import Retrace
+from concur.verify.counterexamples.replay import Replayer
 from concur.verify.scenario import Scenario
 from concur.verify.verify import verify_scenario
 from tests.cli.helpers import concur, concur_json, refused
@@ -117,7 +117,7 @@ def test_of_a_small_story_no_event_can_be_left_out(property: str) -> None:
         events = (*story.events[:left_out], *story.events[left_out + 1 :])
         again = msgspec.structs.replace(story, events=events).again()
         assert again is None or again[0] != property, f"event {left_out + 1} is not needed"
-    retrace = Retrace(story.scenario)
+    retrace = Replayer(story.scenario)
     events_ = retrace.read(story.events, story.start).events
     assert needed(retrace, events_, property, story.start) == events_
 
@@ -153,8 +153,8 @@ def test_a_client_that_asks_for_nothing_goes_and_the_other_takes_its_name() -> N
 def test_without_searches_it_is_minimal_too_and_the_same_each_time() -> None:
     story = found("agreement").minimised(0)
     assert story == found("agreement").minimised(0)
-    events = Retrace(story.scenario).read(story.events).events
-    assert needed(Retrace(story.scenario), events, "agreement") == events
+    events = Replayer(story.scenario).read(story.events).events
+    assert needed(Replayer(story.scenario), events, "agreement") == events
 
 
 def test_a_prologue_becomes_a_part_of_the_story() -> None:
@@ -216,7 +216,7 @@ def test_a_label_names_one_event_of_a_state(name: str) -> None:
 @pytest.mark.parametrize("name", RIGHT)
 def test_following_quickly_is_following(name: str) -> None:
     story = walked(RIGHT[name], 3, 50)
-    slow, fast = Retrace(story.scenario), Retrace(story.scenario)
+    slow, fast = Replayer(story.scenario), Replayer(story.scenario)
     ending = slow.read(story.events)
     assert tuple(event.label for event in ending.events) == story.events
     quick = fast.follow(ending.events)
@@ -237,11 +237,11 @@ def test_real_nodes_are_in_the_same_states_after_each_event(name: str) -> None:
     half = len(story.events) // 2
     cluster = story.replayed(half)
     scene = story.moments()[half]
-    nodes = [seat for host in scene.parts.locals for seat in host.seats]
-    for seat, state in zip(cluster.slots.values(), nodes, strict=True):
-        assert (seat.node is None) == (state.node is None)
-        if seat.node is not None:
-            assert seat.node.snapshot() == state.node
+    nodes = [slot for host in scene.parts.locals for slot in host.seats]
+    for slot, state in zip(cluster.slots.values(), nodes, strict=True):
+        assert (slot.node is None) == (state.node is None)
+        if slot.node is not None:
+            assert slot.node.snapshot() == state.node
 
 
 def test_a_difference_is_noticed() -> None:
@@ -262,7 +262,7 @@ def test_another_protocol_does_not_tell_the_same_story() -> None:
     assert story.again() == (LEADERS, story.reason)
     assert mended.again() is None
     assert not mended.happens()
-    with pytest.raises(NotSo, match="cannot happen"):
+    with pytest.raises(ReplayMismatch, match="cannot happen"):
         mended.moments()
 
 

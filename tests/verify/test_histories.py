@@ -11,9 +11,9 @@ from concur.machines import KeyValue
 from concur.machines.kv import Get, Put
 from concur.messages import NOOP, Command, encode
 from concur.properties import STANDARD
-from concur.verify.nodes.histories import Judge, Judged
+from concur.verify.nodes.histories import Checker, CheckerState
 from concur.verify.nodes.host import LOST
-from concur.verify.nodes.step import Fact, Wrong
+from concur.verify.nodes.step import NodeEvent, Violation
 
 MACHINE = KeyValue()
 SCRIPTS: dict[str, tuple[Any, ...]] = {
@@ -24,23 +24,23 @@ SCRIPTS: dict[str, tuple[Any, ...]] = {
 NONE = encode(None)
 
 
-def judge(scripts: dict[str, tuple[Any, ...]] = SCRIPTS, forget_max: int = 1) -> Judge:
-    return Judge(scripts, MACHINE, STANDARD, forget_max)
+def judge(scripts: dict[str, tuple[Any, ...]] = SCRIPTS, state_loss_max: int = 1) -> Checker:
+    return Checker(scripts, MACHINE, STANDARD, state_loss_max)
 
 
-def told(judged: Judge, *facts: Fact | Wrong) -> Judged:
+def told(judged: Checker, *facts: NodeEvent | Violation) -> CheckerState:
     value = judged.initial()
     for fact in facts:
         value = judged.after(value, 0, fact)
     return value
 
 
-def asked(client: str, op: int = 1) -> Fact:
-    return Fact(client, Invoke(op, b""))
+def asked(client: str, op: int = 1) -> NodeEvent:
+    return NodeEvent(client, Invoke(op, b""))
 
 
-def ended(client: str, outcome: Outcome, op: int = 1) -> Fact:
-    return Fact(client, Complete(op, outcome))
+def ended(client: str, outcome: Outcome, op: int = 1) -> NodeEvent:
+    return NodeEvent(client, Complete(op, outcome))
 
 
 def order(history: History) -> set[tuple[int, int]]:
@@ -117,11 +117,11 @@ def test_only_what_clients_asked_for_may_be_decided() -> None:
     body = MACHINE.encode(SCRIPTS["c1"][0])
     right = (NOOP, Command("open:c1-1", 1, b""), Command("c1-1.1", 2, body))
     for slot, command in enumerate(right, 1):
-        assert here.broken(told(here, asked("c1"), Fact("r1", Decide(slot, command)))) is None
-    early = told(here, asked("c2"), Fact("r1", Decide(3, right[-1])), asked("c1"))
+        assert here.broken(told(here, asked("c1"), NodeEvent("r1", Decide(slot, command)))) is None
+    early = told(here, asked("c2"), NodeEvent("r1", Decide(3, right[-1])), asked("c1"))
     assert (here.broken(early) or ("",))[0] == "validity"
     made_up = Command("c1-1.1", 2, MACHINE.encode(Put("x", "made up")))
-    assert here.broken(told(here, Fact("r1", Decide(1, made_up)))) == (
+    assert here.broken(told(here, NodeEvent("r1", Decide(1, made_up)))) == (
         "validity",
         f"r1 decided {made_up}, which nobody asked for",
     )
@@ -129,16 +129,16 @@ def test_only_what_clients_asked_for_may_be_decided() -> None:
 
 def test_global_properties_are_folded_and_local_ones_reported() -> None:
     here = judge()
-    leads = [Fact(node, Observe("leader", (1,))) for node in ("r1", "r2")]
+    leads = [NodeEvent(node, Observe("leader", (1,))) for node in ("r1", "r2")]
     assert (here.broken(told(here, *leads)) or ("",))[0] == "at_most_one_leader_per_ballot"
-    assert here.broken(told(here, Wrong("a_rule", "why"), *leads)) == ("a_rule", "why")
+    assert here.broken(told(here, Violation("a_rule", "why"), *leads)) == ("a_rule", "why")
 
 
 def test_a_run_that_lost_more_memories_than_the_protocol_bears_proves_nothing() -> None:
     here = judge()
-    lost = Fact("r1", LOST), Fact("r2", LOST)
-    leads = [Fact(node, Observe("leader", (1,))) for node in ("r1", "r2")]
+    lost = NodeEvent("r1", LOST), NodeEvent("r2", LOST)
+    leads = [NodeEvent(node, Observe("leader", (1,))) for node in ("r1", "r2")]
     assert told(here, *lost).over
     assert here.broken(told(here, *lost, *leads)) is None
-    recovered = Fact("r1", Observe("recovered", (2,)))
+    recovered = NodeEvent("r1", Observe("recovered", (2,)))
     assert here.broken(told(here, lost[0], recovered, lost[1], *leads)) is not None

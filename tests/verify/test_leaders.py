@@ -7,7 +7,7 @@ import pytest
 
 from concur.logs import Leadership, Log
 from concur.properties import Broken
-from concur.verify.nodes.leaders import Committed, Inherited, Succession, news
+from concur.verify.nodes.leaders import Committed, Inherited, LeaderLogs, leadership_events
 
 B_AT_2 = Committed(ballot=5, index=2, entry="b")
 
@@ -16,7 +16,7 @@ B_AT_2 = Committed(ballot=5, index=2, entry="b")
 def test_a_later_leader_must_have_what_was_committed_before_or_after(later: Inherited) -> None:
     for facts in permutations((B_AT_2, Committed(7, 2, "b"), later)):
         with pytest.raises(Broken, match="leader of 5 committed b at index 2; that of 6 began"):
-            reduce(Succession.after, facts, Succession())
+            reduce(LeaderLogs.after, facts, LeaderLogs())
 
 
 @pytest.mark.parametrize(
@@ -25,11 +25,11 @@ def test_a_later_leader_must_have_what_was_committed_before_or_after(later: Inhe
     ids=["has it", "in a snapshot", "the same leader", "an earlier one"],
 )
 def test_the_order_of_facts_that_fit_leaves_no_trace(other: Inherited) -> None:
-    assert Succession().after(B_AT_2).after(other) == Succession().after(other).after(B_AT_2)
+    assert LeaderLogs().after(B_AT_2).after(other) == LeaderLogs().after(other).after(B_AT_2)
 
 
 def test_a_leader_answers_only_for_what_it_commits_while_it_leads() -> None:
     began = Leadership(5, Log("abc"), 1)
-    assert list(news(None, began)) == [Inherited(5, 0, ("a", "b", "c"))]
-    assert list(news(began, began._replace(committed=2))) == [B_AT_2]
-    assert list(news(began, began)) == list(news(began, None)) == []
+    assert list(leadership_events(None, began)) == [Inherited(5, 0, ("a", "b", "c"))]
+    assert list(leadership_events(began, began._replace(committed=2))) == [B_AT_2]
+    assert list(leadership_events(began, began)) == list(leadership_events(began, None)) == []

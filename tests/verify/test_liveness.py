@@ -18,8 +18,8 @@ from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.verify import Budget, Scenario
 from concur.verify.liveness.response import Responding, Response, responds, timed
-from concur.verify.liveness.stable_run import Aftermath
-from concur.verify.liveness.stable_steps import ANSWERED, Numbering
+from concur.verify.liveness.stable_run import StableRunner
+from concur.verify.liveness.stable_steps import ANSWERED, StepCache
 from tests.verify.ping import PingPong
 from tests.verify.silent import (
     Asking,
@@ -147,17 +147,17 @@ def test_duels_end_where_messages_are_quicker_than_timers() -> None:
 @pytest.mark.parametrize("protocol", [Raft(**CALM), Raft(), Unreplicated()], ids=lambda p: p.label)
 def test_what_runs_remember_of_each_other_changes_nothing(protocol: Protocol) -> None:
     bounds: dict[str, Any] = {**ONE, "timeouts_max": 0, "faults": "crash=1"}
-    judged = Responding(Scenario(protocol=protocol, **bounds))
-    waiting = list(judged.initial())
+    model = Responding(Scenario(protocol=protocol, **bounds))
+    waiting = list(model.initial())
     seen = set(waiting)
     while waiting:
         state = waiting.pop()
-        states = judged.system.parts(state).locals
-        for shared in judged.aftermaths:
-            alone = Aftermath(Numbering(judged.hosts), shared.schedule, shared.rings_max)
+        states = model.system.parts(state).locals
+        for shared in model.runners:
+            alone = StableRunner(StepCache(model.hosts), shared.schedule, shared.rings_max)
             assert shared.run(states) == alone.run(states)
             assert alone.run(states) == alone.run(states)
-        for after in judged.system.successors(state):
+        for after in model.system.successors(state):
             if after not in seen:
                 seen.add(after)
                 waiting.append(after)

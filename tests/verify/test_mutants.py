@@ -10,7 +10,7 @@ import pytest
 from concur.base import Protocol
 from concur.verify import Budget, Scenario, explore, verify_scenario
 from concur.verify.counterexamples.counterexample import Counterexample
-from concur.verify.counterexamples.replay import Retrace
+from concur.verify.counterexamples.replay import Replayer
 from tests.verify.fast_paxos import MODELS
 from tests.verify.mutants_found import BENIGN, DEPTH, MUTANTS, Found
 
@@ -43,7 +43,7 @@ def test_a_mutant_is_found_by_a_story_of_which_no_event_can_be_left_out(found: F
     story = found_in(found, Budget(states=STATES_MAX)).minimised(0.0)
     assert story.happens()
     assert story.property == "leader_completeness" or found.number not in LOSE_ENTRIES
-    retrace = Retrace(story.scenario)
+    retrace = Replayer(story.scenario)
     for at, event in enumerate(story.events):
         events = story.events[:at] + story.events[at + 1 :]
         ending = retrace.read(events, story.start, strict=True)

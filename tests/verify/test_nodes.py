@@ -27,7 +27,7 @@ from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.testing.unsafe import send_before_durable
-from concur.verify.nodes.host import HostState, _words
+from concur.verify.nodes.host import HostState, timer_label
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.step import Packet
 from concur.verify.scenario import Scenario
@@ -287,7 +287,7 @@ class ByHand:
             self.tell(at, Deliver(message.source, message.message))
         elif " timer " in name:
             words = name.partition(" timer ")[2]
-            rings = next(timer for timer in self.due[at] if _words(("", timer)) == words)
+            rings = next(timer for timer in self.due[at] if timer_label(("", timer)) == words)
             self.clock[at] = max(self.clock[at], self.due[at].pop(rings))
             self.tell(at, Timer(rings))
         elif name.startswith("asks"):

@@ -77,10 +77,10 @@ def test_the_next_order_may_come_before_the_last_has_ended() -> None:
 def test_orders_are_no_operations_of_the_machine() -> None:
     here = scenario(orders=("leader=r2",), prologue=(*ELECTED, "orders leader=r2", "quiet"))
     model, state = end_of(here)
-    judged = model.observed(state)
-    assert len(judged.clients) == 1
-    assert judged.clients[0].ended == ()
-    assert judged.wrong is None
+    observed = model.observed(state)
+    assert len(observed.clients) == 1
+    assert observed.clients[0].completed == ()
+    assert observed.violation is None
 
 
 @pytest.mark.parametrize("protocol", [Raft(**CALM), ViewstampedReplication(batch_max=1)])

@@ -13,7 +13,7 @@ BOUND_MAX = 1000
 """The largest accepted bound, far more than can be explored."""
 BETWEEN_SERVERS = -2
 """The `duplicate` bound that allows any number of duplicates, but only between servers."""
-AT_WILL = {
+UNLIMITED = {
     "any": UNBOUNDED,
     UNBOUNDED: UNBOUNDED,
     "servers": BETWEEN_SERVERS,
@@ -39,8 +39,8 @@ def bounds_of(
     for kind, text in pairs:
         if known and kind not in known:
             raise BadInput(f"{name}: {kind!r}, expected one of {', '.join(known)}")
-        if kind == "duplicate" and text in AT_WILL:
-            found[kind] = AT_WILL[text]
+        if kind == "duplicate" and text in UNLIMITED:
+            found[kind] = UNLIMITED[text]
             continue
         number = int(text) if isinstance(text, str) and text.isdecimal() else text
         whole(f"{name} {kind}", number, 0, BOUND_MAX)
@@ -59,10 +59,10 @@ def timers_of(
         return {}, TIMEOUT if given else "", {TIMEOUT: given}
     timers: dict[tuple[str, str], str] = {}
     bounds: dict[str, int] = {}
-    for text, most in bounds_of("timeouts_max", given, ()).items():
+    for text, limit in bounds_of("timeouts_max", given, ()).items():
         name, _, node = text.partition("@")
         if node and node not in nodes:
             raise BadInput(f"timeouts_max: node {node!r}, expected one of {', '.join(nodes)}")
-        timers[name, node] = f"{TIMEOUT} {text}" if most else ""
-        bounds[f"{TIMEOUT} {text}"] = most
+        timers[name, node] = f"{TIMEOUT} {text}" if limit else ""
+        bounds[f"{TIMEOUT} {text}"] = limit
     return timers, "", bounds

@@ -23,7 +23,7 @@ from concur.machines.kv import Get, Put
 from concur.verify.budget import Budget
 from concur.verify.nodes.clocks import NEEDS
 from concur.verify.scenario import Scenario
-from concur.verify.verify import WALKS, Attack, Verification, verify_scenario
+from concur.verify.verify import WALKS, SearchStrategy, Verification, verify_scenario
 
 FIRST_PASS_SHARE = 1 / 40
 """The share of the time budget for each search of the first phase."""
@@ -182,7 +182,7 @@ class _Searches:
         self.budget = budget
         self.check = check
         self.begin = perf_counter()
-        self.attempts: dict[tuple[Step, Attack], Attempt] = {}
+        self.attempts: dict[tuple[Step, SearchStrategy], Attempt] = {}
         self.interrupted = self.violated = False
 
     def left_s(self) -> float:
@@ -213,7 +213,9 @@ class _Searches:
                 return False
         return True
 
-    def run(self, step: Step, scenario: Scenario, strategy: Attack, seconds: float | None) -> None:
+    def run(
+        self, step: Step, scenario: Scenario, strategy: SearchStrategy, seconds: float | None
+    ) -> None:
         budget = msgspec.structs.replace(self.budget, seconds=seconds)
         if strategy == "walks" and seconds is None and budget.states is None:
             budget = msgspec.structs.replace(budget, states=WALKS)  # walks never end by themselves

@@ -20,19 +20,19 @@ from concur.verify.engine.behaviour import Behaviour
 from concur.verify.engine.packing import UNBOUNDED
 from concur.verify.nodes.clients import ClientHost, scripts
 from concur.verify.nodes.clocks import JUMP, NEEDS, TIME, Clocks
-from concur.verify.nodes.counting import Counting
-from concur.verify.nodes.histories import Judge
-from concur.verify.nodes.host import Cast, Host, Rules
+from concur.verify.nodes.counting import CountingMachine
+from concur.verify.nodes.histories import Checker
+from concur.verify.nodes.host import Host, Rules, Topology
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.nodes.operators import OperatorHost, orders_of, words_of
+from concur.verify.nodes.operators import OperatorHost, format_order, parse_orders
 from concur.verify.nodes.true_time import TrueTime
 
 FAULTS = ("crash", "wipe", "loss", "duplicate", "jump", "partition")
 
-BESIDE = ("one_sided_memory", "sequencer", "programmable_switch")
+ALWAYS_MET = ("one_sided_memory", "sequencer", "programmable_switch")
 """The `Tags.needs` that are always met, because memories and switches are ordinary nodes."""
 
-DOUBLED = {UNBOUNDED: "any", BETWEEN_SERVERS: "any between servers"}
+DUPLICATE_NAMES = {UNBOUNDED: "any", BETWEEN_SERVERS: "any between servers"}
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True):
@@ -134,16 +134,16 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     def system(self) -> NodeSystem:
         """Build the model of the protocol within these bounds. Raises BadInput."""
         protocol = self.protocol.validate(self.replicas)
-        _refuse_what_needs_more(protocol, self.replicated, NEEDS if self.clock_max else ())
+        _reject_unsupported(protocol, self.replicated, NEEDS if self.clock_max else ())
         whole("ticks_max", self.ticks_max, 0, BOUND_MAX)
         machine, asked, allowed = self.replicated, self.asked(), self.allowed()
         roles = protocol.roles()
         config = self._config(protocol, roles)
         clocks = Clocks.of(self.clock_max, self.skew_max, allowed["jump"])
-        orders = orders_of(self.orders, protocol, config)
+        orders = parse_orders(self.orders, protocol, config)
         ids = next(config.role(r.name) for r in roles if r.place == "client" and r is not OPERATOR)
         voters = (self.replicas, *(len(order.members) for order in orders if order.members))
-        judge = Judge(
+        checker = Checker(
             dict(zip(ids, asked, strict=True)),
             machine,
             self.properties,
@@ -159,24 +159,26 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             faults=tuple(fault for fault in ("crash", "wipe") if allowed[fault]),
             ticks=self.ticks_max > 0,
             turns=self.turns,
-            heard=judge.heard,
+            heard=checker.watches,
             clocks=clocks,
         )
         places = {
             id: (place, at) for place, host in enumerate(hosts) for at, (id, _) in enumerate(host)
         }
-        counting = Counting(machine, Tally(machine.encode(c) for script in asked for c in script))
-        cast = Cast(protocol, config, counting, rules, places)
+        counting = CountingMachine(
+            machine, Tally(machine.encode(c) for script in asked for c in script)
+        )
+        topology = Topology(protocol, config, counting, rules, places)
         behaviours: list[Behaviour] = []
-        for place, seats in enumerate(hosts):
-            if seats[0][1] is OPERATOR:
-                behaviours.append(OperatorHost(cast, place, seats, orders))
-            elif seats[0][1].place == "client":
-                script = asked[ids.index(seats[0][0])]
+        for place, slots in enumerate(hosts):
+            if slots[0][1] is OPERATOR:
+                behaviours.append(OperatorHost(topology, place, slots, orders))
+            elif slots[0][1].place == "client":
+                script = asked[ids.index(slots[0][0])]
                 bodies = tuple(machine.encode(command) for command in script)
-                behaviours.append(ClientHost(cast, place, seats, bodies))
+                behaviours.append(ClientHost(topology, place, slots, bodies))
             else:
-                behaviours.append(Host(cast, place, seats))
+                behaviours.append(Host(topology, place, slots))
         counted = {
             **timeouts,
             TICK: self.ticks_max,
@@ -186,22 +188,22 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         if clocks is not None:
             counted[JUMP] = allowed["jump"]
             if clocks.bounded:
-                counted[TIME] = clocks.most
-                behaviours.append(TrueTime(cast, len(behaviours), clocks))
-        servers = {at for at, seats in enumerate(hosts) if seats[0][1].place != "client"}
-        everybody = allowed["duplicate"] == UNBOUNDED
-        doubled_at_will = allowed["duplicate"] in (UNBOUNDED, BETWEEN_SERVERS)
+                counted[TIME] = clocks.reading_max
+                behaviours.append(TrueTime(topology, len(behaviours), clocks))
+        servers = {at for at, slots in enumerate(hosts) if slots[0][1].place != "client"}
+        all_links = allowed["duplicate"] == UNBOUNDED
+        unlimited_duplicates = allowed["duplicate"] in (UNBOUNDED, BETWEEN_SERVERS)
 
         def stays(source: int, target: int, message: Any) -> bool:
-            return everybody or (source in servers and target in servers)
+            return all_links or (source in servers and target in servers)
 
         return NodeSystem(
             behaviours,
-            judge,
+            checker,
             counted,
             loss=0 if self.late_is_lost else allowed["loss"],
-            duplication=0 if doubled_at_will else allowed["duplicate"],
-            stays=stays if doubled_at_will else None,
+            duplication=0 if unlimited_duplicates else allowed["duplicate"],
+            stays=stays if unlimited_duplicates else None,
             name=f"{protocol.label}, {self.replicas} replicas",
             envelopes_max=self.copies_max,
             prologue=self.prologue,
@@ -220,7 +222,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     def bounds(self) -> dict[str, Any]:
         """Return the bounds as JSON-compatible values, with the non-default parameters."""
         allowed, protocol, timeouts = self.allowed(), self.protocol, self.timeouts_max
-        orders = [order if isinstance(order, str) else words_of(order) for order in self.orders]
+        orders = [order if isinstance(order, str) else format_order(order) for order in self.orders]
         return {
             "replicas": self.replicas,
             **({"spares": self.spares} if self.spares else {}),
@@ -233,7 +235,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             "ticks": self.ticks_max,
             "copies": (1 << self.copies_max.bit_length()) - 1,
             **{fault: allowed[fault] for fault in ("crash", "wipe")},
-            "duplicate": DOUBLED.get(allowed["duplicate"], allowed["duplicate"]),
+            "duplicate": DUPLICATE_NAMES.get(allowed["duplicate"], allowed["duplicate"]),
             **(self._clocks(allowed) if self.clock_max else {}),
             "loss": "any" if self.late_is_lost else allowed["loss"],
             "turns": "batches" if self.turns else "one event each",
@@ -250,10 +252,10 @@ def _hosts(config: Config, roles: tuple[Role, ...]) -> list[tuple[tuple[str, Rol
     found: dict[str, list[tuple[str, Role]]] = {}
     for id, role, host in placement(config, sorted(roles, key=lambda role: role.place == "client")):
         found.setdefault(host, []).append((id, role))
-    return [tuple(seats) for seats in found.values()]
+    return [tuple(slots) for slots in found.values()]
 
 
-def _refuse_what_needs_more(
+def _reject_unsupported(
     protocol: Protocol, machine: Machine[Any, Any], offered: tuple[str, ...]
 ) -> None:
     if not machine.pure:
@@ -262,7 +264,7 @@ def _refuse_what_needs_more(
             "to older states: expected a machine of values"
         )
     what = f"verify: {protocol.label}"
-    needs = [need for need in protocol.tags.needs if need not in (*BESIDE, *offered)]
+    needs = [need for need in protocol.tags.needs if need not in (*ALWAYS_MET, *offered)]
     if needs:
         how = "does not have"
         if set(needs) <= set(NEEDS):

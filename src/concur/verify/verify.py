@@ -44,7 +44,7 @@ WALKS_SHARE = 0.1
 """The share of the time spent on random walks before the exhaustive search."""
 WALKS = 60_000
 """The number of walks if there is no time limit."""
-GLANCE_STATES = 5_000
+INITIAL_STATES = 5_000
 """The limit of the initial search. Smaller state spaces need neither walks nor saturation."""
 SATURATION_SHARE = 1 / 3
 """The share of the remaining time for saturation, which can prove but gives no traces."""
@@ -55,7 +55,9 @@ SATURATION_MEMORY = 0.75
 SETS_MAX = 20_000
 """The number of sets that saturation may create if there is no time limit."""
 
-Attack = Literal["walks first", "walks", "priorities", "breadth-first", "depth-first", "deepening"]
+SearchStrategy = Literal[
+    "walks first", "walks", "priorities", "breadth-first", "depth-first", "deepening"
+]
 
 
 class Verification(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,8 +124,8 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     answered: bool = False
 
     def __str__(self) -> str:
-        wrong = f": {self.property}: {self.reason}" if self.property else ""
-        return f"{self.verdict}{wrong} ({self.covered}; {self.seconds:.1f} s)"
+        detail = f": {self.property}: {self.reason}" if self.property else ""
+        return f"{self.verdict}{detail} ({self.covered}; {self.seconds:.1f} s)"
 
 
 def verify(
@@ -139,7 +141,7 @@ def verify(
     turns: bool = False,
     late_is_lost: bool = True,
     properties: tuple[Property, ...] = STANDARD,
-    strategy: Attack = "walks first",
+    strategy: SearchStrategy = "walks first",
     budget_s: float | None = 60.0,
     states_max: int | None = None,
     bytes_max: int | None = None,
@@ -227,7 +229,7 @@ def verify(
 def verify_scenario(
     scenario: Scenario,
     *,
-    strategy: Attack = "walks first",
+    strategy: SearchStrategy = "walks first",
     budget: Budget = Budget(60.0),  # noqa: B008
     seed: int = 0,
     reductions: "Collection[Reduction] | Literal['all', 'none']" = "all",
@@ -309,7 +311,7 @@ def _search(
     chosen: Collection[Reduction],
     budget: Budget,
     *,
-    strategy: Attack,
+    strategy: SearchStrategy,
     seed: int,
     processes: int,
     fingerprints: bool,
@@ -319,7 +321,7 @@ def _search(
     """Run the phases of `strategy` with the `chosen` reductions. Raises NotRenamed."""
     system, symmetry = modelled(scenario, chosen)
     walked = caveat = ""
-    glance = GLANCE_STATES if budget.states is None else min(GLANCE_STATES, budget.states)
+    initial_states = INITIAL_STATES if budget.states is None else min(INITIAL_STATES, budget.states)
     begin = perf_counter()
 
     def search(within: Budget) -> Exploration:
@@ -346,21 +348,23 @@ def _search(
         remark = ""
         gc.collect()  # the objects of earlier phases have left the young generation
         if SATURATION in chosen:
-            apart = scenario.system()  # a separate model keeps its local states out of the search
-            if saturable(apart):
-                within = left(SATURATION_SHARE_KEPT if apart.answers.stays else SATURATION_SHARE)
+            separate = (
+                scenario.system()
+            )  # a separate model keeps its local states out of the search
+            if saturable(separate):
+                within = left(SATURATION_SHARE_KEPT if separate.answers.stays else SATURATION_SHARE)
                 if within.seconds is None:
                     within = msgspec.structs.replace(within, states=budget.states or SETS_MAX)
                 if budget.bytes is not None:
                     spared = round(max(budget.bytes - memory_bytes(), 0) * (1 - SATURATION_MEMORY))
                     within = msgspec.structs.replace(within, bytes=budget.bytes - spared)
-                proved = explore_saturating(apart, within, progress)
+                proved = explore_saturating(separate, within, progress)
                 if proved.exhausted or proved.stopped_by == "interrupted":
-                    return proved, apart
+                    return proved, separate
                 remark = f"; before that {proved.covered}"
                 if proved.reason:
                     caveat = f"saturation met a violation, but has no story of it: {proved.reason}"
-                del apart
+                del separate
                 gc.collect()
         found = search(left())
         return msgspec.structs.replace(found, covered=found.covered + remark), system
@@ -390,8 +394,8 @@ def _search(
     elif strategy == "priorities":
         found = walk_by_priorities(system, budget, seed=seed, depth=bug_depth, progress=progress)
     elif strategy == "walks first":
-        found = search(left(states_max=glance))
-        if found.stopped_by == "states" and glance != budget.states:
+        found = search(left(states_max=initial_states))
+        if found.stopped_by == "states" and initial_states != budget.states:
             found = walks(left(WALKS_SHARE), None if budget.seconds is not None else WALKS)
             if found.verdict != "violated" and found.stopped_by != "interrupted":
                 walked = f"; before that {found.covered.partition(': ')[2]}"
@@ -399,8 +403,8 @@ def _search(
                 system, symmetry = modelled(scenario, chosen)
                 found, system = prove_or_search()
     elif strategy == "breadth-first" and SATURATION in chosen:
-        found = search(left(states_max=glance))
-        if found.stopped_by == "states" and glance != budget.states:
+        found = search(left(states_max=initial_states))
+        if found.stopped_by == "states" and initial_states != budget.states:
             system, symmetry = modelled(scenario, chosen)
             found, system = prove_or_search()
     else:
@@ -409,7 +413,7 @@ def _search(
         caveat = ""
     if found.verdict == "holds" and any(scenario.asked()) and not system.any_answered():
         caveat = "no command is ever answered within these bounds: does a timer have to ring?"
-    alike = f"; interchangeable: {symmetry.words}" if symmetry and found.symmetry else ""
+    symmetric = f"; interchangeable: {symmetry.words}" if symmetry and found.symmetry else ""
     return Verification(
         protocol=scenario.protocol.label,
         verdict=found.verdict,
@@ -419,7 +423,7 @@ def _search(
         depth=found.depth,
         seconds=perf_counter() - begin,
         bounds=scenario.bounds(),
-        covered=found.covered + alike + walked,
+        covered=found.covered + symmetric + walked,
         strategy=found.strategy,
         reductions=found.reductions,
         property=found.property,
@@ -446,13 +450,15 @@ def modelled(
 
 
 def _reductions(
-    asked: "Collection[Reduction] | Literal['all', 'none']", strategy: Attack, plain: bool
+    requested: "Collection[Reduction] | Literal['all', 'none']",
+    strategy: SearchStrategy,
+    unreduced: bool,
 ) -> Collection[Reduction]:
     """Return the reductions to use. `unreduced` is set if other options rule them out."""
-    if asked == "all":
-        return () if plain or strategy in ("walks", "priorities") else REDUCTIONS
-    chosen: Collection[Reduction] = () if asked == "none" else asked
-    if chosen and plain:
+    if requested == "all":
+        return () if unreduced or strategy in ("walks", "priorities") else REDUCTIONS
+    chosen: Collection[Reduction] = () if requested == "none" else requested
+    if chosen and unreduced:
         raise BadInput("reductions: several processes, and fingerprints, go without; expected none")
     if chosen and strategy not in ("walks first", "breadth-first"):
         raise BadInput(f"reductions: strategy {strategy} has none; expected breadth-first")

@@ -10,7 +10,7 @@ import typer
 
 from concur.cli.options import RUN, WORLD, Json, Seed, Settings, seeds_of, with_settings
 from concur.cli.verify.progress import Search, search_growing
-from concur.cli.verify.report import Answer, print_answer, readable
+from concur.cli.verify.report import Report, print_report, readable
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ concur verify unreplicated --commands "put x a, get x; get x" --timeouts retry=1
 concur verify raft --strategy breadth-first --save why.json --diagram why.svg"""
 
 INTERRUPTED = 130
-BROKEN = "If it breaks"
+ON_VIOLATION = "If it breaks"
 WALKS_FIRST = "walks-first"
 WALKS = ("walks", "priorities")
 EXHAUSTIVE = ("breadth-first", "depth-first", "deepening")
@@ -268,7 +268,7 @@ def verify(
         typer.Option(
             help="Leave out of the trace what is not needed, then look for one with fewer "
             "replicas, clients and commands.",
-            rich_help_panel=BROKEN,
+            rich_help_panel=ON_VIOLATION,
         ),
     ] = True,
     transcript: Annotated[
@@ -276,14 +276,14 @@ def verify(
         typer.Option(
             "--transcript",
             help="Print what each node does at each event, not the events alone.",
-            rich_help_panel=BROKEN,
+            rich_help_panel=ON_VIOLATION,
         ),
     ] = False,
     diagram: Annotated[
         Path | None,
         typer.Option(
             help="Draw the trace as a space-time diagram, .svg or .html.",
-            rich_help_panel=BROKEN,
+            rich_help_panel=ON_VIOLATION,
             metavar="FILE",
         ),
     ] = None,
@@ -291,7 +291,7 @@ def verify(
         Path | None,
         typer.Option(
             help="Write the counter-example, for concur replay.",
-            rich_help_panel=BROKEN,
+            rich_help_panel=ON_VIOLATION,
             metavar="FILE",
         ),
     ] = None,
@@ -299,7 +299,7 @@ def verify(
         Path | None,
         typer.Option(
             help="Write a test for pytest that replays it.",
-            rich_help_panel=BROKEN,
+            rich_help_panel=ON_VIOLATION,
             metavar="FILE",
         ),
     ] = None,
@@ -326,21 +326,21 @@ def verify(
     if grow and (conflicting := [name for name in given if name in SINGLE_SEARCH]):
         raise BadInput(f"--{conflicting[0]}: configures a single search, expected none with --grow")
     number = seeds_of(seed, None)[0]
-    attack = strategy_of(strategy or (EXHAUSTIVE[0] if liveness else WALKS_FIRST))
+    method = strategy_of(strategy or (EXHAUSTIVE[0] if liveness else WALKS_FIRST))
     budget = budget_of(budget_s, max_states, max_memory, processes)
     files = _targets(diagram, save, regression_test)
     reducing = reductions_of(reductions)
-    if reductions == "all" and (processes != 1 or fingerprints or attack in WALKS):
+    if reductions == "all" and (processes != 1 or fingerprints or method in WALKS):
         raise BadInput("--reductions all: walks, several processes and --fingerprints go without, "
                        "expected none")  # fmt: skip
     if liveness:
-        beside = {
+        conflicts = {
             "--transcript": transcript,
             "--reductions": reductions not in (None, "none"),
             "--processes": processes != 1,
             "--fingerprints": fingerprints,
         }
-        _check_liveness(attack, [*(what for what, given in beside.items() if given), *files])
+        _check_liveness(method, [*(what for what, given in conflicts.items() if given), *files])
     one = as_protocol(protocol)
     if regression_test is not None and type(one).__module__.endswith(".py"):
         raise BadInput(
@@ -366,11 +366,11 @@ def verify(
     )
     search = Search(scenario)
     if liveness:
-        ask = partial(search.responds, attack, budget)
+        query = partial(search.responds, method, budget)
     else:
-        ask = partial(
+        query = partial(
             search.holds,
-            strategy=attack,
+            strategy=method,
             budget=budget,
             seed=number,
             reductions=reducing,
@@ -379,15 +379,15 @@ def verify(
         )
     if grow or (grow is None and not given):
         growth = search_growing(scenario, given, budget, number)
-        answer = Answer(growth.result.scenario, growth.result.found, number, growth)
+        report = Report(growth.result.scenario, growth.result.found, number, growth)
     else:
-        answer = Answer(scenario, search.run(ask), number)
-        answer.response = search.response
-    if answer.found.verdict == "violated" and not liveness:
-        _explain(answer, minimise=minimise, transcript=transcript or json)
-    print_answer(answer, json=json)
-    _write(answer, files)
-    return INTERRUPTED if answer.interrupted else STATUS[answer.found.verdict]
+        report = Report(scenario, search.run(query), number)
+        report.response = search.response
+    if report.found.verdict == "violated" and not liveness:
+        _explain(report, minimise=minimise, transcript=transcript or json)
+    print_report(report, json=json)
+    _write(report, files)
+    return INTERRUPTED if report.interrupted else STATUS[report.found.verdict]
 
 
 def _was_typed(context: typer.Context, option: str) -> bool:
@@ -412,15 +412,15 @@ def _targets(
     return files
 
 
-def _check_liveness(attack: str, wanted: list[str]) -> None:
+def _check_liveness(method: str, wanted: list[str]) -> None:
     """Reject options that conflict with --liveness.
 
     Every state is a starting point, so none may be skipped. A liveness trace continues after faults
     stop, which a `Counterexample` cannot represent.
     """
-    if attack not in EXHAUSTIVE:
+    if method not in EXHAUSTIVE:
         raise BadInput(
-            f"--strategy {attack}: leaves states out, expected {', '.join(EXHAUSTIVE)} with "
+            f"--strategy {method}: leaves states out, expected {', '.join(EXHAUSTIVE)} with "
             "--liveness"
         )
     if wanted:
@@ -430,31 +430,31 @@ def _check_liveness(attack: str, wanted: list[str]) -> None:
 # --- counterexamples ------------------------------------------------------------------------------
 
 
-def _explain(answer: Answer, *, minimise: bool, transcript: bool) -> None:
+def _explain(report: Report, *, minimise: bool, transcript: bool) -> None:
     """Add the counterexample to `report`. Ctrl-C leaves the unminimised trace."""
     from concur.cli.terminal import ticking
     from concur.verify.counterexamples.counterexample import Counterexample
 
     try:
         with ticking("explaining") as tell:
-            answer.example = Counterexample.of(answer.scenario, answer.found)
+            report.example = Counterexample.of(report.scenario, report.found)
             if minimise:
                 tell("looking for the fewest events that show it")
-                answer.example = answer.example.minimised()
-                answer.minimised = True
-            answer.told = readable(answer.example)
+                report.example = report.example.minimised()
+                report.minimised = True
+            report.events = readable(report.example)
             if transcript:
-                answer.transcript = answer.example.transcript()
+                report.transcript = report.example.transcript()
     except KeyboardInterrupt:
-        answer.interrupted = True
+        report.interrupted = True
         print("concur: stopped before the trace was explained", file=sys.stderr)
 
 
-def _write(answer: Answer, files: dict[str, Path]) -> None:
+def _write(report: Report, files: dict[str, Path]) -> None:
     from concur._internal.output import write_whole
     from concur.cli.terminal import err
 
-    example: Counterexample | None = answer.example
+    example: Counterexample | None = report.example
     for what, path in files.items():
         if example is None:
             print(f"concur: there is no counter-example, {path} is not written", file=sys.stderr)

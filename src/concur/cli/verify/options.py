@@ -45,17 +45,17 @@ def scenario_of(
                 f"--commands {commands}: expected those of each client for machine {state.name}, "
                 f"made of {_known(state)}"
             )
-        among = 2 if clients is None else clients
+        client_count = 2 if clients is None else clients
     else:
-        among = len(scripts)
-        if clients not in (None, among):
-            raise BadInput(f"--commands: of {among} clients, expected those of {clients}")
+        client_count = len(scripts)
+        if clients not in (None, client_count):
+            raise BadInput(f"--commands: of {client_count} clients, expected those of {clients}")
     whole("--copies", bounds["copies_max"], 1, COPIES_MAX)
     counted, late_is_lost = _faults(faults)
     _check_timeouts(timeouts, protocol)
     return Scenario(
         protocol=protocol,
-        clients=among,
+        clients=client_count,
         commands=scripts,
         machine=state,
         faults=counted,
@@ -77,7 +77,7 @@ def budget_of(
         whole("--max-states", states_max, 1, STATES_MAX)
     if processes != -1:
         whole("--processes", processes, 1, PROCESSES_MAX)
-    most = _here() if memory is None else _bytes(memory)
+    most = _default_bytes() if memory is None else _bytes(memory)
     shares = processes if processes > 0 else os.cpu_count() or 1
     return Budget(budget_s, states_max, None if most is None else most // shares)
 
@@ -86,9 +86,9 @@ def strategy_of(text: str) -> Any:
     """Return the strategy named by `text`, in which hyphens may replace spaces."""
     from typing import get_args
 
-    from concur.verify.verify import Attack
+    from concur.verify.verify import SearchStrategy
 
-    strategies = {name.replace(" ", "-"): name for name in get_args(Attack)}
+    strategies = {name.replace(" ", "-"): name for name in get_args(SearchStrategy)}
     if text.replace(" ", "-") not in strategies:
         raise BadInput(f"--strategy {text!r}: expected one of {', '.join(strategies)}")
     return strategies[text.replace(" ", "-")]
@@ -106,12 +106,12 @@ def reductions_of(text: str | None) -> Any:
         return text or "all"
     known = {name.replace(" ", "-"): name for name in REDUCTIONS}
     assert text is not None
-    asked = [part.strip().replace(" ", "-") for part in text.split(",")]
-    for name in asked:
+    requested = [part.strip().replace(" ", "-") for part in text.split(",")]
+    for name in requested:
         if name not in known:
             names = ", ".join(("all", "none", *known))
             raise BadInput(f"--reductions {name!r}: expected some of {names}")
-    return tuple(known[name] for name in asked)
+    return tuple(known[name] for name in requested)
 
 
 # --- commands -------------------------------------------------------------------------------------
@@ -175,8 +175,8 @@ def _faults(text: str) -> tuple[str, bool]:
         kind, equals, count = part.partition("=")
         if part in ("", "none"):
             continue
-        at_will = kind == "duplicate" and count in ("any", "servers")
-        if equals and not at_will and not (count.isascii() and count.isdigit()):
+        unlimited = kind == "duplicate" and count in ("any", "servers")
+        if equals and not unlimited and not (count.isascii() and count.isdigit()):
             raise BadInput(f"--faults {part}: expected a whole number, as in {kind}=1")
         if kind in counted:
             raise BadInput(f"--faults: {kind} is named twice, expected each kind once")
@@ -219,7 +219,7 @@ def _bytes(text: str) -> int:
     return round(float(number) * (1024**power if binary else UNITS[unit.lower()]))
 
 
-def _here() -> int | None:
+def _default_bytes() -> int | None:
     """Return `MEMORY_SHARE` of the memory of this machine or container, if known."""
     try:
         total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")

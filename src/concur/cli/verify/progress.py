@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from concur.verify.growth import Growth
     from concur.verify.liveness.response import Response
 
-TYPED = {
+OPTION_NAMES = {
     "timeouts_max": "--timeouts",
     "ticks_max": "--ticks",
     "clock_max": "--clock",
@@ -23,7 +23,7 @@ TYPED = {
     "prologue": "--prologue",
 }
 """The option for each `Scenario` field whose name it replaces in error messages."""
-FIELD = re.compile(rf"^({'|'.join(TYPED)})(?=[:,])")
+FIELD = re.compile(rf"^({'|'.join(OPTION_NAMES)})(?=[:,])")
 
 
 def search_growing(
@@ -34,12 +34,12 @@ def search_growing(
     from concur.verify.growth import grow
 
     numbers = count(1)
-    with ticking("verifying") as tell:
+    with ticking("verifying") as show:
 
         def check(scenario: "Scenario", **how: Any) -> "Verification":
             search, number = Search(scenario), next(numbers)
-            ask = partial(search.holds, seed=seed, **how)
-            return search.attempt(ask, lambda text: tell(f"search {number}, {text}"))
+            query = partial(search.holds, seed=seed, **how)
+            return search.attempt(query, lambda text: show(f"search {number}, {text}"))
 
         return grow(base, budget, fixed=fixed, check=check)
 
@@ -54,27 +54,29 @@ class Search:
         self.phase = "none"
         self.response: Response | None = None
 
-    def run(self, ask: "Callable[[Callable[[Progress], None]], Verification]") -> "Verification":
-        """Run `check` with a progress line. `check` is called with a progress callback."""
+    def run(self, query: "Callable[[Callable[[Progress], None]], Verification]") -> "Verification":
+        """Run `query` with a progress line. `query` is called with a progress callback."""
         from concur.cli.terminal import ticking
 
-        with ticking("verifying") as tell:
-            return self.attempt(ask, tell)
+        with ticking("verifying") as show:
+            return self.attempt(query, show)
 
     def attempt(
         self,
-        ask: "Callable[[Callable[[Progress], None]], Verification]",
-        tell: Callable[[str], None],
+        query: "Callable[[Callable[[Progress], None]], Verification]",
+        show: Callable[[str], None],
     ) -> "Verification":
-        """Run `check`, passing progress lines to `show`. A limit or Ctrl-C gives "unknown"."""
+        """Run `query`, passing progress lines to `show`. A limit or Ctrl-C gives "unknown"."""
         from concur.verify.engine.answers import Impure
         from concur.verify.engine.interning import TooMany
         from concur.verify.reductions.permuted import Asymmetric
 
         try:
-            return ask(partial(self.tell, tell))
+            return query(partial(self.record, show))
         except BadInput as error:
-            raise BadInput(FIELD.sub(lambda found: TYPED[found[0]], str(error), count=1)) from None
+            raise BadInput(
+                FIELD.sub(lambda found: OPTION_NAMES[found[0]], str(error), count=1)
+            ) from None
         except Impure as error:
             raise BadInput(str(error)) from None
         except Asymmetric as error:
@@ -120,10 +122,10 @@ class Search:
             stopped_by=found.stopped_by,
         )
 
-    def tell(self, tell: Callable[[str], None], so_far: "Progress") -> None:
+    def record(self, show: Callable[[str], None], so_far: "Progress") -> None:
         self.states, self.transitions = so_far.states, so_far.transitions
         self.depth, self.seconds, self.phase = so_far.depth, so_far.seconds, so_far.phase
-        tell(
+        show(
             f"{so_far.phase}: {so_far.states:,} states, {so_far.states_per_second:,.0f} a second, "
             f"queue {so_far.queue:,}, depth {so_far.depth}, {so_far.seconds:.0f} s"
         )

@@ -8,7 +8,7 @@ from concur.errors import BadInput
 if TYPE_CHECKING:
     from concur.base import Protocol
     from concur.verify.counterexamples.counterexample import Counterexample
-    from concur.verify.counterexamples.manual_replay import Stepped
+    from concur.verify.counterexamples.manual_replay import ReplayCluster
 
 
 def replay_story(
@@ -26,39 +26,39 @@ def replay_story(
     Return exit status 1 if the counterexample no longer replays, and 0 otherwise.
     """
     from concur.cli.terminal import err, print_json
-    from concur.verify.counterexamples.counterexample import Counterexample, NotSo
-    from concur.verify.counterexamples.transcript import told
+    from concur.verify.counterexamples.counterexample import Counterexample, ReplayMismatch
+    from concur.verify.counterexamples.transcript import replay_blocks
 
-    story = Counterexample.load(path, protocol)
-    if stop_at is not None and not 1 <= stop_at <= len(story.events):
-        raise BadInput(f"--stop-at {stop_at}: expected an event, from 1 to {len(story.events)}")
-    wrong = ""
+    example = Counterexample.load(path, protocol)
+    if stop_at is not None and not 1 <= stop_at <= len(example.events):
+        raise BadInput(f"--stop-at {stop_at}: expected an event, from 1 to {len(example.events)}")
+    divergence = ""
     try:
-        blocks, cluster = told(story, stop_at)
-        if stop_at is None and not story.happens():
-            wrong = f"{story.property} does not break"
-    except NotSo as error:
-        wrong = str(error)
-    if wrong:
+        blocks, cluster = replay_blocks(example, stop_at)
+        if stop_at is None and not example.happens():
+            divergence = f"{example.property} does not break"
+    except ReplayMismatch as error:
+        divergence = str(error)
+    if divergence:
         if json:
-            print_json({"same": False, "divergence": wrong, "property": story.property})
+            print_json({"same": False, "divergence": divergence, "property": example.property})
         else:
-            _say(f"DIFFERS {wrong}", style="bold red")
+            _echo(f"DIFFERS {divergence}", style="bold red")
         return 1
     states = {name: _state(cluster, name) for name in show}
     if diagram is not None:
-        story.diagram(diagram)
+        example.diagram(diagram)
     if json:
-        found = _as_json(story, blocks, states, stop_at)
+        found = _as_json(example, blocks, states, stop_at)
         print_json(found if diagram is None else found | {"diagram": str(diagram)})
     else:
-        _print(story, blocks[-steps:] if steps else blocks, states, stop_at)
+        _print(example, blocks[-steps:] if steps else blocks, states, stop_at)
         if diagram is not None:
             err().print(f"wrote {diagram}", soft_wrap=True)
     return 0
 
 
-def _state(cluster: "Stepped", name: str) -> dict[str, Any] | None:
+def _state(cluster: "ReplayCluster", name: str) -> dict[str, Any] | None:
     """Return the fields of a node, or None while it is down."""
     if name not in cluster.slots:
         known = ", ".join(cluster.slots)
@@ -68,7 +68,7 @@ def _state(cluster: "Stepped", name: str) -> dict[str, Any] | None:
 
 
 def _as_json(
-    story: "Counterexample",
+    example: "Counterexample",
     blocks: list[str],
     states: dict[str, dict[str, Any] | None],
     stop_at: int | None,
@@ -77,11 +77,11 @@ def _as_json(
         "same": True,
         "steps": len(blocks) - 1,
         "divergence": "",
-        "protocol": story.scenario.protocol.label,
-        "bounds": story.scenario.bounds(),
-        "property": story.property,
-        "reason": story.reason,
-        "events": list(story.events if stop_at is None else story.events[:stop_at]),
+        "protocol": example.scenario.protocol.label,
+        "bounds": example.scenario.bounds(),
+        "property": example.property,
+        "reason": example.reason,
+        "events": list(example.events if stop_at is None else example.events[:stop_at]),
         "state": {
             name: fields and {key: repr(value) for key, value in fields.items()}
             for name, fields in states.items()
@@ -91,27 +91,27 @@ def _as_json(
 
 
 def _print(
-    story: "Counterexample",
+    example: "Counterexample",
     blocks: list[str],
     states: dict[str, dict[str, Any] | None],
     stop_at: int | None,
 ) -> None:
-    from concur.verify.counterexamples.transcript import ending, headline
+    from concur.verify.counterexamples.transcript import conclusion, headline
 
-    _say("\n".join(headline(story)))
+    _echo("\n".join(headline(example)))
     for block in blocks:
-        _say(f"\n{block}")
+        _echo(f"\n{block}")
     if stop_at is None:
-        _say("")
-        _say("\n".join(ending(story)), style="bold red")
+        _echo("")
+        _echo("\n".join(conclusion(example)), style="bold red")
     for name, fields in states.items():
-        _say("")
-        _say(name if fields is not None else f"{name} (down)", style="bold")
+        _echo("")
+        _echo(name if fields is not None else f"{name} (down)", style="bold")
         for key, value in (fields or {}).items():
-            _say(f"  {key} = {value!r}")
+            _echo(f"  {key} = {value!r}")
 
 
-def _say(text: str, style: str = "") -> None:
+def _echo(text: str, style: str = "") -> None:
     """Print lines that may quote the file, with control characters escaped."""
     from concur.cli.terminal import out
     from concur.histories.formats import plain

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from concur.verify.liveness.response import Response
 
 COLOURS = {"holds": "bold green", "violated": "bold red", "unknown": "bold yellow"}
-USED_UP = {
+STOPPED = {
     "seconds": "the seconds of its budget are used up",
     "states": "the states of its budget are used up",
     "memory": "the memory of its budget is used up",
@@ -26,7 +26,7 @@ SHOWN_MAX = 40
 """The most events to print of a liveness trace after faults stop."""
 
 
-class Answer:
+class Report:
     """The result of a search, with its counterexample if there is one.
 
     `response` is set for a liveness check. With `growth`, `found` is the search that decides the
@@ -44,7 +44,7 @@ class Answer:
         self.example: Counterexample | None = None
         self.minimised = False
         self.transcript = ""
-        self.told: tuple[str, ...] = ()  # the trace, with messages rendered as in transcripts
+        self.events: tuple[str, ...] = ()  # the trace, with messages rendered as in transcripts
         self.interrupted = found.stopped_by == "interrupted" or bool(growth and growth.interrupted)
 
     @property
@@ -66,40 +66,40 @@ class Answer:
         found = self.found
         if not found.exhausted or self.response is not None:
             return found.covered
-        return f"{EXHAUSTED}{in_words(found.protocol, found.bounds)}"
+        return f"{EXHAUSTED}{describe_bounds(found.protocol, found.bounds)}"
 
     @property
     def more(self) -> str:
         """The details that `covered` omits: the bounds, or the number of states."""
         if self.found.exhausted and self.response is None:
             return self.found.covered.removeprefix(EXHAUSTED)
-        return f"bounds: {in_words(self.found.protocol, self.found.bounds)}"
+        return f"bounds: {describe_bounds(self.found.protocol, self.found.bounds)}"
 
 
-def print_answer(answer: Answer, *, json: bool) -> None:
+def print_report(report: Report, *, json: bool) -> None:
     """Print the report as text or as one JSON object. Note an interruption on stderr too."""
     if json:
         from concur.cli.terminal import print_json
 
-        print_json(_as_json(answer))
+        print_json(_as_json(report))
     else:
-        _print(answer)
-    if answer.found.stopped_by == "interrupted":
-        met = counted(answer.found.unique_states, "state")
+        _print(report)
+    if report.found.stopped_by == "interrupted":
+        met = counted(report.found.unique_states, "state")
         print(f"concur: stopped after {met}", file=sys.stderr)
-    elif answer.growth is not None and answer.growth.interrupted:
+    elif report.growth is not None and report.growth.interrupted:
         print("concur: stopped before larger bounds were searched", file=sys.stderr)
 
 
-def _as_json(answer: Answer) -> dict[str, Any]:
-    found = answer.found
+def _as_json(report: Report) -> dict[str, Any]:
+    found = report.found
     return {
         "protocol": found.protocol,
         "verdict": found.verdict,
         "exhausted": found.exhausted,
-        "covered": answer.covered,
+        "covered": report.covered,
         "bounds": found.bounds,
-        "commands": script(answer.scenario),
+        "commands": script(report.scenario),
         "unique_states": found.unique_states,
         "transitions": found.transitions,
         "depth": found.depth,
@@ -107,15 +107,15 @@ def _as_json(answer: Answer) -> dict[str, Any]:
         "strategy": found.strategy,
         "reductions": list(found.reductions),
         "stopped_by": found.stopped_by,
-        "seed": answer.seed,
-        "property": answer.broken,
-        "reason": answer.reason,
+        "seed": report.seed,
+        "property": report.broken,
+        "reason": report.reason,
         "caveat": found.caveat,
-        "trace": list(answer.trace),
-        "minimised": answer.minimised,
-        "transcript": answer.transcript,
-        **_told_of(answer.response),
-        **({"searches": list(map(_search, answer.growth.attempts))} if answer.growth else {}),
+        "trace": list(report.trace),
+        "minimised": report.minimised,
+        "transcript": report.transcript,
+        **_liveness_json(report.response),
+        **({"searches": list(map(_search, report.growth.attempts))} if report.growth else {}),
     }
 
 
@@ -129,7 +129,7 @@ def _search(attempt: "Attempt") -> dict[str, Any]:
     }
 
 
-def _told_of(response: "Response | None") -> dict[str, Any]:
+def _liveness_json(response: "Response | None") -> dict[str, Any]:
     """Return the additional JSON keys of a liveness check."""
     if response is None:
         return {}
@@ -144,34 +144,34 @@ def _told_of(response: "Response | None") -> dict[str, Any]:
     }
 
 
-def _print(answer: Answer) -> None:
+def _print(report: Report) -> None:
     from concur.cli.terminal import out
     from concur.histories.formats import plain
 
-    console, found = out(), answer.found
+    console, found = out(), report.found
     headline = found.verdict.upper()
     if found.verdict == "violated":
-        headline += f": {answer.broken}"
+        headline += f": {report.broken}"
     elif found.verdict == "unknown":
-        headline += f": {USED_UP.get(found.stopped_by, 'not every state was seen')}"
+        headline += f": {STOPPED.get(found.stopped_by, 'not every state was seen')}"
     console.print(headline, style=COLOURS[found.verdict], soft_wrap=True)
-    for line in (answer.reason or found.caveat).splitlines():
+    for line in (report.reason or found.caveat).splitlines():
         console.print(f"  {plain(line)}", soft_wrap=True)
-    if answer.transcript:
+    if report.transcript:
         console.print()
-        for line in answer.transcript.splitlines():
+        for line in report.transcript.splitlines():
             console.print(plain(line), soft_wrap=True)
         console.print()
-    elif answer.trace:
+    elif report.trace:
         console.print()
-        for line in _story(answer):
+        for line in _numbered_events(report):
             console.print(plain(line), soft_wrap=True)
         console.print()
-    console.print(plain(answer.covered), soft_wrap=True)
-    console.print(plain(answer.more), soft_wrap=True)
-    if answer.response is not None:
-        console.print(f"assumed: {answer.response.assumed}", soft_wrap=True)
-    commands = plain(script(answer.scenario)).strip("; ")
+    console.print(plain(report.covered), soft_wrap=True)
+    console.print(plain(report.more), soft_wrap=True)
+    if report.response is not None:
+        console.print(f"assumed: {report.response.assumed}", soft_wrap=True)
+    commands = plain(script(report.scenario)).strip("; ")
     console.print(f"commands: {commands or 'none'}", soft_wrap=True)
     changed = found.bounds["parameters"]
     listed = ", ".join(f"{name}={value!r}" for name, value in changed.items())
@@ -179,12 +179,12 @@ def _print(answer: Answer) -> None:
     rate = found.unique_states / found.seconds if found.seconds else 0.0
     console.print(
         f"{found.strategy}: {found.transitions:,} transitions in {found.seconds:.1f} s, "
-        f"{rate:,.0f} states a second; seed {answer.seed}",
+        f"{rate:,.0f} states a second; seed {report.seed}",
         soft_wrap=True,
     )
-    if answer.growth is not None and found.verdict != "violated":
+    if report.growth is not None and found.verdict != "violated":
         console.print()
-        for line in _searches(answer.growth):
+        for line in _searches(report.growth):
             console.print(plain(line), soft_wrap=True)
 
 
@@ -230,23 +230,23 @@ def readable(example: "Counterexample") -> tuple[str, ...]:
     return tuple(lines)
 
 
-def _story(answer: Answer) -> Iterator[str]:
+def _numbered_events(report: Report) -> Iterator[str]:
     """Yield the numbered events, and their bounds if those are lower than the search's."""
-    events = answer.told or answer.trace
+    events = report.events or report.trace
     width = len(str(len(events)))
     for number, event in enumerate(events, 1):
         yield f"  {number:{width}}  {event}"
-    example, response = answer.example, answer.response
+    example, response = report.example, report.response
     if example is not None:
         bounds = example.scenario.bounds()
-        if bounds != answer.found.bounds:
-            yield f"  with {in_words(answer.found.protocol, bounds)}"
+        if bounds != report.found.bounds:
+            yield f"  with {describe_bounds(report.found.protocol, bounds)}"
     if response is not None and response.after:
         yield f"  and then faults stop; {response.schedule}:"
-        yield from _from_then_on(response, " " * (width + 4))
+        yield from _after_faults(response, " " * (width + 4))
 
 
-def _from_then_on(response: "Response", indent: str) -> Iterator[str]:
+def _after_faults(response: "Response", indent: str) -> Iterator[str]:
     repeats = len(response.after) - len(response.lasso)
     left_out = range(SHOWN_MAX // 2, len(response.after) - SHOWN_MAX // 2)
     for number, event in enumerate(response.after):
@@ -284,7 +284,7 @@ WORDS: dict[tuple[str, Any], str] = {
 }
 
 
-def in_words(protocol: str, bounds: dict[str, Any]) -> str:
+def describe_bounds(protocol: str, bounds: dict[str, Any]) -> str:
     """Describe bounds, as in `raft, 3 replicas, 2 clients, 1 crash, any loss, no wipes`."""
     some, none = [protocol], []
     for bound, value in bounds.items():

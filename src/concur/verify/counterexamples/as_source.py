@@ -44,26 +44,26 @@ def test_{name}() -> None:
 '''
 
 
-def regression_test(story: "Counterexample") -> str:
+def regression_test(example: "Counterexample") -> str:
     """Return the source of the test. Raises BadInput if a value cannot be imported."""
     names = Names()
     source = names.call(
         "Counterexample",
         {
-            "scenario": names.scenario(story.scenario, 1),
-            "property": _quoted(story.property, 1, "property="),
-            "reason": _quoted(story.reason, 1, "reason="),
-            **({"start": repr(story.start)} if story.start else {}),
-            "events": _listed([_quoted(label, 2) for label in story.events], 1),
+            "scenario": names.scenario(example.scenario, 1),
+            "property": _quoted(example.property, 1, "property="),
+            "reason": _quoted(example.reason, 1, "reason="),
+            **({"start": repr(example.start)} if example.start else {}),
+            "events": _listed([_quoted(label, 2) for label in example.events], 1),
         },
         0,
     )
-    label = re.sub(r"\W+", "_", story.scenario.protocol.label).strip("_").lower()
-    called = re.sub(r"\W+", "_", story.property).strip("_").lower()
+    label = re.sub(r"\W+", "_", example.scenario.protocol.label).strip("_").lower()
+    called = re.sub(r"\W+", "_", example.property).strip("_").lower()
     return TEMPLATE.format(
-        title=f"{story.scenario.protocol.label}: {story.property} breaks.",
+        title=f"{example.scenario.protocol.label}: {example.property} breaks.",
         imports=names.imports(),
-        story=source,
+        example=source,
         name=f"{label}_keeps_{called}",
     )
 

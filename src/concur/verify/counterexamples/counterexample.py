@@ -10,24 +10,24 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 import msgspec
 
 from concur.errors import BadInput, ConcurError
-from concur.verify.counterexamples.replay import Retrace
+from concur.verify.counterexamples.replay import Replayer
 from concur.verify.engine.system import Action, Parts
 from concur.verify.scenario import Scenario
 
 if TYPE_CHECKING:
     from concur.base import Protocol
-    from concur.verify.counterexamples.manual_replay import Stepped
+    from concur.verify.counterexamples.manual_replay import ReplayCluster
     from concur.verify.verify import Verification
 
 MINIMISE_S = 3.0
 """The CPU seconds after which no new search for a shorter counterexample starts."""
 
 
-class NotSo(ConcurError):
+class ReplayMismatch(ConcurError):
     """A counterexample no longer replays, because the protocol or its model has changed."""
 
 
-class Scene(NamedTuple):
+class TraceState(NamedTuple):
     """An event of a counterexample and the state after it. The initial state has no event."""
 
     label: str
@@ -73,17 +73,17 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
 
         if verification.verdict != "violated":
             raise ValueError(f"verdict {verification.verdict!r}, expected 'violated'")
-        for start in range(len(Retrace(scenario).starts)):
-            told = cls(
+        for start in range(len(Replayer(scenario).starts)):
+            example = cls(
                 scenario=scenario,
                 property=verification.property,
                 reason=verification.reason,
                 events=verification.trace,
                 start=start,
             )
-            if told.happens():
-                return from_the_beginning(told)
-        raise NotSo(f"{scenario.protocol.label}: the trace of {verification.property} cannot be "
+            if example.happens():
+                return from_the_beginning(example)
+        raise ReplayMismatch(f"{scenario.protocol.label}: the trace of {verification.property} cannot be "
                     "followed in a fresh model")  # fmt: skip
 
     # --- replaying --------------------------------------------------------------------------------
@@ -94,38 +94,38 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         Return None if there is no violation, as after the bug is fixed. Raises BadInput if `start`
         is out of range.
         """
-        retrace = Retrace(self.scenario)
-        if self.start >= len(retrace.starts):
-            raise BadInput(f"start: {self.start}, expected less than {len(retrace.starts)}")
-        return retrace.read(self.events, self.start).broken
+        replayer = Replayer(self.scenario)
+        if self.start >= len(replayer.starts):
+            raise BadInput(f"start: {self.start}, expected less than {len(replayer.starts)}")
+        return replayer.read(self.events, self.start).broken
 
     def happens(self) -> bool:
         """Return whether every event is enabled in turn and the last one violates `property`."""
-        ending = Retrace(self.scenario).read(self.events, self.start, strict=True)
-        return len(ending.events) == len(self.events) and self._is(ending.broken)
+        result = Replayer(self.scenario).read(self.events, self.start, strict=True)
+        return len(result.events) == len(self.events) and self._is(result.broken)
 
     def _is(self, broken: tuple[str, str] | None) -> bool:
         return broken is not None and broken[0] == self.property
 
-    def moments(self) -> tuple[Scene, ...]:
+    def moments(self) -> tuple[TraceState, ...]:
         """Return the initial state and the state after each event.
 
         Raises ReplayMismatch if an event is not enabled.
         """
         system = self.scenario.system()
         state = list(system.initial())[self.start]
-        scenes = [Scene("", None, system.parts(state))]
+        states = [TraceState("", None, system.parts(state))]
         for number, label in enumerate(self.events, 1):
             for action, after in system.actions(state):
                 if system.label(action) == label:
                     state = after
-                    scenes.append(Scene(label, action, system.parts(after)))
+                    states.append(TraceState(label, action, system.parts(after)))
                     break
             else:
-                raise NotSo(f"event {number} of {len(self.events)} cannot happen: {label}")
-        return tuple(scenes)
+                raise ReplayMismatch(f"event {number} of {len(self.events)} cannot happen: {label}")
+        return tuple(states)
 
-    def replayed(self, stop_at: int | None = None) -> "Stepped":
+    def replayed(self, stop_at: int | None = None) -> "ReplayCluster":
         """Replay the first `stop_at` events, or all, in a `concur.testing` cluster, and return it.
 
         Raises ReplayMismatch if the state of a node differs from that in the model checker.

@@ -38,7 +38,7 @@ BYTES_MAX = 16 << 20
 EVENTS_MAX = 10_000
 HEAD_BYTES = 200
 """The format name must appear within this many bytes."""
-APART = ("protocol", "machine", "commands", "properties")
+CONVERTED = ("protocol", "machine", "commands", "properties")
 """The fields of a scenario that need conversion to be stored as JSON."""
 PROPERTIES = {known.name: known for known in STANDARD}
 
@@ -75,9 +75,9 @@ def _storable(protocol: Protocol) -> dict[str, Property]:
     return PROPERTIES | {known.name: known for known in protocol.properties()}
 
 
-def save(story: "Counterexample", path: str | Path) -> None:
+def save(example: "Counterexample", path: str | Path) -> None:
     """Write a counterexample. Raises BadInput if the format cannot represent it."""
-    scenario = story.scenario
+    scenario = example.scenario
     machine = scenario.replicated
     for known in scenario.properties:
         if type(_storable(scenario.protocol).get(known.name)) is not type(known):
@@ -91,7 +91,7 @@ def save(story: "Counterexample", path: str | Path) -> None:
     rest = {
         field: msgspec.to_builtins(getattr(scenario, field))
         for field in Scenario.__struct_fields__
-        if field not in APART
+        if field not in CONVERTED
     }
     saved = Saved(
         format=FORMAT,
@@ -103,10 +103,10 @@ def save(story: "Counterexample", path: str | Path) -> None:
         commands=commands,
         properties=[known.name for known in scenario.properties],
         scenario=rest,
-        property=story.property,
-        reason=story.reason,
-        start=story.start,
-        events=list(story.events),
+        property=example.property,
+        reason=example.reason,
+        start=example.start,
+        events=list(example.events),
     )
     if not saved.machine:
         raise BadInput(
@@ -188,7 +188,7 @@ def _fields(given: dict[str, Any], where: str) -> dict[str, Any]:
     kinds = get_type_hints(Scenario)
     found = {}
     for field, value in given.items():
-        if field not in kinds or field in APART:
+        if field not in kinds or field in CONVERTED:
             raise BadInput(f"{where}: scenario: unknown field {field!r}")
         try:
             found[field] = _frozen(msgspec.convert(value, kinds[field]))

@@ -24,15 +24,15 @@ from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
 from concur.manual.render import Renderer
 from concur.messages import encode
 from concur.verify.nodes.clients import ClientHost
-from concur.verify.nodes.clocks import SAYS, TICK_NS
-from concur.verify.nodes.host import AHEAD, Host, HostState, SeatState, _words
-from concur.verify.nodes.operators import OperatorHost, words_of
+from concur.verify.nodes.clocks import READING_PREFIX, TICK_NS
+from concur.verify.nodes.host import CRASH_AFTER_RELEASE, Host, HostState, SlotState, timer_label
+from concur.verify.nodes.operators import OperatorHost, format_order
 from concur.verify.nodes.step import Packet
 from concur.verify.nodes.true_time import TrueTime
 from concur.verify.scenario import Scenario
 
 if TYPE_CHECKING:
-    from concur.verify.counterexamples.counterexample import Counterexample, Scene
+    from concur.verify.counterexamples.counterexample import Counterexample, TraceState
 
 CHOSE = "chose "
 UNWRITTEN = "crash: sent, but not written"
@@ -41,7 +41,7 @@ Disks = dict[str, tuple[dict[tuple[str, str], Any], dict[str, Snapshot]]]
 RAISED = "no_step_raises"
 
 
-class SteppedSlot(NodeSlot):
+class ReplaySlot(NodeSlot):
     """A node slot whose inputs come from the counterexample."""
 
     clock: int = 0
@@ -54,31 +54,31 @@ class SteppedSlot(NodeSlot):
         return int(self._note(self._read_clock() * TICK_NS))
 
     def interval(self) -> tuple[int, int]:
-        clocks, said = self._stepped.hosts_[0].cast.rules.clocks, self._read_clock()
+        clocks, reading = self._replay.hosts_[0].topology.rules.clocks, self._read_clock()
         assert clocks is not None
-        earliest, latest = ((said + off) * TICK_NS for off in (-clocks.skew, clocks.skew))
+        earliest, latest = ((reading + off) * TICK_NS for off in (-clocks.skew, clocks.skew))
         self._note((earliest, latest))
         return earliest, latest
 
     def _read_clock(self) -> int:
-        if not self._stepped.readings:
+        if not self._replay.readings:
             raise BadInput(f"{self.id} reads a clock more often than it did in the model")
-        return self._stepped.readings.pop(0)
+        return self._replay.readings.pop(0)
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
         return int(self._note(low_ns))
 
     def choose(self, options: int) -> int:
-        choices = self._stepped.choices
+        choices = self._replay.choices
         return int(self._note(choices.pop(0) if choices else 0))
 
     @property
-    def _stepped(self) -> "Stepped":
-        assert isinstance(self.cluster, Stepped)
+    def _replay(self) -> "ReplayCluster":
+        assert isinstance(self.cluster, ReplayCluster)
         return self.cluster
 
 
-class Stepped(Cluster):
+class ReplayCluster(Cluster):
     """The cluster of a scenario, driven by the events of its model.
 
     `command` is the last event as a transcript command, and `failed` is the violation that a node
@@ -92,7 +92,7 @@ class Stepped(Cluster):
             replicas=scenario.replicas,
             clients=scenario.clients,
             spares=scenario.spares,
-            machine=hosts[0].cast.machine,  # the `CountingMachine`, so that states compare equal
+            machine=hosts[0].topology.machine,  # with its execution counts
             properties=(),  # the model checker has checked them
             watchers=watchers,
         )
@@ -106,104 +106,112 @@ class Stepped(Cluster):
         self.command = ""
         self.failed = ""
         self.slots = {
-            id: SteppedSlot(self, id, seat.role, seat.host, 0)
+            id: ReplaySlot(self, id, slot.role, slot.host, 0)
             for host in self.hosts_
-            for id, seat in ((id, self.slots[id]) for id, _ in host.seats)
+            for id, slot in ((id, self.slots[id]) for id, _ in host.slots)
         }
 
     # --- overrides of Cluster ---------------------------------------------------------------------
 
-    def step(self, seat: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
+    def step(self, slot: NodeSlot, event: Event, *, end_turn: bool = True) -> None:
         try:
-            self._step(seat, event)
-        except Violated as wrong:
-            if wrong.property == RAISED:
+            self._step(slot, event)
+        except Violated as error:
+            if error.property == RAISED:
                 raise
-            self.failed = str(wrong)  # a node invariant, checked after the step has completed
-        node = seat.node
+            self.failed = str(error)  # a node invariant, checked after the step has completed
+        node = slot.node
         if node is None or not node.needs_turn_end():
             return
         if self.turns:
-            seat.turn_open = True
+            slot.turn_open = True
         else:
-            self._step(seat, TurnEnd())
+            self._step(slot, TurnEnd())
 
-    def _carry_out(self, seat: NodeSlot, effect: Effect) -> None:
+    def _carry_out(self, slot: NodeSlot, effect: Effect) -> None:
         if type(effect) is SaveSnapshot:
-            self.saving.setdefault(seat.id, []).append((effect.path, effect.snapshot))
+            self.saving.setdefault(slot.id, []).append((effect.path, effect.snapshot))
             return
         if type(effect) is Persist:
-            self.records.append((self._disks(seat.host), len(self.in_flight)))
-        super()._carry_out(seat, effect)
+            self.records.append((self._disks(slot.host), len(self.in_flight)))
+        super()._carry_out(slot, effect)
 
     def _disks(self, host: str) -> Disks:
-        seats = [seat for seat in self.slots.values() if seat.host == host]
-        return {seat.id: (dict(seat.image), dict(seat.saved)) for seat in seats}
+        slots = [slot for slot in self.slots.values() if slot.host == host]
+        return {slot.id: (dict(slot.image), dict(slot.saved)) for slot in slots}
 
     # --- events -----------------------------------------------------------------------------------
 
-    def begin(self, scene: "Scene") -> None:
+    def begin(self, current: "TraceState") -> None:
         """Start all nodes as the model does."""
-        for host, state in zip(self.hosts_, scene.parts.locals, strict=True):
+        for host, state in zip(self.hosts_, current.parts.locals, strict=True):
             self._restart(host, state)
 
-    def take(self, before: "Scene", scene: "Scene") -> None:
+    def take(self, before: "TraceState", current: "TraceState") -> None:
         """Apply one event. Raises BadInput if the cluster has no equivalent."""
-        action = scene.action
+        action = current.action
         assert action is not None
-        host, after = self.hosts_[action.place], scene.parts.locals[action.place]
+        host, after = self.hosts_[action.place], current.parts.locals[action.place]
         outcomes = action.step.label.split(", ")
-        self.choices = [int(words.split()[1]) - 1 for words in outcomes if words.startswith(CHOSE)]
-        read = (words.removeprefix(SAYS) for words in outcomes if words.startswith(SAYS))
-        self.readings = [int(said) for said in read]
-        for (id, _), seat in zip(host.seats, after.seats, strict=True):
-            stepped = self.slots[id]
-            assert isinstance(stepped, SteppedSlot)
-            stepped.clock = seat.uptime
+        self.choices = [int(note.split()[1]) - 1 for note in outcomes if note.startswith(CHOSE)]
+        read = (
+            note.removeprefix(READING_PREFIX)
+            for note in outcomes
+            if note.startswith(READING_PREFIX)
+        )
+        self.readings = [int(reading) for reading in read]
+        for (id, _), slot in zip(host.slots, after.seats, strict=True):
+            replayed = self.slots[id]
+            assert isinstance(replayed, ReplaySlot)
+            replayed.clock = slot.uptime
         disks = self._disks(host.name)
         self.records.clear()
-        nodes = {id: self._snapshot(id) for id, _ in host.seats}
+        nodes = {id: self._snapshot(id) for id, _ in host.slots}
         try:
             if action.kind == "move":
                 self._move(host, before.parts.locals[action.place], after, action.name)
             else:
-                self._letter(action.kind, action.message)
-        except Violated as wrong:  # fail-stop: the step did not happen
-            self.failed = str(wrong)
+                self._network_event(action.kind, action.message)
+        except Violated as error:  # fail-stop: the step did not happen
+            self.failed = str(error)
             for id, snapshot in nodes.items():
                 self._restore(id, snapshot)
-        behind = [int(words.removeprefix(AHEAD)) for words in outcomes if words.startswith(AHEAD)]
-        if behind:
-            disks, letters = self.records[behind[0] - 1]
-            del self.in_flight[letters:]
-        if behind or UNWRITTEN in action.step.label:
+        lost_records = [
+            int(note.removeprefix(CRASH_AFTER_RELEASE))
+            for note in outcomes
+            if note.startswith(CRASH_AFTER_RELEASE)
+        ]
+        if lost_records:
+            disks, sent_count = self.records[lost_records[0] - 1]
+            del self.in_flight[sent_count:]
+        if lost_records or UNWRITTEN in action.step.label:
             self._stop(host, wiped=False)
             for id, (image, saved) in disks.items():
                 self.slots[id].image, self.slots[id].saved = image, saved
             self.command += f", and crash {host.name} before it is written"
 
-    def _letter(self, kind: str, packet: Packet) -> None:
-        letter = self.letter(packet)
+    def _network_event(self, kind: str, packet: Packet) -> None:
+        sent = self.find_message(packet)
         what = f"{packet.source} {packet.to} {type(packet.message).__name__}"
         if kind == "receive":
             self.command = f"deliver {what}"
-            self.deliver(letter)
+            self.deliver(sent)
         elif kind == "lose":
             self.command = f"drop {what}"
-            self.drop(letter)
+            self.drop(sent)
         else:
             self.command = f"duplicate {what}"
             self.sent += 1
             self.in_flight.append(
-                InFlight(self.sent, letter.source, letter.to, letter.message, letter.stream)
+                InFlight(self.sent, sent.source, sent.to, sent.message, sent.stream)
             )
 
-    def letter(self, packet: Packet) -> InFlight:
+    def find_message(self, packet: Packet) -> InFlight:
         """Return the oldest message in flight that matches `packet`."""
         ends = packet.source, packet.to
-        for letter in self.in_flight:
-            if (letter.source, letter.to) == ends and letter.message == packet.message:
-                return letter
+        for sent in self.in_flight:
+            if (sent.source, sent.to) == ends and sent.message == packet.message:
+                return sent
         raise BadInput(f"{packet}: no such message is under way")
 
     def _move(self, host: Host, before: HostState, after: HostState, name: str) -> None:
@@ -219,48 +227,48 @@ class Stepped(Cluster):
             self.invoke(host.name, after.asked, body)
         elif after.asked == before.asked + 1 and isinstance(host, OperatorHost):
             order = host.orders[before.asked]
-            self.command = f"order {host.name} {words_of(order)}"
+            self.command = f"order {host.name} {format_order(order)}"
             self.invoke(host.name, after.asked, encode(order))
         elif isinstance(host, TrueTime):
             self.command = f"{host.name} {name}"
         elif name == "time passes":
             self.command = f"time passes at {host.name}"
         elif name == "hears its neighbour":
-            self._hear_neighbour(host)
+            self._deliver_local(host)
         else:
-            self._at_a_seat(host, name, before, after)
+            self._move_at_slot(host, name, before, after)
 
-    def _at_a_seat(self, host: Host, name: str, before: HostState, after: HostState) -> None:
-        for at, (id, _) in enumerate(host.seats):
-            seat, was, now = self.slots[id], before.seats[at], after.seats[at]
-            for key in seat.timers:
-                if name == f"{id} timer {_words(key)}":
+    def _move_at_slot(self, host: Host, name: str, before: HostState, after: HostState) -> None:
+        for at, (id, _) in enumerate(host.slots):
+            slot, was, now = self.slots[id], before.seats[at], after.seats[at]
+            for key in slot.timers:
+                if name == f"{id} timer {timer_label(key)}":
                     self.command = f"timer {id} {self.renderer.timer(*key)}"
-                    self.fire(seat, key)
+                    self.fire(slot, key)
                     return
             if name == "turn ends" and was.turn and not now.turn:
                 self.command = f"end turn of {id}"
-                self.end_turn(seat)
+                self.end_turn(slot)
                 return
             if name == "snapshot saved" and now.saving == was.saving[1:] != was.saving:
                 path, snapshot = self.saving[id].pop(0)
-                seat.saved[path] = snapshot
+                slot.saved[path] = snapshot
                 self.command = f"save snapshot of {id}"
-                self.step(seat, SnapshotSaved(snapshot.index, path))
+                self.step(slot, SnapshotSaved(snapshot.index, path))
                 return
         raise BadInput(f"{host.name}: {name}: a cluster cannot do this")
 
-    def _hear_neighbour(self, host: Host) -> None:
-        ids = [id for id, _ in host.seats]
-        at = next(at for at, (seat, _) in enumerate(self._local) if seat.id in ids)
-        seat, event = self._local.pop(at)
-        self.command = f"deliver {seat.id} from its neighbour"
-        self.step(seat, event)
+    def _deliver_local(self, host: Host) -> None:
+        ids = [id for id, _ in host.slots]
+        at = next(at for at, (slot, _) in enumerate(self._local) if slot.id in ids)
+        slot, event = self._local.pop(at)
+        self.command = f"deliver {slot.id} from its neighbour"
+        self.step(slot, event)
 
     # --- hosts ------------------------------------------------------------------------------------
 
     def _stop(self, host: Host, *, wiped: bool) -> None:
-        ids = [id for id, _ in host.seats]
+        ids = [id for id, _ in host.slots]
         self.crash(host.name, wiped=wiped)
         self._local = [one for one in self._local if one[0].id not in ids]
         for id in ids:
@@ -268,11 +276,11 @@ class Stepped(Cluster):
 
     def _restart(self, host: Host, after: HostState) -> None:
         """Restart a host like `Cluster.restart`, but with the start kinds of the model."""
-        for id, _ in host.seats:
+        for id, _ in host.slots:
             self.slots[id].create(after.incarnation)
-        for (id, _), state in zip(host.seats, after.seats, strict=True):
-            seat = self.slots[id]
-            self.step(seat, Start(state.began, after.incarnation, seat.saved.get("")))
+        for (id, _), state in zip(host.slots, after.seats, strict=True):
+            slot = self.slots[id]
+            self.step(slot, Start(state.began, after.incarnation, slot.saved.get("")))
 
     def _snapshot(self, id: str) -> tuple[Any, ...] | None:
         node = self.slots[id].node
@@ -285,74 +293,74 @@ class Stepped(Cluster):
 
     # --- comparing --------------------------------------------------------------------------------
 
-    def differences(self, scene: "Scene") -> list[str]:
+    def differences(self, current: "TraceState") -> list[str]:
         """Return the differences between this cluster and a state of the model checker."""
         found: list[str] = []
-        for host, state in zip(self.hosts_, scene.parts.locals, strict=True):
-            for (id, _), seat in zip(host.seats, state.seats, strict=True):
-                found += _differences(self.slots[id], seat)
-            here = [(seat.id, event) for seat, event in self._local if seat.host == host.name]
-            waiting = [(host.seats[at][0], event) for at, event in state.inbox]
+        for host, state in zip(self.hosts_, current.parts.locals, strict=True):
+            for (id, _), slot in zip(host.slots, state.seats, strict=True):
+                found += _differences(self.slots[id], slot)
+            here = [(slot.id, event) for slot, event in self._local if slot.host == host.name]
+            waiting = [(host.slots[at][0], event) for at, event in state.inbox]
             if here != waiting:
                 found.append(f"{host.name}: messages from neighbours {here}, expected {waiting}")
-        for (_, _, packet), copies in scene.parts.network:
+        for (_, _, packet), copies in current.parts.network:
             ends = packet.source, packet.to
             count = sum(
-                (letter.source, letter.to) == ends and letter.message == packet.message
-                for letter in self.in_flight
+                (sent.source, sent.to) == ends and sent.message == packet.message
+                for sent in self.in_flight
             )
             if count < copies:  # the cluster may have more, because the model limits copies
                 found.append(f"{packet}: {count} under way, expected {copies}")
         return found
 
 
-def _differences(seat: NodeSlot, expected: SeatState) -> list[str]:
-    node = seat.node
+def _differences(slot: NodeSlot, expected: SlotState) -> list[str]:
+    node = slot.node
     if node is None or expected.node is None:
         same = (node is None) == (expected.node is None)
-        return [] if same else [f"{seat.id}: {'down' if node is None else 'up'}"]
+        return [] if same else [f"{slot.id}: {'down' if node is None else 'up'}"]
     found = [
-        f"{seat.id}.{field} is {is_!r}, expected {value!r}"
+        f"{slot.id}.{field} is {is_!r}, expected {value!r}"
         for field, is_, value in zip(
             node.fields_, node.snapshot()[0], expected.node[0], strict=False
         )
         if is_ != value
     ]
     if not found and node.snapshot() != expected.node:
-        found.append(f"{seat.id}: {node.snapshot()!r}, expected {expected.node!r}")
-    if seat.image != dict(expected.image.items()):
+        found.append(f"{slot.id}: {node.snapshot()!r}, expected {expected.node!r}")
+    if slot.image != dict(expected.image.items()):
         disk = dict(expected.image.items())
-        found.append(f"{seat.id} has {seat.image!r} on disk, expected {disk!r}")
-    if seat.saved != dict(expected.saved):
-        found.append(f"{seat.id} has saved {seat.saved!r}, expected {dict(expected.saved)!r}")
+        found.append(f"{slot.id} has {slot.image!r} on disk, expected {disk!r}")
+    if slot.saved != dict(expected.saved):
+        found.append(f"{slot.id} has saved {slot.saved!r}, expected {dict(expected.saved)!r}")
     return found
 
 
 def step_through(
-    story: "Counterexample",
+    example: "Counterexample",
     stop_at: int | None = None,
     *,
     watchers: tuple[Watcher, ...] = (),
-    told: "Callable[[Stepped, Scene], None] | None" = None,
-) -> Stepped:
+    on_state: "Callable[[ReplayCluster, TraceState], None] | None" = None,
+) -> ReplayCluster:
     """Replay the first `stop_at` events of a counterexample, or all, and return the cluster.
 
     `on_state` is called after the start and after each event. Raises ReplayMismatch if the nodes
     differ from their states in the model checker.
     """
-    from concur.verify.counterexamples.counterexample import NotSo
+    from concur.verify.counterexamples.counterexample import ReplayMismatch
 
-    scenes = story.moments()
-    cluster = Stepped(story.scenario, watchers)
+    states = example.moments()
+    cluster = ReplayCluster(example.scenario, watchers)
     cluster.command = "start"
-    cluster.begin(scenes[0])
-    for number, scene in enumerate(scenes[: None if stop_at is None else stop_at + 1]):
+    cluster.begin(states[0])
+    for number, current in enumerate(states[: None if stop_at is None else stop_at + 1]):
         if number:
-            cluster.take(scenes[number - 1], scene)
-        differences = cluster.differences(scene)
+            cluster.take(states[number - 1], current)
+        differences = cluster.differences(current)
         if differences:
-            after = f"after event {number}, {scene.label}" if number else "at the beginning"
-            raise NotSo(f"{after}: {differences[0]}")
-        if told is not None:
-            told(cluster, scene)
+            after = f"after event {number}, {current.label}" if number else "at the beginning"
+            raise ReplayMismatch(f"{after}: {differences[0]}")
+        if on_state is not None:
+            on_state(cluster, current)
     return cluster

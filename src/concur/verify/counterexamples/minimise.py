@@ -25,8 +25,8 @@ from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.verify.bounds import TICK
 from concur.verify.budget import Budget
-from concur.verify.counterexamples.counterexample import Counterexample, NotSo
-from concur.verify.counterexamples.replay import Event, Retrace
+from concur.verify.counterexamples.counterexample import Counterexample, ReplayMismatch
+from concur.verify.counterexamples.replay import Event, Replayer
 from concur.verify.engine.interning import TooMany
 from concur.verify.explore import explore
 from concur.verify.model import Model
@@ -65,42 +65,42 @@ def minimised(told: C, budget_s: float) -> C:
 # --- the events -----------------------------------------------------------------------------------
 
 
-def _shrunk(told: C) -> C:
+def _shrunk(original: C) -> C:
     """Remove unnecessary events, and lower the bounds to what the others use."""
-    retrace = Retrace(told.scenario)
-    ending = retrace.read(told.events, told.start)
-    if ending.broken is None or ending.broken[0] != told.property:
-        raise NotSo(f"{told.property} does not break in {len(told.events)} events")
+    replayer = Replayer(original.scenario)
+    result = replayer.read(original.events, original.start)
+    if result.broken is None or result.broken[0] != original.property:
+        raise ReplayMismatch(f"{original.property} does not break in {len(original.events)} events")
     found = [
-        needed(retrace, ending.events, told.property, told.start, Stream(seed, "minimise"))
+        needed(replayer, result.events, original.property, original.start, Stream(seed, "minimise"))
         for seed in range(ORDERS)
     ]
     events = min(found, key=len)
     while True:
-        events = _late(retrace, events, told.property, told.start)
-        fewer = needed(retrace, events, told.property, told.start)
+        events = _postponed(replayer, events, original.property, original.start)
+        fewer = needed(replayer, events, original.property, original.start)
         if len(fewer) == len(events):
-            return _fitted(told, [event.label for event in events])
+            return _fitted(original, [event.label for event in events])
         events = fewer
 
 
-def _late(
-    retrace: Retrace, events: tuple[Event, ...], property: str, start: int
+def _postponed(
+    replayer: Replayer, events: tuple[Event, ...], property: str, start: int
 ) -> tuple[Event, ...]:
     """Move each event as late as possible, so that it is next to the event that needs it."""
     for at in reversed(range(len(events) - 1)):
         for to in range(len(events) - 1, at, -1):
             moved = (*events[:at], *events[at + 1 : to + 1], events[at], *events[to + 1 :])
-            ending = retrace.follow(moved, start)
-            breaks = ending.broken is not None and ending.broken[0] == property
-            if breaks and len(ending.events) == len(events):
-                events = ending.events
+            result = replayer.follow(moved, start)
+            breaks = result.broken is not None and result.broken[0] == property
+            if breaks and len(result.events) == len(events):
+                events = result.events
                 break
     return events
 
 
 def needed(
-    retrace: Retrace,
+    retrace: Replayer,
     events: Sequence[Event],
     property: str,
     start: int = 0,
@@ -132,13 +132,13 @@ def needed(
 
 
 def _breaks(
-    retrace: Retrace, events: Sequence[Event], property: str, start: int, strictly: bool
+    replayer: Replayer, events: Sequence[Event], property: str, start: int, strictly: bool
 ) -> tuple[Event, ...] | None:
     """Return the events that occur in a replay, if it violates `property`."""
     for loosely in (True, False) if strictly else (True,):
-        ending = retrace.follow(events, start, loosely=loosely)
-        if ending.broken is not None and ending.broken[0] == property:
-            return ending.events
+        result = replayer.follow(events, start, loosely=loosely)
+        if result.broken is not None and result.broken[0] == property:
+            return result.events
     return None
 
 
@@ -159,17 +159,17 @@ def from_the_beginning(told: C) -> C:
     return _fitted(msgspec.structs.replace(told, scenario=whole), events)
 
 
-def _fitted(told: C, events: Sequence[str]) -> C:
+def _fitted(original: C, events: Sequence[str]) -> C:
     """Return `events` with the lowest bounds and the fewest clients and commands that they need."""
-    scenario = told.scenario
-    retrace = Retrace(scenario)
-    asked, ordered = _asked(retrace.system, events)
+    scenario = original.scenario
+    replayer = Replayer(scenario)
+    asked, ordered = _invoked(replayer.system, events)
     timeouts: Counter[str] = Counter()
     for label in events:
         timer = TIMER.match(label.partition(": ")[2])
         if timer is not None:
             timeouts[f"{timer['kind']}@{timer['node']}"] += 1
-    used = Counter(retrace.read(events, told.start).costs)
+    used = Counter(replayer.read(events, original.start).costs)
     commands = tuple(script[:count] for script, count in zip(scenario.asked(), asked, strict=True))
     bounds = {
         "commands": commands,
@@ -178,29 +178,29 @@ def _fitted(told: C, events: Sequence[str]) -> C:
         "ticks_max": used[TICK],
         "orders": tuple(scenario.orders)[:ordered],
     }
-    best = told
+    best = original
     for fewer in _fewer_clients(commands, events):
         clients = max(len(fewer[0]), 1)
         low = msgspec.structs.replace(
             scenario, **{**bounds, "commands": fewer[0] or ((),), "clients": clients}
         )
-        found = _retold(told, low, fewer[1])
+        found = _transferred(original, low, fewer[1])
         if found is not None:
             best = found
             break
     return best
 
 
-def _asked(system: NodeSystem, events: Iterable[str]) -> tuple[list[int], int]:
+def _invoked(system: NodeSystem, events: Iterable[str]) -> tuple[list[int], int]:
     """Count the commands that each client invokes, and the operator's admin commands."""
-    said = Counter(
+    counts = Counter(
         label.partition(": ")[0]
         for label in events
         if label.partition(": ")[2].startswith(("asks for its command", "orders "))
     )
     clients = list(system.observer.scripts)  # type: ignore[attr-defined]
     operators = [host.name for host in system.behaviours if isinstance(host, OperatorHost)]
-    return [said[id] for id in clients], sum(said[id] for id in operators)
+    return [counts[id] for id in clients], sum(counts[id] for id in operators)
 
 
 def _fewer_clients(
@@ -209,33 +209,33 @@ def _fewer_clients(
     """Yield candidate scripts and events: without idle clients and with the others renumbered, then
     without trailing idle clients, then unchanged.
     """
-    asking = [at for at, script in enumerate(commands) if script]
-    names = {f"c{at + 1}": f"c{new + 1}" for new, at in enumerate(asking)}
+    active = [at for at, script in enumerate(commands) if script]
+    names = {f"c{at + 1}": f"c{new + 1}" for new, at in enumerate(active)}
     renamed = [
         re.sub(r"\bc\d+\b", lambda found: names.get(found[0], found[0]), label) for label in events
     ]
-    yield tuple(commands[at] for at in asking), renamed
-    last = asking[-1] + 1 if asking else 0
+    yield tuple(commands[at] for at in active), renamed
+    last = active[-1] + 1 if active else 0
     yield commands[:last], events
     yield commands, events
 
 
-def _retold(told: C, scenario: Scenario, events: Sequence[str]) -> C | None:
+def _transferred(original: C, scenario: Scenario, events: Sequence[str]) -> C | None:
     """Return the counterexample for `events` in `scenario`, or None if they are not one there."""
     try:
-        retrace = Retrace(scenario)
+        replayer = Replayer(scenario)
     except BadInput:
         return None
-    if told.start >= len(retrace.starts):
+    if original.start >= len(replayer.starts):
         return None
-    ending = retrace.read(events, told.start, strict=True)
-    if ending.broken is None or ending.broken[0] != told.property:
+    result = replayer.read(events, original.start, strict=True)
+    if result.broken is None or result.broken[0] != original.property:
         return None
     return msgspec.structs.replace(
-        told,
+        original,
         scenario=scenario,
-        events=tuple(event.label for event in ending.events),
-        reason=ending.broken[1],
+        events=tuple(event.label for event in result.events),
+        reason=result.broken[1],
     )
 
 
@@ -264,16 +264,16 @@ class Only(Model[int]):
         return wrong if wrong is not None and wrong[0] == self.property else None
 
 
-def _searched(told: C, scenario: Scenario, events_max: int, end: float) -> C | None:
+def _searched(original: C, scenario: Scenario, events_max: int, end: float) -> C | None:
     """Search `scenario` breadth-first for a counterexample of at most `events_max` events."""
-    return _sought(told, scenario, events_max, end, 0)
+    return _search(original, scenario, events_max, end, 0)
 
 
-def _walked(told: C, scenario: Scenario, events_max: int, end: float) -> C | None:
+def _walked(original: C, scenario: Scenario, events_max: int, end: float) -> C | None:
     """Return the shortest counterexample that several rounds of random walks find."""
     best = None
     for round in range(ROUNDS):
-        found = _sought(told, scenario, events_max, end, 1 + round * WALKS)
+        found = _search(original, scenario, events_max, end, 1 + round * WALKS)
         if found is not None:
             best, events_max = found, len(found.events) - 1
         elif round and best is None:
@@ -281,13 +281,13 @@ def _walked(told: C, scenario: Scenario, events_max: int, end: float) -> C | Non
     return best
 
 
-def _sought(told: C, scenario: Scenario, events_max: int, end: float, seed: int) -> C | None:
+def _search(original: C, scenario: Scenario, events_max: int, end: float, seed: int) -> C | None:
     """Search for a short enough counterexample: by walks from `seed`, or breadth-first if 0."""
     if events_max < 1 or process_time() >= end:
         return None
     try:
         system = scenario.system()
-        model = Only(system, told.property)
+        model = Only(system, original.property)
         if seed:
             found = walk(
                 model,
@@ -303,19 +303,19 @@ def _sought(told: C, scenario: Scenario, events_max: int, end: float, seed: int)
     if found.verdict != "violated":
         return None
     labels = [moment.label for moment in found.trace if moment.label]
-    for start in range(len(Retrace(scenario).starts)):
-        story = _retold(msgspec.structs.replace(told, start=start), scenario, labels)
-        if story is not None:
-            story = _shrunk(story)
-            return story if len(story.events) <= events_max else None
+    for start in range(len(Replayer(scenario).starts)):
+        example = _transferred(msgspec.structs.replace(original, start=start), scenario, labels)
+        if example is not None:
+            example = _shrunk(example)
+            return example if len(example.events) <= events_max else None
     return None
 
 
-def _with_fewer_replicas(told: C, end: float) -> C:
+def _with_fewer_replicas(original: C, end: float) -> C:
     """Return a counterexample with the fewest replicas that need no more events."""
-    scenario = told.scenario
+    scenario = original.scenario
     if scenario.orders or scenario.spares or not isinstance(scenario.timeouts_max, dict):
-        return told  # admin commands name replicas, or the bounds could not be lowered
+        return original  # admin commands name replicas, or the bounds could not be lowered
     anywhere: Counter[str] = Counter()
     for timer, most in scenario.timeouts_max.items():
         anywhere[timer.partition("@")[0]] += most
@@ -324,10 +324,10 @@ def _with_fewer_replicas(told: C, end: float) -> C:
             scenario, replicas=replicas, timeouts_max=dict(sorted(anywhere.items()))
         )
         for search in (_walked, _searched):
-            found = search(told, small, len(told.events), end)
+            found = search(original, small, len(original.events), end)
             if found is not None:
                 return found
-    return told
+    return original
 
 
 __all__ = ["Only", "from_the_beginning", "minimised", "needed"]

@@ -37,18 +37,18 @@ from concur.plot.recorder import (
     Mark,
     Span,
 )
-from concur.verify.counterexamples.manual_replay import Stepped, step_through
-from concur.verify.counterexamples.transcript import ending, headline, transcript
+from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
+from concur.verify.counterexamples.transcript import conclusion, headline, transcript
 
 if TYPE_CHECKING:
-    from concur.verify.counterexamples.counterexample import Counterexample, Scene
+    from concur.verify.counterexamples.counterexample import Counterexample, TraceState
 
 EVENT_NS = 1_000_000
 """The distance between events, in the nanoseconds that diagrams use."""
 SUFFIXES = (".svg", ".html")
 
 
-class Sketch:
+class DiagramBuilder:
     """Watches a cluster and collects the arrows, marks and spans of a diagram."""
 
     def __init__(self, renderer: Renderer) -> None:
@@ -66,73 +66,73 @@ class Sketch:
     def at(self) -> int:
         return max(self.events, 0) * EVENT_NS
 
-    def event(self, cluster: Stepped, scene: "Scene") -> None:
+    def event(self, cluster: ReplayCluster, state: "TraceState") -> None:
         """Record the messages and crashes of the event that has just been replayed."""
-        action = scene.action
-        gone = set(self._flying) - {letter.number for letter in cluster.in_flight}
+        action = state.action
+        gone = set(self._flying) - {sent.number for sent in cluster.in_flight}
         for number in sorted(gone):
             arrow = self._flying.pop(number)
             arrow.arrived_ns, arrow.late = self.at, False
             if action is not None and action.kind == "lose":
                 arrow.lost = "lost on the way"
-        doubled = action is not None and action.kind == "duplicate"
-        for letter in cluster.in_flight:
-            if letter.number not in self._flying:
-                source, target = letter.source.partition("/")[0], letter.to.partition("/")[0]
+        duplicated = action is not None and action.kind == "duplicate"
+        for sent in cluster.in_flight:
+            if sent.number not in self._flying:
+                source, target = sent.source.partition("/")[0], sent.to.partition("/")[0]
                 arrow = Arrow(
-                    type(letter.message).__name__, source, target, self.at, self.events,
-                    copy=doubled, late=True, message=letter.message,
+                    type(sent.message).__name__, source, target, self.at, self.events,
+                    copy=duplicated, late=True, message=sent.message,
                 )  # fmt: skip
-                self._flying[letter.number] = arrow
+                self._flying[sent.number] = arrow
                 self.arrows.append(arrow)
-        for seat in cluster.slots.values():
-            if seat.node is None and seat.id not in self.down:
-                self._stops(seat.id, action.name if action is not None else "")
-            elif seat.node is not None and seat.node.replica_status().follows:
-                self._stops_leading(seat.id)
+        for slot in cluster.slots.values():
+            if slot.node is None and slot.id not in self.down:
+                self._stops(slot.id, action.name if action is not None else "")
+            elif slot.node is not None and slot.node.replica_status().follows:
+                self._stops_leading(slot.id)
         if action is not None and action.name == "time passes":
             self._mark("seen", cluster.hosts_[action.place].name, "time passes", "waits")
 
     def watch(
-        self, cluster: Cluster, seat: NodeSlot, event: Event, effects: list[Effect], before: Any
+        self, cluster: Cluster, slot: NodeSlot, event: Event, effects: list[Effect], before: Any
     ) -> None:
         if self.events < 0:
             self.events = 0
         write = self.renderer
         if isinstance(event, Timer):
             label = event.name if isinstance(event.name, str) else str(event.name[0])
-            words = write.timer(event.path, event.name)
-            self._mark("timer", seat.id, label, f"timer {words} fires")
+            text = write.timer(event.path, event.name)
+            self._mark("timer", slot.id, label, f"timer {text} fires")
         elif isinstance(event, Invoke):
-            words = write.body(event.body)
-            self._mark("asked", seat.id, words, f"is asked to {words}")
+            text = write.body(event.body)
+            self._mark("asked", slot.id, text, f"is asked to {text}")
         elif isinstance(event, Start) and self.events:
-            span = self.down.pop(seat.id, None)
+            span = self.down.pop(slot.id, None)
             if span is not None:
                 span.to_ns = self.at
-            words = "starts, knows nothing" if event.kind == "wiped" else "restarts"
-            self._mark("started", seat.id, words, f"{words} ({event.kind})")
+            text = "starts, knows nothing" if event.kind == "wiped" else "restarts"
+            self._mark("started", slot.id, text, f"{text} ({event.kind})")
         for effect in effects:
-            self._seen(seat.id, effect)
+            self._seen(slot.id, effect)
 
     def _seen(self, node: str, effect: Effect) -> None:
         write = self.renderer
         if isinstance(effect, Decide):
-            words = f"slot {effect.slot}: {write.command(effect.command)}"
-            self._mark(DECIDED, node, str(effect.slot), f"decides {words}")
+            text = f"slot {effect.slot}: {write.command(effect.command)}"
+            self._mark(DECIDED, node, str(effect.slot), f"decides {text}")
         elif isinstance(effect, Complete):
-            words = write.outcome(effect.outcome)
+            text = write.outcome(effect.outcome)
             how = "answered" if type(effect.outcome) is Ok else "unanswered"
-            self._mark(how, node, words, f"the client's command ends: {words}")
+            self._mark(how, node, text, f"the client's command ends: {text}")
         elif isinstance(effect, Observe):
-            words = " ".join(map(write.value, effect.values))
+            text = " ".join(map(write.value, effect.values))
             if effect.name in ("leader", "stepped_down", "recovering"):
                 self._stops_leading(node)
             if effect.name == "leader":
-                self._leads[node] = Span(node, self.at, NEVER, words)
+                self._leads[node] = Span(node, self.at, NEVER, text)
                 self.leading.append(self._leads[node])
                 return
-            label = f"{effect.name.replace('_', ' ')} {words}".strip()
+            label = f"{effect.name.replace('_', ' ')} {text}".strip()
             self._mark("seen", node, label, f"observes {label}")
 
     def _stops(self, node: str, fault: str) -> None:
@@ -152,7 +152,7 @@ class Sketch:
 
     # --- result -----------------------------------------------------------------------------------
 
-    def told(self, cluster: Stepped, story: "Counterexample", node: str) -> DiagramData:
+    def build(self, cluster: ReplayCluster, example: "Counterexample", node: str) -> DiagramData:
         """Return the diagram, with the violation marked at `node`. Raises BadInput if too large."""
         items = len(self.arrows) + len(self.marks)
         if items > ITEMS_MAX:
@@ -162,7 +162,7 @@ class Sketch:
             )
         self.marks.append(
             Mark(BROKEN, node, self.at + EVENT_NS // 2, self.events, "broken",
-                 f"{story.property}: {story.reason}")
+                 f"{example.property}: {example.reason}")
         )  # fmt: skip
         for arrow in self.arrows:
             content = self.renderer.value(arrow.message)
@@ -176,11 +176,11 @@ class Sketch:
             )
         known = {mark.node for mark in self.marks}
         known |= {end for arrow in self.arrows for end in (arrow.source, arrow.target)}
-        asking = [*cluster.clients, *cluster.operators]
+        clients = [*cluster.clients, *cluster.operators]
         return DiagramData(
             nodes=(
-                *((id, id) for id in asking if id in known),
-                *((id, id) for id in cluster.slots if id not in asking),
+                *((id, id) for id in clients if id in known),
+                *((id, id) for id in cluster.slots if id not in clients),
             ),
             from_ns=0,
             to_ns=self.at + EVENT_NS,
@@ -195,48 +195,48 @@ class Sketch:
         )
 
 
-def picture(story: "Counterexample", note: str = "") -> str:
+def picture(example: "Counterexample", note: str = "") -> str:
     """Return the diagram as SVG text, with `note` below its title."""
-    sketch = Sketch(Renderer(story.scenario.replicated))
+    builder = DiagramBuilder(Renderer(example.scenario.replicated))
 
-    def event(cluster: Stepped, scene: "Scene") -> None:
-        sketch.event(cluster, scene)
-        sketch.events += 1  # later effects belong to the next event
+    def event(cluster: ReplayCluster, state: "TraceState") -> None:
+        builder.event(cluster, state)
+        builder.events += 1  # later effects belong to the next event
 
-    cluster = step_through(story, watchers=(sketch.watch,), told=event)
-    sketch.events -= 1
-    last = story.moments()[-1].action
+    cluster = step_through(example, watchers=(builder.watch,), on_state=event)
+    builder.events -= 1
+    last = example.moments()[-1].action
     node = cluster.hosts_[last.place].name if last is not None else cluster.hosts_[0].name
-    title = f"{story.scenario.protocol.label}: {story.property} breaks"
-    return draw(sketch.told(cluster, story, node), title=title, note=note)
+    title = f"{example.scenario.protocol.label}: {example.property} breaks"
+    return draw(builder.build(cluster, example, node), title=title, note=note)
 
 
-def write_picture(story: "Counterexample", path: str | Path) -> None:
+def write_picture(example: "Counterexample", path: str | Path) -> None:
     """Write the diagram as SVG, or as a self-contained HTML page without scripts."""
     check_target("diagram", path)
     suffix = Path(path).suffix.lower()
     if suffix not in SUFFIXES:
         raise BadInput(f"diagram {path}: expected a name that ends in {' or '.join(SUFFIXES)}")
     svg = suffix == ".svg"
-    text = picture(story, f"{story.reason}.") if svg else _page(story, picture(story))
+    text = picture(example, f"{example.reason}.") if svg else _page(example, picture(example))
     write_whole("diagram", path, text)
 
 
-def _page(story: "Counterexample", drawn: str) -> str:
+def _page(example: "Counterexample", drawn: str) -> str:
     import concur
 
-    title = f"{story.scenario.protocol.label}: {story.property} breaks"
-    said = "\n".join(ending(story))
-    bounds = ", ".join(f"{name} {value}" for name, value in story.scenario.bounds().items())
+    title = f"{example.scenario.protocol.label}: {example.property} breaks"
+    explanation = "\n".join(conclusion(example))
+    bounds = ", ".join(f"{name} {value}" for name, value in example.scenario.bounds().items())
     return (
         '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8"/>\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1"/>\n'
         f"<title>{escape(title)}</title>\n<style>\n{style_of('report.css')}</style>\n</head>\n"
         f"<body>\n<header><h1>{escape(title)}</h1></header>\n<main>\n"
-        f'<section class="verdict bad"><p>{escape(" ".join(headline(story)))}</p>\n'
-        f"<pre>{escape(said)}</pre>\n<p>{escape(bounds)}</p></section>\n"
+        f'<section class="verdict bad"><p>{escape(" ".join(headline(example)))}</p>\n'
+        f"<pre>{escape(explanation)}</pre>\n<p>{escape(bounds)}</p></section>\n"
         f'<section><h2>In order</h2>\n<div class="wide">{drawn}</div></section>\n'
-        f"<section><h2>Step by step</h2>\n<pre>{escape(transcript(story))}</pre></section>\n"
+        f"<section><h2>Step by step</h2>\n<pre>{escape(transcript(example))}</pre></section>\n"
         f"</main>\n<footer>Written by Concur {escape(concur.__version__)}.</footer>\n"
         "</body>\n</html>\n"
     )

@@ -18,7 +18,7 @@ from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.step import Packet
 from concur.verify.scenario import Scenario
 
-ACCIDENTS = {"lose": ("loss",), "duplicate": ("duplicate",)}
+NETWORK_FAULTS = {"lose": ("loss",), "duplicate": ("duplicate",)}
 """The kinds of network fault, and the bound that each counts against."""
 
 
@@ -33,14 +33,14 @@ class Event(NamedTuple):
     host: str
     what: str
     outcome: str
-    alike: tuple[str, ...] = ()
+    similar: tuple[str, ...] = ()
 
     @property
     def label(self) -> str:
         return f"{self.what} ({self.outcome})" if self.outcome else self.what
 
 
-class Ending(NamedTuple):
+class ReplayResult(NamedTuple):
     """The events that occurred in a replay, the final state, and its violation if any.
 
     `costs` has one entry for each unit of a bound that was used. Only `Replayer.read` sets it.
@@ -52,7 +52,7 @@ class Ending(NamedTuple):
     costs: tuple[str, ...] = ()
 
 
-class Retrace:
+class Replayer:
     """Replays sequences of events within one scenario."""
 
     def __init__(self, scenario: Scenario) -> None:
@@ -61,7 +61,7 @@ class Retrace:
         self.starts = tuple(self.system.initial())
         self._places = {host.name: place for place, host in enumerate(self.system.behaviours)}
         self._envelopes: dict[str, int] = {}
-        self._alike: dict[tuple[str, ...], list[tuple[str, int]]] = {}
+        self._similar: dict[tuple[str, ...], list[tuple[str, int]]] = {}
         self._answers: dict[tuple[int, int], list[tuple[str, str, tuple[int, int, int]]]] = {}
         self._free: dict[tuple[int, int], list[tuple[str, str, tuple[int, int, int]]]] = {}
 
@@ -69,9 +69,9 @@ class Retrace:
         """Return the model-independent form of a transition."""
         what = self.system.label(action._replace(step=action.step._replace(label="")))
         host = self.system.behaviours[action.place].name
-        return Event(action.kind, host, what, action.step.label, _alike(action.message))
+        return Event(action.kind, host, what, action.step.label, _similar(action.message))
 
-    def read(self, labels: Iterable[str], start: int = 0, strict: bool = False) -> Ending:
+    def read(self, labels: Iterable[str], start: int = 0, strict: bool = False) -> ReplayResult:
         """Replay `labels` by listing all transitions of each state, up to the first violation.
 
         A disabled event is skipped, or ends the replay if `strict`.
@@ -87,15 +87,17 @@ class Retrace:
             for action, after in system.actions(state):
                 if system.label(action) == label:
                     events.append(self.event(action))
-                    costs += action.step.costs or ACCIDENTS.get(action.kind, ())
+                    costs += action.step.costs or NETWORK_FAULTS.get(action.kind, ())
                     state, broken = after, system.broken(after)
                     break
             else:
                 if strict:
                     break
-        return Ending(tuple(events), state, broken, tuple(costs))
+        return ReplayResult(tuple(events), state, broken, tuple(costs))
 
-    def follow(self, events: Sequence[Event], start: int = 0, *, loosely: bool = False) -> Ending:
+    def follow(
+        self, events: Sequence[Event], start: int = 0, *, loosely: bool = False
+    ) -> ReplayResult:
         """Replay `events` from the cache. If `loosely`, a similar message replaces a missing
         one.
         """
@@ -108,11 +110,11 @@ class Retrace:
                 break
             after = self.after(state, event)
             if after is None and loosely and event.kind == "receive":
-                event, after = self._one_alike(state, event)
+                event, after = self._substitute(state, event)
             if after is not None and after != state:
                 happened.append(event)
                 state, broken = after, system.broken(after)
-        return Ending(tuple(happened), state, broken)
+        return ReplayResult(tuple(happened), state, broken)
 
     # --- one event --------------------------------------------------------------------------------
 
@@ -124,34 +126,32 @@ class Retrace:
         place = self._places.get(event.host)
         if place is None or system.ends(state):
             return None
-        name, question = "", ~place
+        name, trigger = "", ~place
         if event.kind == "move":
             name = event.what.partition(": ")[2]
         else:
             number = self._known().get(event.what)
-            if number is None or not self._on_its_way(state, number):
+            if number is None or not self._in_flight(state, number):
                 return None
-            question = number * system.packing.width
-        return self._outcome(state, place, question, name, event.outcome)
+            trigger = number * system.packing.width
+        return self._outcome(state, place, trigger, name, event.outcome)
 
-    def _outcome(
-        self, state: int, place: int, question: int, name: str, outcome: str
-    ) -> int | None:
+    def _outcome(self, state: int, place: int, trigger: int, name: str, outcome: str) -> int | None:
         system, packing = self.system, self.system.packing
         local = (state >> packing.shifts[place]) & LOCAL_MASK
         budget = (state & packing.budget_mask) << LOCAL_BITS
-        answers = self._free.get((question, local)) or self._answers.get((question, local | budget))
+        answers = self._free.get((trigger, local)) or self._answers.get((trigger, local | budget))
         if answers is None:
-            asked = system.answers.ask(question, local | budget)
-            answers = [(name, step.label, delta) for name, step, delta in asked]
-            if question >= 0 and asked and not any(step.costs for _, step, _ in asked):
-                self._free[question, local] = answers  # independent of the remaining bounds
+            computed = system.answers.ask(trigger, local | budget)
+            answers = [(name, step.label, delta) for name, step, delta in computed]
+            if trigger >= 0 and computed and not any(step.costs for _, step, _ in computed):
+                self._free[trigger, local] = answers  # independent of the remaining bounds
             else:
-                self._answers[question, local | budget] = answers
-        for called, label, (delta, said, kept) in answers:
+                self._answers[trigger, local | budget] = answers
+        for called, label, (delta, emitted, kept) in answers:
             if called == name and label == outcome:
                 observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
-                new = state + delta + (system.fold(observed | said) if said else 0)
+                new = state + delta + (system.fold(observed | emitted) if emitted else 0)
                 return system.trimmed(new | kept)
         return None
 
@@ -161,17 +161,17 @@ class Retrace:
                 return after
         return None
 
-    def _one_alike(self, state: int, event: Event) -> tuple[Event, int | None]:
+    def _substitute(self, state: int, event: Event) -> tuple[Event, int | None]:
         self._known()
-        for what, number in sorted(self._alike.get(event.alike, ())):
-            if self._on_its_way(state, number):
+        for what, number in sorted(self._similar.get(event.similar, ())):
+            if self._in_flight(state, number):
                 other = event._replace(what=what)
                 after = self.after(state, other)
                 if after is not None:
                     return other, after
         return event, None
 
-    def _on_its_way(self, state: int, number: int) -> bool:
+    def _in_flight(self, state: int, number: int) -> bool:
         packing = self.system.packing
         copies = state >> packing.network + number * packing.width
         return bool(copies & (1 << packing.width) - 1)
@@ -183,11 +183,11 @@ class Retrace:
             source, target, message = envelopes[number]
             label = self.system.answers.route(source, target, message)
             known[label] = number
-            self._alike.setdefault(_alike(message), []).append((label, number))
+            self._similar.setdefault(_similar(message), []).append((label, number))
         return known
 
 
-def _alike(message: object) -> tuple[str, ...]:
+def _similar(message: object) -> tuple[str, ...]:
     if not isinstance(message, Packet):
         return ()
     return message.source, message.to, type(message.message).__name__

@@ -22,7 +22,7 @@ from concur._internal.plural import counted
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
 from concur.verify.exploration import Moment, Trace
 from concur.verify.liveness.graph import Graph, Transition
-from concur.verify.liveness.lasso import Ending, Lasso, find_lasso
+from concur.verify.liveness.lasso import BadSuffix, Lasso, find_lasso
 from concur.verify.model import Model
 
 Predicate = Callable[[Any], bool]
@@ -38,9 +38,9 @@ class Eventually(msgspec.Struct, frozen=True):
     holds: Predicate
     name: str = "eventually"
 
-    def broken(self) -> tuple[Ending, str]:
+    def broken(self) -> tuple[BadSuffix, str]:
         never = _negation(self.holds)
-        return Ending(_always, never, _always, at_once=True), "it never comes true"
+        return BadSuffix(_always, never, _always, at_once=True), "it never comes true"
 
 
 class AlwaysEventually(msgspec.Struct, frozen=True):
@@ -52,9 +52,9 @@ class AlwaysEventually(msgspec.Struct, frozen=True):
     holds: Predicate
     name: str = "always_eventually"
 
-    def broken(self) -> tuple[Ending, str]:
+    def broken(self) -> tuple[BadSuffix, str]:
         never = _negation(self.holds)
-        return Ending(_always, never, _always), "from some point on it is never true"
+        return BadSuffix(_always, never, _always), "from some point on it is never true"
 
 
 class LeadsTo(msgspec.Struct, frozen=True):
@@ -67,9 +67,9 @@ class LeadsTo(msgspec.Struct, frozen=True):
     effect: Predicate
     name: str = "leads_to"
 
-    def broken(self) -> tuple[Ending, str]:
+    def broken(self) -> tuple[BadSuffix, str]:
         never = _negation(self.effect)
-        return Ending(self.cause, never, _always), "the cause is there, the effect never comes"
+        return BadSuffix(self.cause, never, _always), "the cause is there, the effect never comes"
 
 
 class EventuallyStable(msgspec.Struct, frozen=True):
@@ -83,10 +83,10 @@ class EventuallyStable(msgspec.Struct, frozen=True):
     matched: Predicate
     name: str = "eventually_stable"
 
-    def broken(self) -> tuple[Ending, str]:
+    def broken(self) -> tuple[BadSuffix, str]:
         unmatched = _negation(self.matched)
         why = "what is desired stays, and again and again it is not matched"
-        return Ending(_always, self.desired, unmatched), why
+        return BadSuffix(_always, self.desired, unmatched), why
 
 
 Claim = Eventually | AlwaysEventually | LeadsTo | EventuallyStable
@@ -155,8 +155,8 @@ class Liveness(msgspec.Struct, frozen=True, kw_only=True):
     covered: str
 
     def __str__(self) -> str:
-        wrong = f": {self.claim}: {self.reason}" if self.reason else ""
-        return f"{self.verdict}{wrong} ({self.covered}; {self.seconds:.1f} s)"
+        detail = f": {self.claim}: {self.reason}" if self.reason else ""
+        return f"{self.verdict}{detail} ({self.covered}; {self.seconds:.1f} s)"
 
 
 def live(
@@ -196,13 +196,13 @@ def live(
     """
     meter = Meter(budget, progress, "liveness")
     graph = Graph(model, [fair.takes for fair in fairness], meter)
-    ending, why = claim.broken()
-    lasso = find_lasso(graph, ending)
+    suffix, why = claim.broken()
+    lasso = find_lasso(graph, suffix)
     exhausted = not graph.stopped_by
     stem: Trace = ()
     cycle: Trace = ()
     if lasso is not None:
-        stem, cycle = _told(graph, lasso)
+        stem, cycle = _traces(graph, lasso)
         if not cycle:
             why += ": nothing can happen any more"
     found = f"{counted(len(graph.states), 'state')} of {model.name}, " + (
@@ -230,7 +230,7 @@ def live(
     )
 
 
-def _told(graph: Graph[Any], lasso: Lasso) -> tuple[Trace, Trace]:
+def _traces(graph: Graph[Any], lasso: Lasso) -> tuple[Trace, Trace]:
     begin = graph.source(lasso.stem[0]) if lasso.stem else lasso.entry
     stem = [Moment("", graph.states[begin])]
     stem += [Moment(graph.label(edge), graph.states[graph.targets[edge]]) for edge in lasso.stem]

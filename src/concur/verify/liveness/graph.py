@@ -14,7 +14,7 @@ from concur.verify.model import Model
 
 S = TypeVar("S")
 
-NOBODY = -1
+NONE = -1
 """The placeholder for a missing state or edge number."""
 
 
@@ -91,7 +91,7 @@ class Graph(Generic[S]):
 
     def _build(self, meter: Meter) -> StoppedBy:
         for state in self.model.initial():
-            number = self._number(state, NOBODY, 0)
+            number = self._number(state, NONE, 0)
             if number not in self.initial:
                 self.initial.append(number)
         at = 0
@@ -138,31 +138,31 @@ def components(graph: Graph[Any], inside: Callable[[int], bool]) -> Iterator[lis
 
     The search is iterative. Unexpanded states are treated as having no successors.
     """
-    index = array("q", [NOBODY]) * len(graph.states)
+    index = array("q", [NONE]) * len(graph.states)
     low = array("q", [0]) * len(graph.states)
     is_open = bytearray(len(graph.states))
     opened: list[int] = []
     count = 0
     for root in range(graph.expanded):
-        if index[root] != NOBODY or not inside(root):
+        if index[root] != NONE or not inside(root):
             continue
         path: list[tuple[int, Iterator[int]]] = []
         entering = root
         while True:
-            if entering != NOBODY:
+            if entering != NONE:
                 index[entering] = low[entering] = count
                 count += 1
                 opened.append(entering)
                 is_open[entering] = True
                 edges = graph.edges(entering) if entering < graph.expanded else range(0)
                 path.append((entering, iter(edges)))
-                entering = NOBODY
+                entering = NONE
             state, left = path[-1]
             for edge in left:
                 target = graph.targets[edge]
                 if not inside(target):
                     continue
-                if index[target] == NOBODY:
+                if index[target] == NONE:
                     entering = target
                     break
                 if is_open[target]:

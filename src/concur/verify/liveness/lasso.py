@@ -9,7 +9,7 @@ from array import array
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from concur.verify.liveness.graph import NOBODY, Graph, components
+from concur.verify.liveness.graph import NONE, Graph, components
 
 COMPONENTS_MAX = 20
 """How many of the nearest components are tried for the shortest lasso."""
@@ -17,7 +17,7 @@ ENTRIES_MAX = 50
 """How many of the nearest states of a component are tried as the start of the cycle."""
 
 
-class Ending(NamedTuple):
+class BadSuffix(NamedTuple):
     """The suffix of a run that violates a claim.
 
     It starts in a state that satisfies `begins`, stays in states that satisfy `stays`, and
@@ -41,12 +41,12 @@ class Lasso(NamedTuple):
     entry: int
 
 
-def find_lasso(graph: Graph[Any], ending: Ending) -> Lasso | None:
+def find_lasso(graph: Graph[Any], suffix: BadSuffix) -> Lasso | None:
     """Return a short, weakly fair lasso with the given suffix, or None if the graph has none.
 
     The lasso is not always the shortest. Only expanded states are considered.
     """
-    search = _Search(graph, ending)
+    search = _Search(graph, suffix)
     candidates = sorted(search.candidates(), key=lambda c: (search.distance[c[0]], c[0]))
     found: Lasso | None = None
     for component in candidates[:COMPONENTS_MAX]:
@@ -64,15 +64,15 @@ def find_lasso(graph: Graph[Any], ending: Ending) -> Lasso | None:
 class _Search:
     """`distance` and `last_edge` give the shortest path to each state that the suffix can reach."""
 
-    def __init__(self, graph: Graph[Any], ending: Ending) -> None:
+    def __init__(self, graph: Graph[Any], suffix: BadSuffix) -> None:
         self.graph = graph
         self.all_kinds = (1 << len(graph.kinds)) - 1
-        self.stays = bytearray(map(ending.stays, graph.states[: graph.expanded]))
-        self.visits = ending.visits
-        self.distance = array("q", [NOBODY]) * len(graph.states)
-        self.came_by = array("q", [NOBODY]) * len(graph.states)
-        begins = ending.begins
-        numbers: Iterable[int] = graph.initial if ending.at_once else range(graph.expanded)
+        self.stays = bytearray(map(suffix.stays, graph.states[: graph.expanded]))
+        self.visits = suffix.visits
+        self.distance = array("q", [NONE]) * len(graph.states)
+        self.last_edge = array("q", [NONE]) * len(graph.states)
+        begins = suffix.begins
+        numbers: Iterable[int] = graph.initial if suffix.at_once else range(graph.expanded)
         self._reach([n for n in numbers if self._inside(n) and begins(graph.states[n])])
 
     def _inside(self, state: int) -> bool:
@@ -89,16 +89,16 @@ class _Search:
                 depth = graph.depths[waiting[-1]]
             while waiting and graph.depths[waiting[-1]] <= depth:
                 state = waiting.pop()
-                if self.distance[state] == NOBODY:
+                if self.distance[state] == NONE:
                     self.distance[state] = depth
                     layer.append(state)
             following = []
             for state in layer:
                 for edge in graph.edges(state):
                     target = graph.targets[edge]
-                    if self._inside(target) and self.distance[target] == NOBODY:
+                    if self._inside(target) and self.distance[target] == NONE:
                         self.distance[target] = depth + 1
-                        self.came_by[target] = edge
+                        self.last_edge[target] = edge
                         following.append(target)
             layer = following
             depth += 1
@@ -106,8 +106,8 @@ class _Search:
     def candidates(self) -> list[list[int]]:
         """Return the components that hold a fair violating run, each sorted by distance."""
         found = []
-        for component in components(self.graph, lambda state: self.distance[state] != NOBODY):
-            if self._is_endless(component) and self._is_right(component):
+        for component in components(self.graph, lambda state: self.distance[state] != NONE):
+            if self._is_endless(component) and self._is_fair_violation(component):
                 component.sort(key=lambda state: (self.distance[state], state))
                 found.append(component)
         return found
@@ -118,7 +118,7 @@ class _Search:
             return True
         return any(graph.targets[edge] == state for edge in graph.edges(state))
 
-    def _is_right(self, component: list[int]) -> bool:
+    def _is_fair_violation(self, component: list[int]) -> bool:
         """Return whether a run that cycles through all of `component` is fair and violating."""
         graph = self.graph
         if not any(self.visits(graph.states[state]) for state in component):
@@ -139,10 +139,10 @@ class _Search:
     def stem(self, entry: int) -> list[int]:
         graph, edges = self.graph, []
         state = entry
-        while (edge := self.came_by[state]) != NOBODY:
+        while (edge := self.last_edge[state]) != NONE:
             edges.append(edge)
             state = graph.source(edge)
-        while (parent := graph.parents[state]) != NOBODY:
+        while (parent := graph.parents[state]) != NONE:
             edges.append(next(e for e in graph.edges(parent) if graph.targets[e] == state))
             state = parent
         return edges[::-1]
@@ -182,7 +182,7 @@ class _Search:
     def _shortest(self, start: int, members: set[int], goal: Callable[[int], bool]) -> list[int]:
         """Return the shortest path from `start` whose last edge satisfies `goal`."""
         graph = self.graph
-        came_by: dict[int, int] = {}
+        last_edge: dict[int, int] = {}
         layer = [start]
         while layer:
             following = []
@@ -194,11 +194,11 @@ class _Search:
                     if goal(edge):
                         path = [edge]
                         while state != start:
-                            path.append(came_by[state])
+                            path.append(last_edge[state])
                             state = graph.source(path[-1])
                         return path[::-1]
-                    if target != start and target not in came_by:
-                        came_by[target] = edge
+                    if target != start and target not in last_edge:
+                        last_edge[target] = edge
                         following.append(target)
             layer = following
         raise AssertionError("a component is not strongly connected")

@@ -41,14 +41,14 @@ from concur.node import SECOND
 from concur.verify.budget import Budget, Progress, StoppedBy
 from concur.verify.exploration import Strategy
 from concur.verify.explore import explore
-from concur.verify.liveness.stable_run import Aftermath, Calm, Schedule
-from concur.verify.liveness.stable_steps import Numbering, Silent
+from concur.verify.liveness.stable_run import ResponseTime, Schedule, StableRunner
+from concur.verify.liveness.stable_steps import Failure, StepCache
 from concur.verify.model import Model
 from concur.verify.nodes.clocks import NEEDS
-from concur.verify.nodes.histories import Judge
+from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host, HostState
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.nodes.step import time_matters
+from concur.verify.nodes.step import reads_uptime
 from concur.verify.scenario import Scenario
 from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
@@ -107,8 +107,8 @@ class Response(msgspec.Struct, frozen=True, kw_only=True):
     schedule: str = ""
 
     def __str__(self) -> str:
-        wrong = f": {self.property}: {self.reason}" if self.property else ""
-        return f"{self.verdict}{wrong} ({self.covered}; {self.seconds:.1f} s)"
+        violation = f": {self.property}: {self.reason}" if self.property else ""
+        return f"{self.verdict}{violation} ({self.covered}; {self.seconds:.1f} s)"
 
 
 def responds(
@@ -165,33 +165,33 @@ def responds(
         raise BadInput(
             "responds: expected clock_max 0, for once faults stop wall clocks are not modelled"
         )
-    judged = Responding(scenario, rings_max)
+    model = Responding(scenario, rings_max)
     if strategy == "walks":
         found = walk(
-            judged,
+            model,
             budget,
             seed=seed,
-            guide=PhaseGuide(judged.system),
+            guide=PhaseGuide(model.system),
             progress=progress,
         )
     else:
-        found = explore(judged, strategy, budget, symmetry=False, progress=progress)
+        found = explore(model, strategy, budget, symmetry=False, progress=progress)
     after: list[str] = []
     lasso: tuple[str, ...] = ()
     schedule = ""
-    if judged.failed is not None:
-        states, aftermath = judged.failed
-        told = aftermath.run(states, after)
-        assert isinstance(told, Silent)
-        schedule = judged.words(aftermath.schedule)
-        if told.lasso is not None:
-            lasso = tuple(after[told.lasso :])
-    most = judged.most
+    if model.failed is not None:
+        states, runner = model.failed
+        failure = runner.run(states, after)
+        assert isinstance(failure, Failure)
+        schedule = model.describe(runner.schedule)
+        if failure.lasso is not None:
+            lasso = tuple(after[failure.lasso :])
+    slowest = model.slowest
     covered = found.covered
     if found.verdict != "violated":
         covered += (
-            f"; from {len(judged.responded):,} situations under {len(judged.aftermaths)} schedules "
-            f"all was answered within at most {most.rings} rings, {most.span_ns / SECOND:.3f} s"
+            f"; from {len(model.responded):,} situations under {len(model.runners)} schedules "
+            f"all was answered within at most {slowest.timeouts} rings, {slowest.span_ns / SECOND:.3f} s"
         )
     return Response(
         protocol=scenario.protocol.label,
@@ -202,13 +202,13 @@ def responds(
         states=found.unique_states,
         transitions=found.transitions,
         depth=found.depth,
-        situations=len(judged.responded),
-        schedules=len(judged.aftermaths),
-        rounds_max=most.rings,
-        span_s_max=most.span_ns / SECOND,
+        situations=len(model.responded),
+        schedules=len(model.runners),
+        rounds_max=slowest.timeouts,
+        span_s_max=slowest.span_ns / SECOND,
         seconds=found.seconds,
         bounds=scenario.bounds(),
-        assumed=judged.assumed(),
+        assumed=model.assumed(),
         covered=covered,
         stopped_by=found.stopped_by,
         trace=tuple(moment.label for moment in found.trace if moment.label),
@@ -227,18 +227,18 @@ class Responding(Model[int]):
         self.scenario = scenario
         self.system = timed(scenario.system())
         self.name = self.system.name
-        judge = self.system.observer
-        assert isinstance(judge, Judge)
-        self.tolerance = judge.forget_max
+        checker = self.system.observer
+        assert isinstance(checker, Checker)
+        self.tolerance = checker.state_loss_max
         self.hosts = [host for host in self.system.behaviours if isinstance(host, Host)]
-        numbering = Numbering(self.hosts)
-        self.aftermaths = [
-            Aftermath(numbering, schedule, rings_max) for schedule in schedules(self.hosts)
+        cache = StepCache(self.hosts)
+        self.runners = [
+            StableRunner(cache, schedule, rings_max) for schedule in schedules(self.hosts)
         ]
         self.responded: set[tuple[int, ...]] = set()
         """The combinations of local states from which all commands are known to be answered."""
-        self.most = Calm(0, 0)
-        self.failed: tuple[tuple[HostState, ...], Aftermath] | None = None
+        self.slowest = ResponseTime(0, 0)
+        self.failed: tuple[tuple[HostState, ...], StableRunner] | None = None
 
     def initial(self) -> Iterable[int]:
         return self.system.initial()
@@ -253,41 +253,41 @@ class Responding(Model[int]):
         return self.system.show(state)
 
     def broken(self, state: int) -> tuple[str, str] | None:
-        wrong = self.system.broken(state)
-        if wrong is not None:
-            return wrong
+        violation = self.system.broken(state)
+        if violation is not None:
+            return violation
         situation = self.system.situation(state)
-        if situation in self.responded or not self._begins(state):
+        if situation in self.responded or not self._can_start(state):
             return None
         states = self.system.parts(state).locals
-        if not self._enough(state, states):
+        if not self._has_quorum(state, states):
             return None
-        rings, span_ns = self.most
-        for aftermath in self.aftermaths:
-            came = aftermath.run(states)
-            if isinstance(came, Silent):
-                self.failed = states, aftermath
-                return came.property, f"{came.why} ({self.words(aftermath.schedule)})"
-            rings, span_ns = max(rings, came.rings), max(span_ns, came.span_ns)
-        self.most = Calm(rings, span_ns)
+        timeouts, span_ns = self.slowest
+        for runner in self.runners:
+            result = runner.run(states)
+            if isinstance(result, Failure):
+                self.failed = states, runner
+                return result.property, f"{result.reason} ({self.describe(runner.schedule)})"
+            timeouts, span_ns = max(timeouts, result.timeouts), max(span_ns, result.span_ns)
+        self.slowest = ResponseTime(timeouts, span_ns)
         self.responded.add(situation)
         return None
 
-    def _begins(self, state: int) -> bool:
+    def _can_start(self, state: int) -> bool:
         """Return whether all messages in flight may be lost or would have no effect."""
         if self.scenario.late_is_lost:
             return True
         return all(action.kind != "receive" for action, _ in self.system.actions(state))
 
-    def _enough(self, state: int, states: Sequence[HostState]) -> bool:
+    def _has_quorum(self, state: int, states: Sequence[HostState]) -> bool:
         """Return whether enough hosts are up and have their promised state."""
         observed = self.system.observed(state)
         down = {host.name for host, local in zip(self.hosts, states, strict=True) if local.down}
-        return not observed.over and len(down | set(observed.forgotten)) <= self.tolerance
+        return not observed.out_of_scope and len(down | set(observed.state_lost)) <= self.tolerance
 
     # --- descriptions -----------------------------------------------------------------------------
 
-    def words(self, schedule: Schedule) -> str:
+    def describe(self, schedule: Schedule) -> str:
         return (
             f"{self.hosts[schedule.first].name} first, "
             f"timers {'overdue' if schedule.overdue else 'as armed'}, "
@@ -295,7 +295,7 @@ class Responding(Model[int]):
         )
 
     def assumed(self) -> str:
-        first = ", ".join(dict.fromkeys(self.hosts[a.schedule.first].name for a in self.aftermaths))
+        first = ", ".join(dict.fromkeys(self.hosts[a.schedule.first].name for a in self.runners))
         return (
             "faults have stopped; old messages have arrived or are lost; hosts that are down stay "
             f"down if at most {self.tolerance}; messages take no time compared with timers and "
@@ -309,14 +309,14 @@ def timed(system: NodeSystem) -> NodeSystem:
     """Make the states of a system record the durations of timers. It must be unexplored."""
     for host in system.behaviours:
         assert isinstance(host, Host)
-        rules = msgspec.structs.replace(host.cast.rules, durations=True)
-        host.cast = cast = msgspec.structs.replace(host.cast, rules=rules)
-        world = Circumstances(  # after faults stop, all timers may fire
-            config=cast.config, orders=cast.orders, wipes="wipe" in cast.rules.faults
+        rules = msgspec.structs.replace(host.topology.rules, durations=True)
+        host.topology = host.cast = topology = msgspec.structs.replace(host.topology, rules=rules)
+        circumstances = Circumstances(  # after faults stop, all timers may fire
+            config=topology.config, orders=topology.orders, wipes="wipe" in topology.rules.faults
         )
         host.tells_time = tuple(
-            time_matters(role.node) and cast.protocol.tells_time(role, world)
-            for _, role in host.seats
+            reads_uptime(role.node) and topology.protocol.tells_time(role, circumstances)
+            for _, role in host.slots
         )
     return system
 

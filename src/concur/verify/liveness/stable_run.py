@@ -31,13 +31,13 @@ import msgspec
 from concur.node import SECOND
 from concur.verify.liveness.stable_steps import (
     ANSWERED,
-    ASKS,
-    RING,
-    Armed,
+    INVOKE,
+    TIMEOUT,
+    ArmedTimer,
+    Failure,
     Local,
-    Numbering,
-    Silent,
-    in_order,
+    StepCache,
+    by_deadline,
 )
 from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.host import HostState, TimerKey
@@ -45,7 +45,7 @@ from concur.verify.nodes.host import HostState, TimerKey
 EVENTS_MAX = 10_000
 """The limit on events between two timeouts. A longer exchange is treated as endless."""
 
-Rest = tuple[int, ...]
+Quiescent = tuple[int, ...]
 """The intern id of each host's local state, followed by the number of choices made."""
 
 
@@ -57,28 +57,28 @@ class Schedule(msgspec.Struct, frozen=True, array_like=True):
     newest_first: bool
 
 
-class Calm(NamedTuple):
+class ResponseTime(NamedTuple):
     """The number of timeouts and nanoseconds until all commands were answered."""
 
-    rings: int
+    timeouts: int
     span_ns: int
 
 
-class Happened(NamedTuple):
+class LocalStep(NamedTuple):
     """The result of an event at a host. `local` is the intern id of the next local state."""
 
     local: int
     sends: tuple[int, ...]
     choices: int
-    wrong: Silent | None
+    failure: Failure | None
 
 
-class Aftermath:
+class StableRunner:
     """Runs hosts under one schedule. The runners of a system share one `StepCache`."""
 
-    def __init__(self, numbering: Numbering, schedule: Schedule, rings_max: int) -> None:
-        self.numbering = numbering
-        self.hosts = hosts = numbering.hosts
+    def __init__(self, cache: StepCache, schedule: Schedule, rings_max: int) -> None:
+        self.cache = cache
+        self.hosts = hosts = cache.hosts
         self.schedule = schedule
         self.rings_max = rings_max
         servers = [place for place, host in enumerate(hosts) if host.may_crash]
@@ -89,164 +89,168 @@ class Aftermath:
         self.ranks = [
             (turn.index(place) if place in turn else 0, last) for place in range(len(hosts))
         ]
-        self.known: dict[Rest, Calm] = {}
-        self.story: list[str] | None = None
-        self._happened: list[dict[tuple[int, Any, int], Happened]] = [{} for _ in hosts]
+        self.known: dict[Quiescent, ResponseTime] = {}
+        self.trace: list[str] | None = None
+        self._steps: list[dict[tuple[int, Any, int], LocalStep]] = [{} for _ in hosts]
 
     # --- runs -------------------------------------------------------------------------------------
 
-    def run(self, states: Sequence[HostState], story: list[str] | None = None) -> Calm | Silent:
+    def run(
+        self, states: Sequence[HostState], trace: list[str] | None = None
+    ) -> ResponseTime | Failure:
         """Run the hosts from `states`, with no message in flight.
 
         If `trace` is given, bypass the cache of results and append every event to it.
         """
-        self.story = story
-        known = self.known if story is None else {}
+        self.trace = trace
+        known = self.known if trace is None else {}
         begin = [
-            self.numbering.begin(
-                place, state, self.schedule.overdue and self.hosts[place].may_crash
-            )
+            self.cache.begin(place, state, self.schedule.overdue and self.hosts[place].may_crash)
             for place, state in enumerate(states)
         ]
-        path: list[tuple[Rest, int]] = []
-        visited: dict[Rest, tuple[int, int]] = {}
+        path: list[tuple[Quiescent, int]] = []
+        visited: dict[Quiescent, tuple[int, int]] = {}
         span_ns = 0
-        rest, wrong = self._settle([*begin, 0], deque())
-        while wrong is None and rest not in known:
-            if self._all_answered(rest):
-                known[rest] = Calm(0, 0)
+        quiescent, failure = self._settle([*begin, 0], deque())
+        while failure is None and quiescent not in known:
+            if self._all_answered(quiescent):
+                known[quiescent] = ResponseTime(0, 0)
                 break
-            if rest in visited:
-                since, told = visited[rest]
-                wrong = Silent(
+            if quiescent in visited:
+                since, loop_start = visited[quiescent]
+                failure = Failure(
                     ANSWERED,
                     f"{len(path) - since} timers ring, and all is as it was before: for ever",
-                    told,
+                    loop_start,
                 )
                 break
             if len(path) >= self.rings_max:
-                wrong = self._too_late(len(path), span_ns)
+                failure = self._too_late(len(path), span_ns)
                 break
-            visited[rest] = len(path), len(story or ())
-            before = rest
-            rest, after_ns, wrong = self._ring(rest, span_ns)
+            visited[quiescent] = len(path), len(trace or ())
+            before = quiescent
+            quiescent, after_ns, failure = self._fire_next_timer(quiescent, span_ns)
             span_ns += after_ns
             path.append((before, after_ns))
-        if wrong is not None:
-            return wrong
-        rings, left_ns = known[rest]
+        if failure is not None:
+            return failure
+        timeouts, left_ns = known[quiescent]
         for before, after_ns in reversed(path):
-            rings, left_ns = rings + 1, left_ns + after_ns
-            known[before] = Calm(rings, left_ns)
-        if rings > self.rings_max:
-            return self._too_late(rings, left_ns)
-        return Calm(rings, left_ns)
+            timeouts, left_ns = timeouts + 1, left_ns + after_ns
+            known[before] = ResponseTime(timeouts, left_ns)
+        if timeouts > self.rings_max:
+            return self._too_late(timeouts, left_ns)
+        return ResponseTime(timeouts, left_ns)
 
-    def _too_late(self, rings: int, span_ns: int) -> Silent:
-        why = f"not within {self.rings_max} rings of timers, {words_of_time(span_ns)}"
-        return Silent(ANSWERED, why)
+    def _too_late(self, timeouts: int, span_ns: int) -> Failure:
+        reason = f"not within {self.rings_max} rings of timers, {_seconds(span_ns)}"
+        return Failure(ANSWERED, reason)
 
-    def _all_answered(self, rest: Rest) -> bool:
+    def _all_answered(self, quiescent: Quiescent) -> bool:
         return all(
             not state.waits and state.asked == len(host.bodies)
             for place, host in enumerate(self.hosts)
-            if isinstance(host, ClientHost) and (state := self.numbering.state(place, rest[place]))
+            if isinstance(host, ClientHost) and (state := self.cache.state(place, quiescent[place]))
         )
 
     # --- from one quiescent state to the next -----------------------------------------------------
 
-    def _ring(self, rest: Rest, so_far_ns: int) -> tuple[Rest, int, Silent | None]:
+    def _fire_next_timer(
+        self, quiescent: Quiescent, so_far_ns: int
+    ) -> tuple[Quiescent, int, Failure | None]:
         """Fire the next timer, and run until the system is quiescent again."""
-        numbering = self.numbering
-        after_ns, ringing = -1, 0
+        cache = self.cache
+        after_ns, earliest = -1, 0
         for place in self.order:
-            timers = numbering.locals[place][rest[place]].timers
+            timers = cache.locals[place][quiescent[place]].timers
             if timers and (after_ns < 0 or timers[0][1] < after_ns):
-                after_ns, ringing = timers[0][1], place
+                after_ns, earliest = timers[0][1], place
         if after_ns < 0:
-            why = "no timer is armed and no message is on its way: nothing happens any more"
-            return rest, 0, Silent(ANSWERED, why, len(self.story or ()))
-        place = ringing
-        locals = list(rest)
+            reason = "no timer is armed and no message is on its way: nothing happens any more"
+            return quiescent, 0, Failure(ANSWERED, reason, len(self.trace or ()))
+        place = earliest
+        locals = list(quiescent)
         if after_ns:
             for host in self.order:
-                locals[host] = numbering.later(host, rest[host], after_ns)
-        at, key = numbering.locals[place][locals[place]].timers[0][0]
-        if self.story is not None:
-            name = self.hosts[place].seats[at][0]
-            when = words_of_time(so_far_ns + after_ns)
-            self.story.append(f"{name}: timer {words_of_timer(key)} rings after {when}")
-        mail: deque[int] = deque()
-        wrong = self._happen(place, locals, mail, (RING, at, key))
-        if wrong is not None:
-            return rest, after_ns, wrong
-        settled, wrong = self._settle(locals, mail)
-        return settled, after_ns, wrong
+                locals[host] = cache.later(host, quiescent[host], after_ns)
+        at, key = cache.locals[place][locals[place]].timers[0][0]
+        if self.trace is not None:
+            name = self.hosts[place].slots[at][0]
+            when = _seconds(so_far_ns + after_ns)
+            self.trace.append(f"{name}: timer {words_of_timer(key)} rings after {when}")
+        messages: deque[int] = deque()
+        failure = self._apply(place, locals, messages, (TIMEOUT, at, key))
+        if failure is not None:
+            return quiescent, after_ns, failure
+        settled, failure = self._settle(locals, messages)
+        return settled, after_ns, failure
 
-    def _settle(self, locals: list[int], mail: deque[int]) -> tuple[Rest, Silent | None]:
+    def _settle(self, locals: list[int], messages: deque[int]) -> tuple[Quiescent, Failure | None]:
         """Deliver all messages and run all internal actions."""
-        numbering = self.numbering
+        cache = self.cache
         for _ in range(EVENTS_MAX):
-            if mail:
-                number = mail.pop() if self.schedule.newest_first else mail.popleft()
-                place = numbering.mail[number][1]
-                if numbering.state(place, locals[place]).down:
+            if messages:
+                number = messages.pop() if self.schedule.newest_first else messages.popleft()
+                place = cache.messages[number][1]
+                if cache.state(place, locals[place]).down:
                     continue
                 event: Any = number
             else:
                 for place in self.order:
-                    event = numbering.chore(place, locals[place])
+                    event = cache.internal_action(place, locals[place])
                     if event is not None:
                         break
                 else:
                     return tuple(locals), None
-            if self.story is not None:
-                self.story.append(self._words(place, event))
-            wrong = self._happen(place, locals, mail, event)
-            if wrong is not None:
-                return tuple(locals), wrong
-        why = f"{EVENTS_MAX} messages in a row, and they go on without a timer"
-        return tuple(locals), Silent(ANSWERED, why)
+            if self.trace is not None:
+                self.trace.append(self._label(place, event))
+            failure = self._apply(place, locals, messages, event)
+            if failure is not None:
+                return tuple(locals), failure
+        reason = f"{EVENTS_MAX} messages in a row, and they go on without a timer"
+        return tuple(locals), Failure(ANSWERED, reason)
 
-    def _happen(self, place: int, locals: list[int], mail: deque[int], event: Any) -> Silent | None:
-        question = locals[place], event, locals[-1]
-        happened = self._happened[place].get(question)
-        if happened is None:
-            happened = self._happened[place][question] = self._timed(place, *question)
-        locals[place], locals[-1] = happened.local, happened.choices
-        mail.extend(happened.sends)
-        return happened.wrong
+    def _apply(
+        self, place: int, locals: list[int], messages: deque[int], event: Any
+    ) -> Failure | None:
+        trigger = locals[place], event, locals[-1]
+        step = self._steps[place].get(trigger)
+        if step is None:
+            step = self._steps[place][trigger] = self._timed(place, *trigger)
+        locals[place], locals[-1] = step.local, step.choices
+        messages.extend(step.sends)
+        return step.failure
 
     # --- one host ---------------------------------------------------------------------------------
 
-    def _timed(self, place: int, local: int, event: Any, choices: int) -> Happened:
+    def _timed(self, place: int, local: int, event: Any, choices: int) -> LocalStep:
         """Compute the result of an event at a host, including its timers."""
-        core, uptimes, timers = self.numbering.locals[place][local]
-        question = place, core, event, choices
-        answer = self.numbering.answer(question, uptimes, self.ranks[place])
-        armed: dict[Armed, int] = dict(timers)
-        if type(event) is tuple and event[0] == RING:
+        core, uptimes, timers = self.cache.locals[place][local]
+        trigger = place, core, event, choices
+        core_step = self.cache.core_step(trigger, uptimes, self.ranks[place])
+        armed: dict[ArmedTimer, int] = dict(timers)
+        if type(event) is tuple and event[0] == TIMEOUT:
             del armed[event[1:]]
-        for timer, wait in answer.timers:
+        for timer, wait in core_step.timers:
             if wait is None:
                 armed.pop(timer, None)
             else:
                 armed[timer] = wait
-        after = Local(answer.core, uptimes, in_order(armed.items()))
-        number = self.numbering.local(place, after)
-        return Happened(number, answer.sends, answer.choices, answer.wrong)
+        after = Local(core_step.core, uptimes, by_deadline(armed.items()))
+        number = self.cache.local(place, after)
+        return LocalStep(number, core_step.sends, core_step.choices, core_step.failure)
 
-    def _words(self, place: int, event: Any) -> str:
+    def _label(self, place: int, event: Any) -> str:
         host = self.hosts[place]
         if isinstance(event, int):
-            source, _, packet = self.numbering.mail[event]
+            source, _, packet = self.cache.messages[event]
             return f"{self.hosts[source].name} -> {host.name}: {packet}"
-        if event[0] == ASKS:
+        if event[0] == INVOKE:
             return f"{host.name}: asks for its command {event[1]}"
         return f"{host.name}: {event[0]}"
 
 
-def words_of_time(span_ns: int) -> str:
+def _seconds(span_ns: int) -> str:
     return f"{span_ns / SECOND:.3f} s"
 
 

@@ -16,7 +16,7 @@ from concur.verify.engine.behaviour import Step
 from concur.verify.engine.interning import InternTable
 from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.host import Host, HostState, TimerKey
-from concur.verify.nodes.step import Fact, Packet, Seated, Stage, Wrong
+from concur.verify.nodes.step import NodeEvent, NodeSlot, Packet, StepContext, Violation
 
 ANSWERED = "every_command_is_answered"
 """The name of the liveness property."""
@@ -26,14 +26,14 @@ CHOICES = 60
 NUMBERS_MAX = 1 << 24
 
 
-class Silent(NamedTuple):
+class Failure(NamedTuple):
     """A violation of `property` after faults have stopped.
 
     If the run loops forever, `lasso` is the index in the trace at which the loop starts.
     """
 
     property: str
-    why: str
+    reason: str
     lasso: int | None = None
 
 
@@ -47,41 +47,41 @@ class Local(NamedTuple):
 
     core: int
     uptimes: tuple[int, ...]
-    timers: tuple[tuple["Armed", int], ...]
+    timers: tuple[tuple["ArmedTimer", int], ...]
 
 
-Armed = tuple[int, TimerKey]
+ArmedTimer = tuple[int, TimerKey]
 """A timer of a host: the slot index and the timer's key."""
 
 
-Question = tuple[int, int, Any, int]
+Trigger = tuple[int, int, Any, int]
 """A host index, the id of its core, an event, and the number of earlier choices."""
 
 
-class Answer(NamedTuple):
+class CoreStep(NamedTuple):
     """The result of an event on a core. `timers` were set, or cancelled if their delay is None."""
 
     core: int
-    timers: tuple[tuple[Armed, int | None], ...]
+    timers: tuple[tuple[ArmedTimer, int | None], ...]
     sends: tuple[int, ...]
     choices: int
-    wrong: Silent | None
+    failure: Failure | None
 
 
-class Numbering:
+class StepCache:
     """Interns the cores, local states and messages of all schedules, and caches their steps."""
 
     def __init__(self, hosts: Sequence[Host]) -> None:
         self.hosts = hosts
         self.cores = [InternTable(f"later states of {host.name}", NUMBERS_MAX) for host in hosts]
-        self.mail = InternTable("later envelopes", NUMBERS_MAX)
+        self.messages = InternTable("later envelopes", NUMBERS_MAX)
         self.locals: list[list[Local]] = [[] for _ in hosts]
         self._known: list[dict[Local, int]] = [{} for _ in hosts]
         self._later: list[dict[tuple[int, int], int]] = [{} for _ in hosts]
-        self._chores: list[dict[int, Chore | None]] = [{} for _ in hosts]
+        self._internal_actions: list[dict[int, InternalAction | None]] = [{} for _ in hosts]
         self._begun: dict[tuple[int, int, bool], tuple[int, HostState]] = {}
-        self._needs: dict[Question, tuple[bool, bool]] = {}
-        self._answers: dict[tuple[Question, Any, Any], Answer] = {}
+        self._needs: dict[Trigger, tuple[bool, bool]] = {}
+        self._steps: dict[tuple[Trigger, Any, Any], CoreStep] = {}
 
     def local(self, place: int, local: Local) -> int:
         known = self._known[place]
@@ -106,66 +106,68 @@ class Numbering:
         return known[0]
 
     def _begin(self, place: int, state: HostState, overdue: bool) -> int:
-        tells = self.hosts[place].tells_time
-        uptimes, timers, seats = [], [], []
-        for at, seat in enumerate(state.seats):
-            last = max([seat.uptime, *(due for _, due in seat.timers)]) if overdue else seat.uptime
-            uptimes.append(last if tells[at] else 0)
-            for key, due in seat.timers:
-                timers.append(((at, key), 0 if overdue else max(due - seat.uptime, 0)))
-            seats.append(msgspec.structs.replace(seat, timers=(), uptime=0))
-        core = self.cores[place].number(msgspec.structs.replace(state, seats=tuple(seats)))
-        return self.local(place, Local(core, tuple(uptimes), in_order(timers)))
+        timed = self.hosts[place].tells_time
+        uptimes, timers, slots = [], [], []
+        for at, slot in enumerate(state.seats):
+            last = max([slot.uptime, *(due for _, due in slot.timers)]) if overdue else slot.uptime
+            uptimes.append(last if timed[at] else 0)
+            for key, due in slot.timers:
+                timers.append(((at, key), 0 if overdue else max(due - slot.uptime, 0)))
+            slots.append(msgspec.structs.replace(slot, timers=(), uptime=0))
+        core = self.cores[place].number(msgspec.structs.replace(state, seats=tuple(slots)))
+        return self.local(place, Local(core, tuple(uptimes), by_deadline(timers)))
 
-    def answer(self, question: Question, uptimes: tuple[int, ...], rank: tuple[int, int]) -> Answer:
+    def core_step(
+        self, trigger: Trigger, uptimes: tuple[int, ...], rank: tuple[int, int]
+    ) -> CoreStep:
         """Return the result of an event on a core.
 
         Most steps read neither uptime nor jitter, so those are in the cache key only if needed.
         """
-        needs = self._needs.get(question, (False, False))
-        key = question, uptimes if needs[0] else None, rank if needs[1] else None
-        answer = self._answers.get(key)
-        if answer is None:
-            answer, reads_time, draws = self._ask(question, uptimes, rank)
+        needs = self._needs.get(trigger, (False, False))
+        key = trigger, uptimes if needs[0] else None, rank if needs[1] else None
+        core_step = self._steps.get(key)
+        if core_step is None:
+            core_step, reads_time, draws = self._compute(trigger, uptimes, rank)
             needs = needs[0] or reads_time, needs[1] or draws
-            self._needs[question] = needs
-            key = question, uptimes if needs[0] else None, rank if needs[1] else None
-            self._answers[key] = answer
-        return answer
+            self._needs[trigger] = needs
+            key = trigger, uptimes if needs[0] else None, rank if needs[1] else None
+            self._steps[key] = core_step
+        return core_step
 
-    def _ask(
-        self, question: Question, uptimes: tuple[int, ...], rank: tuple[int, int]
-    ) -> tuple[Answer, bool, bool]:
-        place, core, event, choices = question
+    def _compute(
+        self, trigger: Trigger, uptimes: tuple[int, ...], rank: tuple[int, int]
+    ) -> tuple[CoreStep, bool, bool]:
+        place, core, event, choices = trigger
         host = self.hosts[place]
         state: HostState = self.cores[place][core]
-        rings = False
+        is_timeout = False
         if isinstance(event, int):
-            packet: Packet = self.mail[event][2]
+            packet: Packet = self.messages[event][2]
             root, _, path = packet.to.partition("/")
-            heard = Deliver(packet.source, packet.message, path)
-            act: Callable[[Stage], None] = _stepping(host.cast.places[root][1], heard)
-        elif event[0] == RING:
-            rings = True
+            delivery = Deliver(packet.source, packet.message, path)
+            act: Callable[[StepContext], None] = _stepping(host.topology.places[root][1], delivery)
+        elif event[0] == TIMEOUT:
+            is_timeout = True
             at, (path, name) = event[1:]
             act = _stepping(at, Timer(name, path))
-        elif event[0] == ASKS:
+        elif event[0] == INVOKE:
             assert isinstance(host, ClientHost)
             state = msgspec.structs.replace(state, asked=state.asked + 1, waits=True)
             act = _stepping(0, Invoke(state.asked, host.bodies[state.asked - 1]))
         else:
-            act = CHORES[event[0]](event[1])
-        stage = Calmly(host, state, rank, choices, uptimes)
-        act(stage)
-        step = stage.outcome()
-        answer = Answer(
+            act = INTERNAL_ACTIONS[event[0]](event[1])
+        context = StableContext(host, state, rank, choices, uptimes)
+        act(context)
+        step = context.outcome()
+        core_step = CoreStep(
             self.cores[place].number(step.state),
-            tuple(stage.changed.items()),
-            tuple([self.mail.number((place, to, packet)) for to, packet in step.sends]),
-            stage.choices % CHOICES,
-            what_is_wrong(host, step, rings),
+            tuple(context.changed.items()),
+            tuple([self.messages.number((place, to, packet)) for to, packet in step.sends]),
+            context.choices % CHOICES,
+            failure_of(host, step, is_timeout),
         )
-        return answer, stage.reads_time, stage.draws
+        return core_step, context.reads_time, context.draws
 
     def later(self, place: int, number: int, after_ns: int) -> int:
         """Return the id of a host's state after `after_ns` have passed without an event."""
@@ -174,65 +176,65 @@ class Numbering:
         if later is None:
             core, uptimes, timers = self.locals[place][number]
             if not self.state(place, number).down:
-                tells = self.hosts[place].tells_time
+                timed = self.hosts[place].tells_time
                 uptimes = tuple(
-                    [u + after_ns if t else u for u, t in zip(uptimes, tells, strict=True)]
+                    [u + after_ns if t else u for u, t in zip(uptimes, timed, strict=True)]
                 )
                 timers = tuple([(timer, wait - after_ns) for timer, wait in timers])
             later = known[number, after_ns] = self.local(place, Local(core, uptimes, timers))
         return later
 
-    def chore(self, place: int, number: int) -> "Chore | None":
+    def internal_action(self, place: int, number: int) -> "InternalAction | None":
         """Return the next action that a host takes before time passes, or None."""
         core = self.locals[place][number].core
-        known = self._chores[place]
+        known = self._internal_actions[place]
         if core not in known:
-            known[core] = chore(self.hosts[place], self.cores[place][core])
+            known[core] = internal_action(self.hosts[place], self.cores[place][core])
         return known[core]
 
 
-def what_is_wrong(host: Host, step: Step, rings: bool) -> Silent | None:
-    for fact in step.events:
-        if isinstance(fact, Wrong):
-            return Silent(fact.property, fact.why)
-        if not rings or not isinstance(host, ClientHost) or not isinstance(fact, Fact):
+def failure_of(host: Host, step: Step, is_timeout: bool) -> Failure | None:
+    for event in step.events:
+        if isinstance(event, Violation):
+            return Failure(event.property, event.reason)
+        if not is_timeout or not isinstance(host, ClientHost) or not isinstance(event, NodeEvent):
             continue
         # Any completion caused by a message is an answer. One caused by the client's own timer is
         # an answer only if it has a result.
-        ended = fact.what
+        ended = event.effect
         if isinstance(ended, Complete) and type(ended.outcome) is not Ok:
-            why = f"{fact.node} gives up on its command {ended.op}: {ended.outcome}"
-            return Silent(ANSWERED, why)
+            reason = f"{event.node} gives up on its command {ended.op}: {ended.outcome}"
+            return Failure(ANSWERED, reason)
     return None
 
 
-Chore = tuple[str, int]
-RING, ASKS = "rings", "asks"
+InternalAction = tuple[str, int]
+TIMEOUT, INVOKE = "timeout", "invoke"
 
-CHORES: dict[str, Callable[[int], Callable[[Stage], None]]] = {
-    "hears its neighbour": lambda at: Stage.hear_neighbour,
-    "snapshot saved": lambda at: lambda stage: stage.snapshot_saved(at),
-    "turn ends": lambda at: lambda stage: stage.end_turn(at),
+INTERNAL_ACTIONS: dict[str, Callable[[int], Callable[[StepContext], None]]] = {
+    "hears its neighbour": lambda at: StepContext.deliver_local,
+    "snapshot saved": lambda at: lambda context: context.snapshot_saved(at),
+    "turn ends": lambda at: lambda context: context.end_turn(at),
 }
 
 
-def chore(host: Host, state: HostState) -> Chore | None:
+def internal_action(host: Host, state: HostState) -> InternalAction | None:
     """Return the next action that a host takes before time passes, or None."""
     if state.down:
         return None
     if state.inbox:
         return "hears its neighbour", 0
-    for at, seat in enumerate(state.seats):
-        if seat.turn:
+    for at, slot in enumerate(state.seats):
+        if slot.turn:
             return "turn ends", at
-        if seat.saving:
+        if slot.saving:
             return "snapshot saved", at
     if isinstance(host, ClientHost) and not state.waits and state.asked < len(host.bodies):
-        return ASKS, state.asked + 1
+        return INVOKE, state.asked + 1
     return None
 
 
-class Calmly(Stage):
+class StableContext(StepContext):
     """A step with fixed jitter, choices in rotation, and given uptimes.
 
     It records the `changed` timers, and whether a node read its uptime or drew jitter. `rank`
@@ -252,40 +254,40 @@ class Calmly(Stage):
         self.choices = choices
         self.uptimes = uptimes
         self.reads_time = self.draws = False
-        self.changed: dict[Armed, int | None] = {}
-        self.seats: list[Seated] = [
-            SeatedCalmly(self, at, seat) for at, seat in enumerate(state.seats)
+        self.changed: dict[ArmedTimer, int | None] = {}
+        self.slots: list[NodeSlot] = [
+            StableSlot(self, at, slot) for at, slot in enumerate(state.seats)
         ]
 
 
-class SeatedCalmly(Seated):
-    stage: Calmly
+class StableSlot(NodeSlot):
+    context: StableContext
 
     def uptime(self) -> int:
         super().uptime()
-        self.stage.reads_time = True
-        return self.stage.uptimes[self.at]
+        self.context.reads_time = True
+        return self.context.uptimes[self.at]
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
-        self.stage.draws = True
-        rank, last = self.stage.rank
+        self.context.draws = True
+        rank, last = self.context.rank
         return low_ns + (high_ns - low_ns) * rank // last
 
     def choose(self, options: int) -> int:
-        self.stage.choices += 1
-        return self.stage.choices % options
+        self.context.choices += 1
+        return self.context.choices % options
 
     def _carry_out(self, effect: Effect) -> None:
         if isinstance(effect, SetTimer):
             armed = self.at, (effect.path, effect.name)
-            self.stage.changed[armed] = max(effect.after_ns, 0)
+            self.context.changed[armed] = max(effect.after_ns, 0)
         elif isinstance(effect, CancelTimer):
-            self.stage.changed[self.at, (effect.path, effect.name)] = None
+            self.context.changed[self.at, (effect.path, effect.name)] = None
         else:
             super()._carry_out(effect)
 
 
-def in_order(timers: Iterable[tuple[Armed, int]]) -> tuple[tuple[Armed, int], ...]:
+def by_deadline(timers: Iterable[tuple[ArmedTimer, int]]) -> tuple[tuple[ArmedTimer, int], ...]:
     """Sort timers by deadline, then by slot and name."""
     found = list(timers)
     if len(found) > 1:
@@ -293,5 +295,5 @@ def in_order(timers: Iterable[tuple[Armed, int]]) -> tuple[tuple[Armed, int], ..
     return tuple(found)
 
 
-def _stepping(at: int, event: Any) -> Callable[[Stage], None]:
-    return lambda stage: stage.step(at, event)
+def _stepping(at: int, event: Any) -> Callable[[StepContext], None]:
+    return lambda context: context.step(at, event)

@@ -9,14 +9,13 @@ from typing import Any
 
 import msgspec
 
-from concur.base import Role
 from concur.effects import Invoke
 from concur.errors import BadInput
 from concur.machines import KeyValue, Machine
 from concur.machines.kv import Get, Put
 from concur.verify.engine.behaviour import Step
-from concur.verify.nodes.host import Cast, Host, HostState
-from concur.verify.nodes.step import Stage
+from concur.verify.nodes.host import Host, HostState, Slots, Topology
+from concur.verify.nodes.step import StepContext
 
 COMMANDS_MAX = 100
 """Commands of all clients: far more than can be explored."""
@@ -26,9 +25,9 @@ class ClientHost(Host):
     """A client that invokes the encoded commands in `bodies`, in order."""
 
     def __init__(
-        self, cast: Cast, place: int, seats: tuple[tuple[str, Role], ...], bodies: tuple[bytes, ...]
+        self, topology: Topology, place: int, slots: Slots, bodies: tuple[bytes, ...]
     ) -> None:
-        super().__init__(cast, place, seats)
+        super().__init__(topology, place, slots)
         self.bodies = bodies
 
     def moves(self, state: HostState) -> Iterable[tuple[str, Step]]:
@@ -36,11 +35,11 @@ class ClientHost(Host):
             asked = msgspec.structs.replace(state, asked=state.asked + 1, waits=True)
             invoke = Invoke(asked.asked, self.bodies[state.asked])
 
-            def act(stage: Stage) -> None:
-                stage.say(self.name, invoke)
-                stage.step(0, invoke)
+            def act(context: StepContext) -> None:
+                context.emit(self.name, invoke)
+                context.step(0, invoke)
 
-            yield from self._named(f"asks for its command {asked.asked}", asked, act)
+            yield from self._labelled(f"asks for its command {asked.asked}", asked, act)
         yield from super().moves(state)
 
 
@@ -67,9 +66,9 @@ def scripts(
         raise BadInput(f"commands: {number}, expected a whole number from 0 to {COMMANDS_MAX}")
     if number and not clients:
         raise BadInput(f"clients: none, expected at least one to ask for {number} commands")
-    dealt: list[list[Any]] = [[] for _ in range(clients)]
+    assigned: list[list[Any]] = [[] for _ in range(clients)]
     for at in range(number):
         client, turn = at % clients, at // clients
         put = turn % 2 == 0
-        dealt[client].append(Put("x", f"v{client + 1}.{turn + 1}") if put else Get("x"))
-    return tuple(tuple(script) for script in dealt)
+        assigned[client].append(Put("x", f"v{client + 1}.{turn + 1}") if put else Get("x"))
+    return tuple(tuple(script) for script in assigned)

@@ -26,8 +26,8 @@ from concur.verify.engine.packing import Packing
 TICK_NS = SECOND
 TIME, JUMP = "time", "jump"
 """The bounds that count ticks of true time, and backward jumps of a clock."""
-AT = "true time is "
-SAYS = "its clock says "
+TRUE_TIME_PREFIX = "true time is "
+READING_PREFIX = "its clock says "
 """The prefix of each clock reading in the label of a step."""
 NEEDS = ("synchronized_clock", "bounded_clock")
 """The `Tags.needs` of protocols that read clocks. The second relies on `interval()`."""
@@ -36,7 +36,7 @@ NEEDS = ("synchronized_clock", "bounded_clock")
 class Clocks(msgspec.Struct, frozen=True):
     """The bounds on wall-clock readings, in ticks."""
 
-    most: int
+    reading_max: int
     skew: int
     jumps: bool = False
 
@@ -56,22 +56,22 @@ class Clocks(msgspec.Struct, frozen=True):
     @property
     def bounded(self) -> bool:
         """Whether the skew restricts readings, so that a true time must be modelled."""
-        return self.skew < self.most
+        return self.skew < self.reading_max
 
     def times(self, last: int) -> range:
         """Return the true times at which a clock whose previous reading was `last` can be read."""
-        return range(0 if self.jumps else max(0, last - self.skew), self.most + 1)
+        return range(0 if self.jumps else max(0, last - self.skew), self.reading_max + 1)
 
     def readings(self, last: int, time: int) -> list[int]:
         """Return the possible readings at true time `time` after a reading of `last`."""
         first = max(0, time - self.skew) if self.bounded else 0
         if not self.jumps:
             first = max(first, last)
-        end = min(self.most, time + self.skew) if self.bounded else self.most
+        end = min(self.reading_max, time + self.skew) if self.bounded else self.reading_max
         return list(range(first, end + 1))
 
 
-class OnTime(Packing):
+class TimedPacking(Packing):
     """A state layout that disables steps whose true-time precondition does not hold."""
 
     @property
@@ -81,7 +81,10 @@ class OnTime(Packing):
     def price(self, costs: tuple[str, ...], state: int) -> int | None:
         if TIME in self.fields:
             time = self.bounds[TIME] - self.left(state)[TIME]
-            if any(cost.startswith(AT) and cost != f"{AT}{time}" for cost in costs):
+            if any(
+                cost.startswith(TRUE_TIME_PREFIX) and cost != f"{TRUE_TIME_PREFIX}{time}"
+                for cost in costs
+            ):
                 return None
-            costs = tuple(cost for cost in costs if not cost.startswith(AT))
+            costs = tuple(cost for cost in costs if not cost.startswith(TRUE_TIME_PREFIX))
         return super().price(costs, state)

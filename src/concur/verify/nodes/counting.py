@@ -29,7 +29,7 @@ DELEGATED = (
 """The methods of a machine that do not involve its state."""
 
 
-class Executed(msgspec.Struct, frozen=True, array_like=True):
+class CountedState(msgspec.Struct, frozen=True, array_like=True):
     """A machine's `state`, with the number of `times` that each command was executed.
 
     `repeated` is the first command that exceeded its limit.
@@ -40,7 +40,7 @@ class Executed(msgspec.Struct, frozen=True, array_like=True):
     repeated: bytes = b""
 
 
-class Packed(msgspec.Struct, frozen=True, array_like=True):
+class CountedSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """The serialised form of `CountedState`."""
 
     state: bytes
@@ -48,30 +48,30 @@ class Packed(msgspec.Struct, frozen=True, array_like=True):
     repeated: bytes
 
 
-class Counting(Machine[Executed, Any]):
+class CountingMachine(Machine[CountedState, Any]):
     """Wraps `machine`, and flags a command that is executed more often than `limits` allows."""
 
-    def __init__(self, machine: Machine[Any, Any], asked: Mapping[bytes, int]) -> None:
+    def __init__(self, machine: Machine[Any, Any], limits: Mapping[bytes, int]) -> None:
         self.machine = machine
-        self.asked = dict(asked)
+        self.limits = dict(limits)
         # Other machines define these on the class, but this class wraps many machines.
         self.name = machine.name  # type: ignore[misc]
         self.commands = machine.commands  # type: ignore[misc]
-        for verb in DELEGATED:
-            setattr(self, verb, getattr(machine, verb))
+        for method in DELEGATED:
+            setattr(self, method, getattr(machine, method))
 
-    def initial(self) -> Executed:
-        return Executed(self.machine.initial())
+    def initial(self) -> CountedState:
+        return CountedState(self.machine.initial())
 
-    def apply(self, state: Executed, command: Any) -> tuple[Executed, Any]:
+    def apply(self, state: CountedState, command: Any) -> tuple[CountedState, Any]:
         after, result = self.machine.apply(state.state, command)
         return self._counted(state, after, self.machine.encode(command)), result
 
-    def run(self, state: Executed, body: bytes) -> tuple[Executed, bytes]:
+    def run(self, state: CountedState, body: bytes) -> tuple[CountedState, bytes]:
         after, result = self.machine.run(state.state, body)
         return self._counted(state, after, body), result
 
-    def _counted(self, before: Executed, after: Any, body: bytes) -> Executed:
+    def _counted(self, before: CountedState, after: Any, body: bytes) -> CountedState:
         try:
             if self.machine.read_only(self.machine.recall(body)):
                 return before
@@ -79,30 +79,30 @@ class Counting(Machine[Executed, Any]):
         except BadInput:
             return before
         times = before.times.get(body, 0) + 1
-        too_often = not before.repeated and times > self.asked.get(body, times)
-        return Executed(
+        too_often = not before.repeated and times > self.limits.get(body, times)
+        return CountedState(
             after, before.times.put(body, times), body if too_often else before.repeated
         )
 
     # --- states -----------------------------------------------------------------------------------
 
-    def snapshot(self, state: Executed) -> bytes:
-        packed = Packed(
+    def snapshot(self, state: CountedState) -> bytes:
+        packed = CountedSnapshot(
             self.machine.snapshot(state.state), tuple(state.times.items()), state.repeated
         )
         return messages.encode(packed)
 
-    def restore(self, data: bytes) -> Executed:
-        packed = messages.decode(data, Packed)
-        return Executed(self.machine.restore(packed.state), Map(packed.times), packed.repeated)
+    def restore(self, data: bytes) -> CountedState:
+        packed = messages.decode(data, CountedSnapshot)
+        return CountedState(self.machine.restore(packed.state), Map(packed.times), packed.repeated)
 
-    def capture(self, state: Executed) -> Executed:
-        return Executed(self.machine.capture(state.state), state.times, state.repeated)
+    def capture(self, state: CountedState) -> CountedState:
+        return CountedState(self.machine.capture(state.state), state.times, state.repeated)
 
-    def release(self, captured: Any) -> Executed:
-        return Executed(self.machine.release(captured.state), captured.times, captured.repeated)
+    def release(self, captured: Any) -> CountedState:
+        return CountedState(self.machine.release(captured.state), captured.times, captured.repeated)
 
 
 def repeated(state: Any) -> bytes:
     """Return the first command that was executed too often in a machine's `state`, or b""."""
-    return state.repeated if type(state) is Executed else b""
+    return state.repeated if type(state) is CountedState else b""

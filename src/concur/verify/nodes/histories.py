@@ -38,8 +38,8 @@ from concur.values import Set
 from concur.verify.engine.behaviour import Observer
 from concur.verify.engine.interning import TooMany
 from concur.verify.nodes.host import LOST
-from concur.verify.nodes.leaders import LEADER_COMPLETENESS, Committed, Inherited, Succession
-from concur.verify.nodes.step import Fact, Wrong
+from concur.verify.nodes.leaders import LEADER_COMPLETENESS, Committed, Inherited, LeaderLogs
+from concur.verify.nodes.step import NodeEvent, Violation
 
 CHECK_S_MAX = 60.0
 """The time limit for checking one history. With so few operations, it is never approached."""
@@ -49,44 +49,44 @@ OPENING = opening("", 0).session
 
 OK, FAIL, INFO = "ok", "fail", "info"
 
-Ends = tuple[int, ...]
+Counts = tuple[int, ...]
 """The number of completed operations of each client."""
 
 
-class Ended(msgspec.Struct, frozen=True, array_like=True):
+class Completion(msgspec.Struct, frozen=True, array_like=True):
     """A completed operation. `result` is encoded; `type` is "info" if the outcome is unknown.
 
     `preceding` counts the operations that had completed when this one was invoked.
     """
 
-    seen: Ends
+    preceding: Counts
     type: str
     result: bytes = b""
 
 
-class Client(msgspec.Struct, frozen=True, array_like=True):
+class ClientHistory(msgspec.Struct, frozen=True, array_like=True):
     """A client's completed operations, and the `preceding` counts of its `pending` one, if any."""
 
-    ended: tuple[Ended, ...] = ()
-    asked: Ends | None = None
+    completed: tuple[Completion, ...] = ()
+    pending: Counts | None = None
 
 
-class Judged(msgspec.Struct, frozen=True, array_like=True):
+class CheckerState(msgspec.Struct, frozen=True, array_like=True):
     """The state of the observer.
 
     It stops changing after a `violation`, or once the run is `out_of_scope` because too many
     replicas are in `state_lost`.
     """
 
-    clients: tuple[Client, ...]
+    clients: tuple[ClientHistory, ...]
     folds: tuple[Any, ...]
-    forgotten: Set[str] = Set()
-    wrong: Wrong | None = None
-    over: bool = False
-    succession: Succession = Succession()
+    state_lost: Set[str] = Set()
+    violation: Violation | None = None
+    out_of_scope: bool = False
+    leader_logs: LeaderLogs = LeaderLogs()
 
 
-class Judge(Observer):
+class Checker(Observer):
     """Checks the consistency of client histories, validity and the protocol's properties.
 
     `scripts` maps each client id to its commands. `state_loss_max` is the number of replicas that
@@ -99,62 +99,64 @@ class Judge(Observer):
         scripts: "dict[str, tuple[Any, ...]]",
         machine: Machine[Any, Any],
         properties: Sequence[Property],
-        forget_max: int,
+        state_loss_max: int,
         consistency: str = "linearizable",
     ) -> None:
         self.scripts = scripts
         self.machine = machine
         self.properties = tuple(properties)
-        self.forget_max = forget_max
+        self.state_loss_max = state_loss_max
         self.consistency = consistency
         self._clients = {id: at for at, id in enumerate(scripts)}
         self._bodies = [[machine.encode(c) for c in script] for script in scripts.values()]
 
-    def heard(self, observed: Observe) -> bool:
+    def watches(self, observed: Observe) -> bool:
         """Return whether a property needs this observation. Fewer events mean fewer states."""
         if observed.name in (LEADER, RECOVERED):
             return True
         return any(
-            Observe in known.watches and type(known) is not LeaderUniqueness
-            for known in self.properties
+            Observe in checked.watches and type(checked) is not LeaderUniqueness
+            for checked in self.properties
         )
 
-    def initial(self) -> Judged:
-        clients = tuple(Client() for _ in self.scripts)
-        return Judged(clients, tuple(known.initial() for known in self.properties))
+    def initial(self) -> CheckerState:
+        clients = tuple(ClientHistory() for _ in self.scripts)
+        return CheckerState(clients, tuple(checked.initial() for checked in self.properties))
 
-    def after(self, value: Judged, place: int, event: Fact | Wrong) -> Judged:
-        if value.wrong is not None or value.over:
+    def after(self, value: CheckerState, place: int, event: NodeEvent | Violation) -> CheckerState:
+        if value.violation is not None or value.out_of_scope:
             return value
-        if isinstance(event, Wrong):
-            return self._wrong(value, event.property, event.why)
-        what = event.what
-        if isinstance(what, Invoke):
-            return self._asked(value, self._clients[event.node])
-        if isinstance(what, Complete):
-            return self._ended(value, self._clients[event.node], what)
-        if isinstance(what, Inherited | Committed):
+        if isinstance(event, Violation):
+            return self._violated(value, event.property, event.reason)
+        effect = event.effect
+        if isinstance(effect, Invoke):
+            return self._invoked(value, self._clients[event.node])
+        if isinstance(effect, Complete):
+            return self._completed(value, self._clients[event.node], effect)
+        if isinstance(effect, Inherited | Committed):
             try:
-                return msgspec.structs.replace(value, succession=value.succession.after(what))
+                return msgspec.structs.replace(value, leader_logs=value.leader_logs.after(effect))
             except Broken as broken:
-                return self._wrong(value, LEADER_COMPLETENESS, str(broken))
-        if isinstance(what, Observe):
-            if what == LOST:
-                forgotten = value.forgotten.add(event.node)
-                over = len(forgotten) > self.forget_max
-                return msgspec.structs.replace(value, forgotten=forgotten, over=over)
-            if what.name == RECOVERED:
-                forgotten = value.forgotten.discard(event.node)
-                value = msgspec.structs.replace(value, forgotten=forgotten)
-        elif not self._valid(value, what):
-            why = f"{event.node} decided {what.command}, which nobody asked for"
-            return self._wrong(value, "validity", why)
-        return self._folded(value, event.node, what)
+                return self._violated(value, LEADER_COMPLETENESS, str(broken))
+        if isinstance(effect, Observe):
+            if effect == LOST:
+                state_lost = value.state_lost.add(event.node)
+                out_of_scope = len(state_lost) > self.state_loss_max
+                return msgspec.structs.replace(
+                    value, state_lost=state_lost, out_of_scope=out_of_scope
+                )
+            if effect.name == RECOVERED:
+                state_lost = value.state_lost.discard(event.node)
+                value = msgspec.structs.replace(value, state_lost=state_lost)
+        elif not self._valid(value, effect):
+            reason = f"{event.node} decided {effect.command}, which nobody asked for"
+            return self._violated(value, "validity", reason)
+        return self._folded(value, event.node, effect)
 
-    def broken(self, value: Judged) -> tuple[str, str] | None:
-        if value.wrong is not None:
-            return value.wrong.property, value.wrong.why
-        if value.over:
+    def broken(self, value: CheckerState) -> tuple[str, str] | None:
+        if value.violation is not None:
+            return value.violation.property, value.violation.reason
+        if value.out_of_scope:
             return None
         verdict = self.verdict(value.clients)
         if verdict.valid is True:
@@ -169,55 +171,55 @@ class Judge(Observer):
         linearizable = self.consistency == "linearizable"
         return "linearizability" if linearizable else f"{self.consistency} consistency"
 
-    def verdict(self, clients: tuple[Client, ...]) -> Verdict:
+    def verdict(self, clients: tuple[ClientHistory, ...]) -> Verdict:
         """Check the clients' history against the protocol's consistency model."""
         history = self.history(clients)
         return check_declared(history, self.machine, self.consistency, CHECK_S_MAX, timed=False)
 
     # --- folds ------------------------------------------------------------------------------------
 
-    def _wrong(self, value: Judged, property: str, why: str) -> Judged:
-        return msgspec.structs.replace(value, wrong=Wrong(property, why))
+    def _violated(self, value: CheckerState, property: str, reason: str) -> CheckerState:
+        return msgspec.structs.replace(value, violation=Violation(property, reason))
 
-    def _folded(self, value: Judged, node: str, what: Decide | Observe) -> Judged:
+    def _folded(self, value: CheckerState, node: str, effect: Decide | Observe) -> CheckerState:
         folds = list(value.folds)
-        for at, known in enumerate(self.properties):
-            if type(what) in known.watches:
+        for at, checked in enumerate(self.properties):
+            if type(effect) in checked.watches:
                 try:
-                    folds[at] = known.after(folds[at], node, what)
+                    folds[at] = checked.after(folds[at], node, effect)
                 except Broken as broken:
-                    return self._wrong(value, known.name, str(broken))
+                    return self._violated(value, checked.name, str(broken))
         return msgspec.structs.replace(value, folds=tuple(folds))
 
-    def _valid(self, value: Judged, what: Decide) -> bool:
-        command = what.command
+    def _valid(self, value: CheckerState, effect: Decide) -> bool:
+        command = effect.command
         if not command.session or command.session.startswith(OPENING):
             return True  # an internal command of the protocol, which the machine does not execute
         return any(
-            command.body in bodies[: len(client.ended) + (client.asked is not None)]
+            command.body in bodies[: len(client.completed) + (client.pending is not None)]
             for bodies, client in zip(self._bodies, value.clients, strict=True)
         )
 
     # --- the history ------------------------------------------------------------------------------
 
-    def _asked(self, value: Judged, at: int) -> Judged:
-        seen = tuple(len(client.ended) for client in value.clients)
-        return self._with(value, at, Client(value.clients[at].ended, seen))
+    def _invoked(self, value: CheckerState, at: int) -> CheckerState:
+        preceding = tuple(len(client.completed) for client in value.clients)
+        return self._with(value, at, ClientHistory(value.clients[at].completed, preceding))
 
-    def _ended(self, value: Judged, at: int, complete: Complete) -> Judged:
+    def _completed(self, value: CheckerState, at: int, complete: Complete) -> CheckerState:
         client, outcome = value.clients[at], complete.outcome
-        assert client.asked is not None
+        assert client.pending is not None
         if isinstance(outcome, Ok):
-            ended = Ended(client.asked, OK, outcome.result)
+            completed = Completion(client.pending, OK, outcome.result)
         else:
-            ended = Ended(client.asked, FAIL if isinstance(outcome, Definite) else INFO)
-        return self._with(value, at, Client((*client.ended, ended)))
+            completed = Completion(client.pending, FAIL if isinstance(outcome, Definite) else INFO)
+        return self._with(value, at, ClientHistory((*client.completed, completed)))
 
-    def _with(self, value: Judged, at: int, client: Client) -> Judged:
+    def _with(self, value: CheckerState, at: int, client: ClientHistory) -> CheckerState:
         clients = (*value.clients[:at], client, *value.clients[at + 1 :])
         return msgspec.structs.replace(value, clients=clients)
 
-    def history(self, clients: tuple[Client, ...]) -> History:
+    def history(self, clients: tuple[ClientHistory, ...]) -> History:
         """Build a `History` with the same real-time order.
 
         Each client is one process. After an operation with an unknown outcome, it continues as a
@@ -227,52 +229,56 @@ class Judge(Observer):
         scripts = tuple(self.scripts.values())
         process = list(range(len(clients)))
         fresh = len(clients)
-        ended = [0] * len(clients)
+        completed = [0] * len(clients)
         open: list[int | None] = [None] * len(clients)
         time = 0
         while True:
             moved = False
             for at, client in enumerate(clients):
-                begun = ended[at]
-                last = client.ended[begun] if begun < len(client.ended) else None
-                seen = client.asked if last is None else last.seen
-                if seen is None:
+                begun = completed[at]
+                last = client.completed[begun] if begun < len(client.completed) else None
+                preceding = client.pending if last is None else last.preceding
+                if preceding is None:
                     continue
                 command = scripts[at][begun]
                 number = open[at]
                 if number is None:
-                    if any(ended[o] < s for o, s in enumerate(seen) if o != at):
+                    if any(completed[o] < s for o, s in enumerate(preceding) if o != at):
                         continue
                     time += 1
                     f, key, value = self.machine.event(command)
                     open[at] = history.invoke(process[at], f, key, value, time)
                     moved = True
-                elif last is not None and self._may_end(clients, open, ended, at):
+                elif last is not None and self._may_complete(clients, open, completed, at):
                     time += 1
                     self._complete(history, number, command, last, time)
                     if last.type == INFO:
                         process[at], fresh = fresh, fresh + 1
-                    ended[at], open[at] = begun + 1, None
+                    completed[at], open[at] = begun + 1, None
                     moved = True
             if not moved:
                 return history
 
-    def _may_end(
-        self, clients: tuple[Client, ...], open: list[int | None], ended: list[int], at: int
+    def _may_complete(
+        self,
+        clients: tuple[ClientHistory, ...],
+        open: list[int | None],
+        completed: list[int],
+        at: int,
     ) -> bool:
         """Return whether all invocations that precede client `at`'s next completion are added."""
         for other, client in enumerate(clients):
-            following = ended[other] + (open[other] is not None)
-            if following < len(client.ended):
-                seen: Ends | None = client.ended[following].seen
+            following = completed[other] + (open[other] is not None)
+            if following < len(client.completed):
+                preceding: Counts | None = client.completed[following].preceding
             else:
-                seen = client.asked if following == len(client.ended) else None
-            if seen is not None and other != at and seen[at] <= ended[at]:
+                preceding = client.pending if following == len(client.completed) else None
+            if preceding is not None and other != at and preceding[at] <= completed[at]:
                 return False
         return True
 
     def _complete(
-        self, history: History, number: int, command: Any, last: Ended, time: int
+        self, history: History, number: int, command: Any, last: Completion, time: int
     ) -> None:
         if last.type == OK:
             result = self.machine.decode_result(last.result)

@@ -44,18 +44,21 @@ from concur.runtime.durable import loses_state, start_kind
 from concur.values import Map
 from concur.verify.engine.behaviour import Behaviour, Step
 from concur.verify.nodes.clocks import Clocks
-from concur.verify.nodes.step import Fact, Packet, Stage, time_matters
+from concur.verify.nodes.step import NodeEvent, Packet, StepContext, reads_uptime
 
-Facts = tuple[Fact, ...]
+NodeEvents = tuple[NodeEvent, ...]
 
 TimerKey = tuple[str, TimerName]
 """The path of the node that set a timer, and the timer's name."""
+
+Slots = tuple[tuple[str, Role], ...]
+"""The id and role of the node in each slot of a host."""
 
 TICK_NS_MIN = SECOND
 """The least time by which a tick advances uptime, if no timer is due later."""
 
 
-class SeatState(msgspec.Struct, frozen=True, array_like=True):
+class SlotState(msgspec.Struct, frozen=True, array_like=True):
     """The state of a node slot: one node, and what its driver keeps for it.
 
     Attributes
@@ -110,7 +113,7 @@ class HostState(msgspec.Struct, frozen=True, array_like=True):
         last one received from it.
     """
 
-    seats: tuple[SeatState, ...]
+    seats: tuple[SlotState, ...]
     inbox: tuple[tuple[int, Deliver], ...] = ()
     incarnation: int = 1
     down: str = ""
@@ -166,7 +169,7 @@ class Rules(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.timer(name, node))
 
 
-class Cast(msgspec.Struct, frozen=True):
+class Topology(msgspec.Struct, frozen=True):
     """The nodes of a scenario and their placement, shared by all hosts.
 
     Attributes
@@ -211,31 +214,33 @@ class Host(Behaviour):
     tells: ClassVar[bool] = True
     """Whether operations that complete on this host belong to the client history."""
 
-    def __init__(self, cast: Cast, place: int, seats: tuple[tuple[str, Role], ...]) -> None:
-        self.name = seats[0][0] if seats else ""
-        self.cast = cast
+    def __init__(self, cast: Topology, place: int, seats: Slots) -> None:
+        topology, slots = cast, seats
+        self.name = slots[0][0] if slots else ""
+        self.topology = self.cast = topology  # `cast` and `seats` are the released names
+        self.slots = self.seats = slots
         self.place = place
-        self.seats = seats
-        self.names = {there: id for id, (there, at) in cast.places.items() if at == 0}
+        self.names = {there: id for id, (there, at) in topology.places.items() if at == 0}
         """The name of each host, by index."""
-        world = Circumstances(
-            config=cast.config,
-            orders=cast.orders,
-            wipes="wipe" in cast.rules.faults,
-            rings=cast.rules.rings,
+        circumstances = Circumstances(
+            config=topology.config,
+            orders=topology.orders,
+            wipes="wipe" in topology.rules.faults,
+            rings=topology.rules.rings,
         )
         self.tells_time = tuple(
-            time_matters(role.node) and cast.protocol.tells_time(role, world) for _, role in seats
+            reads_uptime(role.node) and topology.protocol.tells_time(role, circumstances)
+            for _, role in slots
         )
-        self.may_crash = all(role.place != "client" for _, role in seats)
-        self.hasty = any("send_before_durable" in role.node.unsafe_ for _, role in seats)
-        self._scratch: list[Node[Any]] = [self.new_node(at, {}) for at in range(len(seats))]
+        self.may_crash = all(role.place != "client" for _, role in slots)
+        self.hasty = any("send_before_durable" in role.node.unsafe_ for _, role in slots)
+        self._scratch: list[Node[Any]] = [self.new_node(at, {}) for at in range(len(slots))]
 
     def new_node(self, at: int, durable: dict[tuple[str, str], Any]) -> Node[Any]:
         """Create the node of slot `at` from its `durable` fields."""
-        id, role = self.seats[at]
-        cast = self.cast
-        return role.node(id, cast.protocol, cast.config, cast.machine, durable=durable)
+        id, role = self.slots[at]
+        topology = self.topology
+        return role.node(id, topology.protocol, topology.config, topology.machine, durable=durable)
 
     def scratch(self, at: int, snapshot: tuple[Any, ...]) -> Node[Any]:
         """Return the scratch node of slot `at`, restored to `snapshot`."""
@@ -246,14 +251,14 @@ class Host(Behaviour):
     # --- transitions ------------------------------------------------------------------------------
 
     def start(self) -> Iterable[Step]:
-        nobody = HostState(tuple(SeatState(None) for _ in self.seats), incarnation=0, down="new")
-        return list(self._begin(nobody))
+        empty = HostState(tuple(SlotState(None) for _ in self.slots), incarnation=0, down="new")
+        return list(self._start_nodes(empty))
 
     def receive(self, state: HostState, source: int, message: Packet) -> Iterable[Step]:
         if state.down:
             return ()  # the message stays in flight, which also models its loss
         root, _, path = message.to.partition("/")
-        at = self.cast.places[root][1]
+        at = self.topology.places[root][1]
         event = Deliver(message.source, message.message, path)
         before, name = state, self.names[source]
         if message.number:
@@ -261,7 +266,7 @@ class Host(Behaviour):
                 return ()
             heard = state.heard.put(name, message.number)
             state = msgspec.structs.replace(state, heard=heard)
-        steps = self._outcomes(state, lambda stage: stage.step(at, event))
+        steps = self._outcomes(state, lambda context: context.step(at, event))
         if not message.number:
             return list(steps)
         # A message without effect must not make earlier ones on its stream obsolete.
@@ -274,24 +279,26 @@ class Host(Behaviour):
 
     def moves(self, state: HostState) -> Iterable[tuple[str, Step]]:
         if state.down:
-            for step in self._begin(state):
+            for step in self._start_nodes(state):
                 yield state.down, step
             return
         if state.inbox:
-            yield from self._named("hears its neighbour", state, Stage.hear_neighbour)
-        for at, seat in enumerate(state.seats):
-            yield from self._rings(state, at, seat)
-            if seat.turn:
-                yield from self._named("turn ends", state, _at(Stage.end_turn, at))
-            if seat.saving:
-                yield from self._named("snapshot saved", state, _at(Stage.snapshot_saved, at))
+            yield from self._labelled("hears its neighbour", state, StepContext.deliver_local)
+        for at, slot in enumerate(state.seats):
+            yield from self._timeouts(state, at, slot)
+            if slot.turn:
+                yield from self._labelled("turn ends", state, _at(StepContext.end_turn, at))
+            if slot.saving:
+                yield from self._labelled(
+                    "snapshot saved", state, _at(StepContext.snapshot_saved, at)
+                )
         if self.may_crash:
             yield from self._crashes(state)
-        if self.cast.rules.ticks:
+        if self.topology.rules.ticks:
             yield from self._ticks(state)
 
-    def _named(
-        self, label: str, state: HostState, act: Callable[[Stage], None], cost: str = ""
+    def _labelled(
+        self, label: str, state: HostState, act: Callable[[StepContext], None], cost: str = ""
     ) -> Iterator[tuple[str, Step]]:
         costs = (cost,) if cost else ()
         for step in self._outcomes(state, act):
@@ -299,17 +306,17 @@ class Host(Behaviour):
 
     # --- steps ------------------------------------------------------------------------------------
 
-    def _outcomes(self, state: HostState, act: Callable[[Stage], None]) -> Iterator[Step]:
+    def _outcomes(self, state: HostState, act: Callable[[StepContext], None]) -> Iterator[Step]:
         """Yield the outcomes of `act`, for every combination of nondeterministic choices."""
         script: list[int] = []
         while True:
-            stage = Stage(self, state, script)
-            act(stage)
-            step = stage.outcome()
+            context = StepContext(self, state, script)
+            act(context)
+            step = context.outcome()
             yield step
-            yield from self._crash_unwritten(state, step)
-            yield from self._crash_behind(stage)
-            chosen = stage.chosen
+            yield from self._crash_before_write(state, step)
+            yield from self._crash_after_release(context)
+            chosen = context.chosen
             while chosen and chosen[-1][0] + 1 == chosen[-1][1]:
                 chosen.pop()
             if not chosen:
@@ -317,94 +324,96 @@ class Host(Behaviour):
             script = [choice for choice, _ in chosen]
             script[-1] += 1
 
-    def _restart_kind(self, seat: SeatState) -> str:
-        durable = self.cast.protocol.tags.durable
+    def _restart_kind(self, slot: SlotState) -> str:
+        durable = self.topology.protocol.tags.durable
         return start_kind(
-            seat.began, durable=durable, has_records=bool(seat.image), has_snapshot=bool(seat.saved)
+            slot.began, durable=durable, has_records=bool(slot.image), has_snapshot=bool(slot.saved)
         )
 
-    def _begin(self, state: HostState) -> Iterator[Step]:
+    def _start_nodes(self, state: HostState) -> Iterator[Step]:
         """Start the nodes of a host that is down, from their disks."""
         kind = state.down
-        kinds = [self._restart_kind(seat) if kind == "restart" else kind for seat in state.seats]
+        kinds = [self._restart_kind(slot) if kind == "restart" else kind for slot in state.seats]
         up = msgspec.structs.replace(state, down="", incarnation=state.incarnation + 1)
 
-        def begin(stage: Stage) -> None:
+        def begin(context: StepContext) -> None:
             for at, how in enumerate(kinds):
-                stage.create(at, how)
+                context.create(at, how)
             for at, how in enumerate(kinds):
-                saved = dict(stage.seat(at).saved).get("")
-                stage.step(at, Start(how, up.incarnation, saved))
+                saved = dict(context.slot_state(at).saved).get("")
+                context.step(at, Start(how, up.incarnation, saved))
 
         return self._outcomes(up, begin)
 
     # --- timers and time --------------------------------------------------------------------------
 
-    def _rings(self, state: HostState, at: int, seat: SeatState) -> Iterator[tuple[str, Step]]:
-        for key, due in seat.timers:
+    def _timeouts(self, state: HostState, at: int, slot: SlotState) -> Iterator[tuple[str, Step]]:
+        for key, due in slot.timers:
             path, name = key
-            cost = self.cast.rules.timer(name, self.seats[at][0])
+            cost = self.topology.rules.timer(name, self.slots[at][0])
             if not cost:
                 continue
-            waits = _with(state, at, timers=tuple([t for t in seat.timers if t[0] != key]))
-            then = max(seat.uptime, due) if self.tells_time[at] else 0
-            late = _with(waits, at, uptime=then)
-            ring = Timer(name, path)
-            for step in self._outcomes(late, lambda stage: stage.step(at, ring)):  # noqa: B023
+            disarmed = _with(state, at, timers=tuple([t for t in slot.timers if t[0] != key]))
+            then = max(slot.uptime, due) if self.tells_time[at] else 0
+            late = _with(disarmed, at, uptime=then)
+            timeout = Timer(name, path)
+            for step in self._outcomes(late, lambda context: context.step(at, timeout)):  # noqa: B023
                 idle = not step.sends and not step.events and not step.costs
-                if idle and _with(step.state, at, uptime=seat.uptime) in (waits, state):
+                if idle and _with(step.state, at, uptime=slot.uptime) in (disarmed, state):
                     continue
                 yield (
-                    f"{self.seats[at][0]} timer {_words(key)}",
+                    f"{self.slots[at][0]} timer {timer_label(key)}",
                     step._replace(costs=(cost, *step.costs)),
                 )
 
     def _ticks(self, state: HostState) -> Iterator[tuple[str, Step]]:
         """Advance this host's uptime to the deadline of its last timer, or beyond."""
         moved = state
-        for at, seat in enumerate(state.seats):
+        for at, slot in enumerate(state.seats):
             if self.tells_time[at]:
-                last = max([due for _, due in seat.timers], default=0)
-                moved = _with(moved, at, uptime=max(last, seat.uptime + TICK_NS_MIN))
+                last = max([due for _, due in slot.timers], default=0)
+                moved = _with(moved, at, uptime=max(last, slot.uptime + TICK_NS_MIN))
         if moved is not state:
             yield "time passes", Step(moved, costs=("tick",))
 
     # --- crashes ----------------------------------------------------------------------------------
 
     def _crashes(self, state: HostState) -> Iterator[tuple[str, Step]]:
-        for fault in self.cast.rules.faults:
-            after, said = self._crashed(state, wiped=fault == "wipe")
-            yield fault, Step(after, events=said, costs=(fault,))
+        for fault in self.topology.rules.faults:
+            after, lost = self._crashed(state, wiped=fault == "wipe")
+            yield fault, Step(after, events=lost, costs=(fault,))
 
-    def _crashed(self, state: HostState, *, wiped: bool = False) -> tuple[HostState, Facts]:
+    def _crashed(self, state: HostState, *, wiped: bool = False) -> tuple[HostState, NodeEvents]:
         """Return the state after a crash, and the events to report to the observer."""
-        seats = tuple(
-            SeatState(
+        slots = tuple(
+            SlotState(
                 None,
-                Map() if wiped else seat.image,
-                () if wiped else seat.saved,
-                began=seat.began,
+                Map() if wiped else slot.image,
+                () if wiped else slot.saved,
+                began=slot.began,
             )
-            for seat in state.seats
+            for slot in state.seats
         )
         down = "wiped" if wiped else "restart"
-        if all(self._restart_kind(seat) == "wiped" for seat in seats):
+        if all(self._restart_kind(slot) == "wiped" for slot in slots):
             down = "wiped"
-        forgets = loses_state(self.cast.protocol.tags, wiped=wiped)
-        said = (
-            (Fact(self.name, LOST),) if forgets and self.name in self.cast.config.universe else ()
+        forgets = loses_state(self.topology.protocol.tags, wiped=wiped)
+        lost = (
+            (NodeEvent(self.name, LOST),)
+            if forgets and self.name in self.topology.config.universe
+            else ()
         )
         after = HostState(
-            seats,
+            slots,
             incarnation=state.incarnation,
             down=down,
             wall=state.wall,
             sent=state.sent,
             heard=state.heard,
         )
-        return after, said
+        return after, lost
 
-    def _crash_unwritten(self, state: HostState, step: Step) -> Iterator[Step]:
+    def _crash_before_write(self, state: HostState, step: Step) -> Iterator[Step]:
         """Yield a crash after a step's messages have left but before its record is written.
 
         Only mutants send that early (`concur.testing.unsafe`). This loses the record of one step,
@@ -412,19 +421,19 @@ class Host(Behaviour):
         """
         pairs = zip(state.seats, step.state.seats, strict=True)
         wrote = any(before.image != after.image for before, after in pairs)
-        if self.hasty and wrote and "crash" in self.cast.rules.faults:
-            after, said = self._crashed(state)
+        if self.hasty and wrote and "crash" in self.topology.rules.faults:
+            after, lost = self._crashed(state)
             label = ", ".join(filter(None, (step.label, "crash: sent, but not written")))
-            yield Step(after, step.sends, (*step.events, *said), label, ("crash",))
+            yield Step(after, step.sends, (*step.events, *lost), label, ("crash",))
 
-    def _crash_behind(self, stage: Stage) -> Iterator[Step]:
+    def _crash_after_release(self, context: StepContext) -> Iterator[Step]:
         """Yield the crashes between an early send (`Node.release`) and the record after it."""
-        if not stage.ahead or stage.failed or "crash" not in self.cast.rules.faults:
+        if not context.early_sends or context.failed or "crash" not in self.topology.rules.faults:
             return
-        for record, ahead, sends, facts in stage.ahead:
-            after, said = self._crashed(ahead)
-            label = ", ".join((*stage.words, f"{AHEAD}{record}"))
-            yield Step(after, sends, (*facts, *said), label, ("crash",))
+        for record, on_disk, sends, events in context.early_sends:
+            after, lost = self._crashed(on_disk)
+            label = ", ".join((*context.notes, f"{CRASH_AFTER_RELEASE}{record}"))
+            yield Step(after, sends, (*events, *lost), label, ("crash",))
 
     # --- display ----------------------------------------------------------------------------------
 
@@ -432,40 +441,42 @@ class Host(Behaviour):
         if state.down:
             return f"down (next: {state.down})"
         lines = []
-        for (id, role), seat in zip(self.seats, state.seats, strict=True):
-            assert seat.node is not None
-            fields = zip(role.node.fields_, seat.node[0], strict=False)
+        for (id, role), slot in zip(self.slots, state.seats, strict=True):
+            assert slot.node is not None
+            fields = zip(role.node.fields_, slot.node[0], strict=False)
             changed = [
                 f"{field}={value!r}"
                 for field, value in fields
                 if value != role.node.defaults_[field] and field != "machine_state"
             ]
-            armed = ", ".join(_words(key) for key, _ in seat.timers)
+            armed = ", ".join(timer_label(key) for key, _ in slot.timers)
             lines.append(f"{id}: {', '.join(changed)}; timers {armed or 'none'}")
         return "; ".join(lines)
 
 
-AHEAD = "crash: before it wrote record "
+CRASH_AFTER_RELEASE = "crash: before it wrote record "
 """The label of a crash after an early send; the number of the lost record follows."""
 LOST = Observe("memory lost", ())
 """The observation that reports the loss of a replica's promised state to the observer."""
 
 
-def _at(act: Callable[[Stage, int], None], at: int) -> Callable[[Stage], None]:
-    return lambda stage: act(stage, at)
+def _at(act: Callable[[StepContext, int], None], at: int) -> Callable[[StepContext], None]:
+    return lambda context: act(context, at)
 
 
 def _with(state: HostState, at: int, **changes: Any) -> HostState:
     """Return `state` with some fields of slot `at` replaced."""
-    seat = msgspec.structs.replace(state.seats[at], **changes)
-    seats = (*state.seats[:at], seat, *state.seats[at + 1 :])
-    return msgspec.structs.replace(state, seats=seats)
+    slot = msgspec.structs.replace(state.seats[at], **changes)
+    slots = (*state.seats[:at], slot, *state.seats[at + 1 :])
+    return msgspec.structs.replace(state, seats=slots)
 
 
-def _words(key: TimerKey) -> str:
+def timer_label(key: TimerKey) -> str:
     path, name = key
-    words = name if isinstance(name, str) else " ".join(map(str, name))
-    return f"{path}/{words}" if path else words
+    text = name if isinstance(name, str) else " ".join(map(str, name))
+    return f"{path}/{text}" if path else text
 
 
-__all__ = ["LOST", "Cast", "Host", "HostState", "Rules", "SeatState"]
+Cast, SeatState = Topology, SlotState  # the released names
+
+__all__ = ["LOST", "Cast", "Host", "HostState", "Rules", "SeatState", "SlotState", "Topology"]

@@ -39,7 +39,9 @@ class Committed(msgspec.Struct, frozen=True, array_like=True):
     entry: Any
 
 
-def news(before: Leadership | None, now: Leadership | None) -> Iterator[Inherited | Committed]:
+def leadership_events(
+    before: Leadership | None, now: Leadership | None
+) -> Iterator[Inherited | Committed]:
     """Yield the leadership events of a step, given the node's leadership before and after it."""
     if now is None:
         return
@@ -52,26 +54,26 @@ def news(before: Leadership | None, now: Leadership | None) -> Iterator[Inherite
             yield Committed(ballot, index, log[index])
 
 
-class Succession(msgspec.Struct, frozen=True, array_like=True):
+class LeaderLogs(msgspec.Struct, frozen=True, array_like=True):
     """The initial log of each ballot, and for each index the lowest ballot that committed it."""
 
     inherited: Map[Any, Inherited] = Map()
     committed: Map[int, Committed] = Map()
 
-    def after(self, new: Inherited | Committed) -> "Succession":
+    def after(self, new: Inherited | Committed) -> "LeaderLogs":
         """Return the state after event `new`. Raises Broken if a leader lacks a committed entry."""
         if isinstance(new, Inherited):
             for committed in self.committed.values():
                 _compare(committed, new)
             if new.ballot in self.inherited:  # the leader resumes its ballot after a restart
                 return self
-            return Succession(self.inherited.put(new.ballot, new), self.committed)
+            return LeaderLogs(self.inherited.put(new.ballot, new), self.committed)
         for inherited in self.inherited.values():
             _compare(new, inherited)
         known = self.committed.get(new.index)
         if known is not None and known.ballot <= new.ballot:
             return self
-        return Succession(self.inherited, self.committed.put(new.index, new))
+        return LeaderLogs(self.inherited, self.committed.put(new.index, new))
 
 
 def _compare(committed: Committed, inherited: Inherited) -> None:

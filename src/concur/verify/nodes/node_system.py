@@ -7,8 +7,8 @@ from concur.verify.engine.behaviour import Behaviour, Observer
 from concur.verify.engine.packing import LOCAL_MASK
 from concur.verify.engine.system import Action, System
 from concur.verify.exploration import Moment
-from concur.verify.nodes.clocks import TIME, OnTime
-from concur.verify.nodes.histories import OK, Judge
+from concur.verify.nodes.clocks import TIME, TimedPacking
+from concur.verify.nodes.histories import OK, Checker
 from concur.verify.nodes.prefix import play
 
 
@@ -22,7 +22,7 @@ class NodeSystem(System):
     * The initial states are those after the `prologue`, with the full bounds remaining.
     """
 
-    layout = OnTime
+    layout = TimedPacking
 
     def __init__(
         self,
@@ -75,19 +75,19 @@ class NodeSystem(System):
         return tuple((state >> shift) & LOCAL_MASK for shift in self.packing.shifts)
 
     def successors(self, state: int) -> list[int]:
-        if self.observed(state).over:
+        if self.observed(state).out_of_scope:
             return []
         return self._lose_copies(super().successors(state))
 
     def actions(self, state: int) -> list[tuple[Action, int]]:
-        if self.observed(state).over:
+        if self.observed(state).out_of_scope:
             return []
         found = super().actions(state)
         after = self._lose_copies([new for _, new in found])
         return [(action, new) for (action, _), new in zip(found, after, strict=True)]
 
     def ends(self, state: int) -> bool:
-        over: bool = self.observed(state).over
+        over: bool = self.observed(state).out_of_scope
         return over
 
     def trimmed(self, state: int) -> int:
@@ -112,17 +112,19 @@ class NodeSystem(System):
 
     def any_answered(self) -> bool:
         """Return whether a client operation completed in some history seen so far."""
-        return any(client.ended for judged in self._observed.values for client in judged.clients)
+        return any(
+            client.completed for observed in self._observed.values for client in observed.clients
+        )
 
     def all_answered(self) -> bool:
         """Return whether each command of each client succeeded in some history seen so far."""
-        assert isinstance(self.observer, Judge)
+        assert isinstance(self.observer, Checker)
         succeeded = {
             (number, position)
-            for judged in self._observed.values
-            for number, client in enumerate(judged.clients)
-            for position, ended in enumerate(client.ended)
-            if ended.type == OK
+            for observed in self._observed.values
+            for number, client in enumerate(observed.clients)
+            for position, completion in enumerate(client.completed)
+            if completion.type == OK
         }
         return len(succeeded) == sum(map(len, self.observer.scripts.values()))
 

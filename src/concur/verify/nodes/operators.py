@@ -11,15 +11,15 @@ from typing import ClassVar
 
 import msgspec
 
-from concur.base import Protocol, Role
+from concur.base import Protocol
 from concur.effects import Invoke
 from concur.errors import BadInput
 from concur.messages import encode
 from concur.node import Config
 from concur.parts.membership import OPERATOR, Order, order_body
 from concur.verify.engine.behaviour import Step
-from concur.verify.nodes.host import Cast, Host, HostState
-from concur.verify.nodes.step import Stage
+from concur.verify.nodes.host import Host, HostState, Slots, Topology
+from concur.verify.nodes.step import StepContext
 
 
 class OperatorHost(Host):
@@ -28,9 +28,9 @@ class OperatorHost(Host):
     tells: ClassVar[bool] = False
 
     def __init__(
-        self, cast: Cast, place: int, seats: tuple[tuple[str, Role], ...], orders: tuple[Order, ...]
+        self, topology: Topology, place: int, slots: Slots, orders: tuple[Order, ...]
     ) -> None:
-        super().__init__(cast, place, seats)
+        super().__init__(topology, place, slots)
         self.orders = orders
 
     def moves(self, state: HostState) -> Iterable[tuple[str, Step]]:
@@ -38,16 +38,16 @@ class OperatorHost(Host):
             order = self.orders[state.asked]
             asked = msgspec.structs.replace(state, asked=state.asked + 1, waits=True)
 
-            def act(stage: Stage) -> None:
+            def act(context: StepContext) -> None:
                 if state.waits:
-                    stage.under_way.append(state.asked)
-                stage.step(0, Invoke(asked.asked, encode(order)))
+                    context.in_flight.append(state.asked)
+                context.step(0, Invoke(asked.asked, encode(order)))
 
-            yield from self._named(f"orders {words_of(order)}", asked, act)
+            yield from self._labelled(f"orders {format_order(order)}", asked, act)
         yield from super().moves(state)
 
 
-def orders_of(
+def parse_orders(
     given: Iterable["Order | str"], protocol: Protocol, config: Config
 ) -> tuple[Order, ...]:
     """Validate admin commands, parsing texts such as "members=r1,r2 learners=r5" or "leader=r2".
@@ -62,7 +62,7 @@ def orders_of(
         for name in (*order.members, *order.learners, *filter(None, [order.leader])):
             if name not in config.universe:
                 known = ", ".join(config.universe)
-                raise BadInput(f"orders: {words_of(order)}: {name!r}, expected some of {known}")
+                raise BadInput(f"orders: {format_order(order)}: {name!r}, expected some of {known}")
     return found
 
 
@@ -80,7 +80,7 @@ def _parsed(text: str) -> Order:
     return Order(members, learners, settings["leader"])
 
 
-def words_of(order: Order) -> str:
+def format_order(order: Order) -> str:
     """Return an admin command in the text form that `parse_orders` reads."""
     settings = {
         "members": ",".join(order.members),

@@ -23,9 +23,9 @@ from concur.verify.exploration import Moment
 QUIET, AMONG = "quiet", "quiet among "
 QUIET_MAX = 10_000
 """The limit on the events of one `quiet` entry."""
-OF_ITSELF = ("hears its neighbour", "turn ends", "snapshot saved")
+INTERNAL = ("hears its neighbour", "turn ends", "snapshot saved")
 """The actions of a host that need no external trigger."""
-WORDS_MAX = 90
+LABEL_CHARS_MAX = 90
 """The length to which labels are truncated in error messages."""
 
 
@@ -57,45 +57,45 @@ def play(system: Playable, state: int, prologue: Sequence[str]) -> list[Moment]:
         if not entry.strip():
             raise BadInput(f"{where}: is empty, expected an event, or {QUIET}")
         if entry == QUIET or entry.startswith(AMONG):
-            _calm(system, moments, entry.removeprefix(AMONG) if entry != QUIET else "", where)
+            _quiesce(system, moments, entry.removeprefix(AMONG) if entry != QUIET else "", where)
         else:
-            moments.append(_one(system, moments[-1].state, entry, where))
+            moments.append(_take_event(system, moments[-1].state, entry, where))
     return moments
 
 
-def _one(system: Playable, state: int, entry: str, where: str) -> Moment:
+def _take_event(system: Playable, state: int, entry: str, where: str) -> Moment:
     options = [(system.label(action), after) for action, after in system.actions(state)]
-    meant = [option for option in options if option[0] == entry]
-    meant = meant or [option for option in options if entry in option[0]]
-    if len({system.refilled(after) for _, after in meant}) != 1:
-        what = "several events are" if meant else "no event is"
-        known = "; ".join(dict.fromkeys(_short(label) for label, _ in meant or options))
+    matches = [option for option in options if option[0] == entry]
+    matches = matches or [option for option in options if entry in option[0]]
+    if len({system.refilled(after) for _, after in matches}) != 1:
+        what = "several events are" if matches else "no event is"
+        known = "; ".join(dict.fromkeys(_short(label) for label, _ in matches or options))
         raise BadInput(f"{where}: {what} {entry!r}; expected one of: {known}")
-    label, after = meant[0]
+    label, after = matches[0]
     return Moment(label, system.refilled(after))
 
 
-def _calm(system: Playable, moments: list[Moment], among: str, where: str) -> None:
+def _quiesce(system: Playable, moments: list[Moment], among: str, where: str) -> None:
     known = system.names()
     names = [name.strip() for name in among.split(",")] if among else known
     for name in names:
         if name not in known:
             raise BadInput(f"{where}: {name!r}, expected some of {', '.join(known)}")
     places = [known.index(name) for name in names]
-    heard: set[tuple[int, int, Any]] = set()
+    delivered: set[tuple[int, int, Any]] = set()
     """Messages that stay in flight after delivery; each is delivered only once."""
     for _ in range(QUIET_MAX):
         state = moments[-1].state
         for action, after in system.actions(state):
-            by_itself = action.kind == "receive" or action.name in OF_ITSELF
+            internal = action.kind == "receive" or action.name in INTERNAL
             here = action.place in places and action.source in places
             envelope = (action.source, action.place, action.message)
             if action.kind == "receive" and system.keeps(*envelope):
-                if envelope in heard:
+                if envelope in delivered:
                     continue
-                if by_itself and here and not action.step.costs:
-                    heard.add(envelope)
-            if by_itself and here and not action.step.costs:
+                if internal and here and not action.step.costs:
+                    delivered.add(envelope)
+            if internal and here and not action.step.costs:
                 moments.append(Moment(system.label(action), system.refilled(after)))
                 break
         else:
@@ -104,4 +104,4 @@ def _calm(system: Playable, moments: list[Moment], among: str, where: str) -> No
 
 
 def _short(label: str) -> str:
-    return label if len(label) <= WORDS_MAX else label[: WORDS_MAX - 3] + "..."
+    return label if len(label) <= LABEL_CHARS_MAX else label[: LABEL_CHARS_MAX - 3] + "..."

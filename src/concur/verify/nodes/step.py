@@ -31,17 +31,17 @@ from concur.runtime.addresses import address, recipients
 from concur.runtime.durable import apply_record, restored
 from concur.values import Map
 from concur.verify.engine.behaviour import Step
-from concur.verify.nodes.clocks import AT, JUMP, SAYS, TICK_NS, Clocks
+from concur.verify.nodes.clocks import JUMP, READING_PREFIX, TICK_NS, TRUE_TIME_PREFIX, Clocks
 from concur.verify.nodes.counting import AT_MOST_ONCE, repeated
-from concur.verify.nodes.leaders import Committed, Inherited, news
+from concur.verify.nodes.leaders import Committed, Inherited, leadership_events
 
 if TYPE_CHECKING:
-    from concur.verify.nodes.host import Host, HostState, SeatState
+    from concur.verify.nodes.host import Host, HostState, SlotState
 
 TURN_END = TurnEnd()
 
 
-class Ahead(NamedTuple):
+class EarlySend(NamedTuple):
     """The messages and events that have left a host before record number `record` is written.
 
     Records are numbered from 1 within a transition. The slots of `state` hold only what is on disk.
@@ -50,7 +50,7 @@ class Ahead(NamedTuple):
     record: int
     state: "HostState"
     sends: "tuple[tuple[int, Packet], ...]"
-    facts: "tuple[Fact | Wrong, ...]"
+    events: "tuple[NodeEvent | Violation, ...]"
 
 
 class Packet(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -69,21 +69,21 @@ class Packet(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return f"{self.message} from {self.source} to {self.to}"
 
 
-class Fact(msgspec.Struct, frozen=True, array_like=True):
+class NodeEvent(msgspec.Struct, frozen=True, array_like=True):
     """An invocation, completion, decision, observation or leadership event at `node`."""
 
     node: str
-    what: Decide | Observe | Complete | Invoke | Inherited | Committed
+    effect: Decide | Observe | Complete | Invoke | Inherited | Committed
 
 
-class Wrong(msgspec.Struct, frozen=True, array_like=True):
+class Violation(msgspec.Struct, frozen=True, array_like=True):
     """A violated property, with an explanation."""
 
     property: str
-    why: str
+    reason: str
 
 
-class Stage:
+class StepContext:
     """Accumulates the result of one step of `host` from `state`.
 
     `script` fixes the first nondeterministic choices; later ones take option 0. `chosen` records
@@ -97,73 +97,73 @@ class Stage:
         self.chosen: list[tuple[int, int]] = []
         self.sends: list[tuple[int, Packet]] = []
         self.sent = state.sent
-        self.facts: list[Fact | Wrong] = []
+        self.events: list[NodeEvent | Violation] = []
         self.inbox = list(state.inbox)
-        self.seats = [Seated(self, at, seat) for at, seat in enumerate(state.seats)]
-        self.under_way = [state.asked] if state.waits else []
+        self.slots = [NodeSlot(self, at, slot_state) for at, slot_state in enumerate(state.seats)]
+        self.in_flight = [state.asked] if state.waits else []
         self.wall = state.wall
         self.time: int | None = None  # the true time, once a clock reading has fixed it
-        self.words: list[str] = []
+        self.notes: list[str] = []
         self.costs: list[str] = []
         self.failed = False
         self.records = 0
-        self.ahead: list[Ahead] = []
+        self.early_sends: list[EarlySend] = []
 
-    def seat(self, at: int) -> "SeatState":
+    def slot_state(self, at: int) -> "SlotState":
         return self.state.seats[at]
 
     # --- actions ----------------------------------------------------------------------------------
 
     def create(self, at: int, kind: str) -> None:
         """Create the node of slot `at` from its disk, for a start of the given kind."""
-        self.seats[at].create(kind)
+        self.slots[at].create(kind)
 
     def step(self, at: int, event: Event) -> None:
         """Handle `event` in slot `at`, then end the turn unless that is a separate event."""
-        seated = self.seats[at]
-        seated.step(event)
-        if self.failed or not seated.node.needs_turn_end():
+        slot = self.slots[at]
+        slot.step(event)
+        if self.failed or not slot.node.needs_turn_end():
             return
-        if self.host.cast.rules.turns:
-            seated.turn = True
+        if self.host.topology.rules.turns:
+            slot.turn = True
         else:
-            seated.step(TURN_END)
+            slot.step(TURN_END)
 
-    def hear_neighbour(self) -> None:
+    def deliver_local(self) -> None:
         at, event = self.inbox.pop(0)
         self.step(at, event)
 
     def end_turn(self, at: int) -> None:
-        self.seats[at].turn = False
-        self.seats[at].step(TURN_END)
+        self.slots[at].turn = False
+        self.slots[at].step(TURN_END)
 
     def snapshot_saved(self, at: int) -> None:
-        seated = self.seats[at]
-        path, snapshot = seated.saving.pop(0)
-        seated.saved[path] = snapshot
+        slot = self.slots[at]
+        path, snapshot = slot.saving.pop(0)
+        slot.saved[path] = snapshot
         self.step(at, SnapshotSaved(snapshot.index, path))
 
     # --- results ----------------------------------------------------------------------------------
 
     def outcome(self) -> Step:
-        words, costs = ", ".join(self.words), tuple(self.costs)
+        notes, costs = ", ".join(self.notes), tuple(self.costs)
         if self.failed:  # fail-stop: nothing is persisted or sent (docs/contract.md, rule 1)
-            return Step(self.state, (), tuple(self.facts), words, costs)
-        seats = tuple([seated.state() for seated in self.seats])
-        for seated, seat in zip(self.seats, seats, strict=True):
-            if seat is not seated.before:
-                seated.check()
+            return Step(self.state, (), tuple(self.events), notes, costs)
+        slots = tuple([slot.state() for slot in self.slots])
+        for slot, slot_state in zip(self.slots, slots, strict=True):
+            if slot_state is not slot.before:
+                slot.check()
         after = msgspec.structs.replace(
             self.state,
-            seats=seats,
+            seats=slots,
             inbox=tuple(self.inbox),
             sent=self.sent,
-            waits=self.state.asked in self.under_way,
+            waits=self.state.asked in self.in_flight,
             wall=self.wall,
         )
-        if all(map(is_, seats, self.state.seats)) and after == self.state:
+        if all(map(is_, slots, self.state.seats)) and after == self.state:
             after = self.state
-        return Step(after, tuple(self.sends), tuple(self.facts), words, costs)
+        return Step(after, tuple(self.sends), tuple(self.events), notes, costs)
 
     def branch(self, options: int) -> int:
         """Make the next choice among `options`, following the script."""
@@ -174,7 +174,7 @@ class Stage:
 
     def read_clock(self) -> tuple[int, Clocks]:
         """Choose a reading of this host's wall clock, in ticks (`concur.verify.nodes.clocks`)."""
-        clocks = self.host.cast.rules.clocks
+        clocks = self.host.topology.rules.clocks
         if clocks is None:
             raise NeedsClock(
                 f"{self.host.name} reads the wall clock, which the model checker does not have "
@@ -183,37 +183,41 @@ class Stage:
         if clocks.bounded and self.time is None:
             times = clocks.times(self.wall)
             self.time = times[self.branch(len(times))]
-            self.costs.append(f"{AT}{self.time}")
+            self.costs.append(f"{TRUE_TIME_PREFIX}{self.time}")
         readings = clocks.readings(self.wall, self.time or 0)
-        said = readings[self.branch(len(readings))]
-        if said < self.wall:
+        reading = readings[self.branch(len(readings))]
+        if reading < self.wall:
             self.costs.append(JUMP)
-        self.wall = said
-        self.words.append(f"{SAYS}{said}")
-        return said, clocks
+        self.wall = reading
+        self.notes.append(f"{READING_PREFIX}{reading}")
+        return reading, clocks
 
-    def say(self, node: str, what: Decide | Observe | Complete | Invoke) -> None:
-        if type(what) is Observe and not self.host.cast.rules.heard(what):
+    def emit(self, node: str, effect: Decide | Observe | Complete | Invoke) -> None:
+        if type(effect) is Observe and not self.host.topology.rules.heard(effect):
             return
-        if type(what) is Complete:
-            if what.op not in self.under_way:
-                why = f"{what.op} ended, which was not under way"
-                self.facts.append(Wrong("every_operation_ends_exactly_once", f"{node}: {why}"))
-            self.under_way = [op for op in self.under_way if op != what.op]
+        if type(effect) is Complete:
+            if effect.op not in self.in_flight:
+                reason = f"{effect.op} ended, which was not under way"
+                self.events.append(
+                    Violation("every_operation_ends_exactly_once", f"{node}: {reason}")
+                )
+            self.in_flight = [op for op in self.in_flight if op != effect.op]
             if not self.host.tells:
                 return
-        self.facts.append(Fact(node, what))
+        self.events.append(NodeEvent(node, effect))
 
-    def note_record(self, *, ahead: bool) -> None:
-        """Count a record that is about to be written. If `ahead`, earlier effects have left."""
+    def note_record(self, *, sent_early: bool) -> None:
+        """Count a record that is about to be written. If `sent_early`, earlier effects have left."""
         self.records += 1
-        if ahead:
-            disks = tuple([seated.disk() for seated in self.seats])
+        if sent_early:
+            disks = tuple([slot.disk() for slot in self.slots])
             state = msgspec.structs.replace(self.state, seats=disks, sent=self.sent, wall=self.wall)
-            self.ahead.append(Ahead(self.records, state, tuple(self.sends), tuple(self.facts)))
+            self.early_sends.append(
+                EarlySend(self.records, state, tuple(self.sends), tuple(self.events))
+            )
 
-    def post(self, source: str, to: str, message: Message, stream: bool) -> None:
-        place = self.host.cast.places.get(to.partition("/")[0])
+    def send(self, source: str, to: str, message: Message, stream: bool) -> None:
+        place = self.host.topology.places.get(to.partition("/")[0])
         if place is None:
             return  # the recipient is not modelled, such as an operator without commands
         if place[0] == self.host.place:
@@ -227,14 +231,14 @@ class Stage:
             self.sends.append((place[0], Packet(source, to, message, number)))
 
 
-class Seated:
+class NodeSlot:
     """One node during a step, and the source of its inputs. The node is restored on first use."""
 
-    def __init__(self, stage: Stage, at: int, before: "SeatState") -> None:
-        self.stage = stage
+    def __init__(self, context: StepContext, at: int, before: "SlotState") -> None:
+        self.context = context
         self.at = at
         self.before = before
-        self.id, role = stage.host.seats[at]
+        self.id, role = context.host.slots[at]
         self.stream = role.links == "stream"
         self._node: Node[Any] | None = None
         self.image: dict[tuple[str, str], Any] | None = None
@@ -249,18 +253,18 @@ class Seated:
     def node(self) -> Node[Any]:
         if self._node is None:
             assert self.before.node is not None
-            self._node = self.stage.host.scratch(self.at, self.before.node)
+            self._node = self.context.host.scratch(self.at, self.before.node)
             self._node.bind(self)
         return self._node
 
     def create(self, kind: str) -> None:
         self.began = kind
         durable = restored(dict(self.before.image.items()), self.saved)
-        self._node = self.stage.host.new_node(self.at, durable)
+        self._node = self.context.host.new_node(self.at, durable)
         self._node.bind(self)
 
     def step(self, event: Event) -> None:
-        if self.stage.failed:
+        if self.context.failed:
             return
         led = self.node.leadership()
         try:
@@ -270,35 +274,35 @@ class Seated:
         except Exception as error:
             if _raised_by_checker(error):
                 raise
-            why = f"{type(error).__name__}: {error} in {event} at {self.id}"
-            self.stage.facts.append(Wrong("no_step_raises", why))
-            self.stage.failed = True
+            reason = f"{type(error).__name__}: {error} in {event} at {self.id}"
+            self.context.events.append(Violation("no_step_raises", reason))
+            self.context.failed = True
             return
         for at, effect in enumerate(effects):
             if type(effect) is Persist:
-                self.stage.note_record(ahead=at > 0)
+                self.context.note_record(sent_early=at > 0)
             self._carry_out(effect)
-        for new in news(led, self.node.leadership()):
-            self.stage.facts.append(Fact(self.id, new))
+        for new in leadership_events(led, self.node.leadership()):
+            self.context.events.append(NodeEvent(self.id, new))
 
     def check(self) -> None:
         """Check the node's invariants and at-most-once execution, if the node was restored."""
         if self._node is not None:
             for name in self._node.broken_invariants():
-                self.stage.facts.append(Wrong(name, f"broken at {self.id}"))
+                self.context.events.append(Violation(name, f"broken at {self.id}"))
             for node in self._node.with_descendants():
                 body = repeated(node.machine_state)
                 if body:
-                    why = f"{node.id} executed {node.machine.decode(body)} once more"
-                    self.stage.facts.append(Wrong(AT_MOST_ONCE, why))
+                    reason = f"{node.id} executed {node.machine.decode(body)} once more"
+                    self.context.events.append(Violation(AT_MOST_ONCE, reason))
 
-    def disk(self) -> "SeatState":
+    def disk(self) -> "SlotState":
         """Return the state that a crash would leave at this point."""
         before = self.before
         image = before.image if self.image is None else Map(self.image.items())
         return type(before)(None, image, tuple(sorted(self.saved.items())), began=self.began)
 
-    def state(self) -> "SeatState":
+    def state(self) -> "SlotState":
         """Return the slot's new state, which is the old object if no field was rebound.
 
         Most messages change nothing, and interning an equal state would cost more than their step.
@@ -326,12 +330,12 @@ class Seated:
     # --- effects ----------------------------------------------------------------------------------
 
     def _carry_out(self, effect: Effect) -> None:
-        stage = self.stage
+        context = self.context
         if isinstance(effect, Send):
-            stage.post(address(self.id, effect.path), effect.to, effect.message, self.stream)
+            context.send(address(self.id, effect.path), effect.to, effect.message, self.stream)
         elif isinstance(effect, Multicast):
-            for to in recipients(stage.host.cast.config, self.id, effect):
-                stage.post(address(self.id, effect.path), to, effect.message, self.stream)
+            for to in recipients(context.host.topology.config, self.id, effect):
+                context.send(address(self.id, effect.path), to, effect.message, self.stream)
         elif isinstance(effect, Persist):
             if self.image is None:
                 self.image = dict(self.before.image.items())
@@ -343,13 +347,13 @@ class Seated:
         elif isinstance(effect, SaveSnapshot):
             self.saving.append((effect.path, effect.snapshot))
         else:
-            stage.say(self.id, effect)
+            context.emit(self.id, effect)
 
     def _set_timer(self, effect: SetTimer) -> None:
-        rules = self.stage.host.cast.rules
+        rules = self.context.host.topology.rules
         if not rules.durations and not rules.timer(effect.name, self.id):
             return
-        tells_time = self.stage.host.tells_time[self.at]
+        tells_time = self.context.host.tells_time[self.at]
         # If the node never reads its uptime, that stays 0, and `due` is the timer's duration.
         due = self.uptime_ns + max(effect.after_ns, 0) if tells_time or rules.durations else 0
         self.timers[effect.path, effect.name] = due
@@ -357,7 +361,7 @@ class Seated:
     # --- inputs (concur.effects.Inputs) -----------------------------------------------------------
 
     def uptime(self) -> int:
-        if not self.stage.host.tells_time[self.at]:
+        if not self.context.host.tells_time[self.at]:
             raise BadInput(
                 f"{self.id} reads uptime where the model checker does not see it: "
                 "expected self.uptime in a method of its class"
@@ -365,26 +369,26 @@ class Seated:
         return self.uptime_ns
 
     def now(self) -> int:
-        said, _ = self.stage.read_clock()
-        return said * TICK_NS
+        reading, _ = self.context.read_clock()
+        return reading * TICK_NS
 
     def interval(self) -> tuple[int, int]:
-        said, clocks = self.stage.read_clock()
-        return (said - clocks.skew) * TICK_NS, (said + clocks.skew) * TICK_NS
+        reading, clocks = self.context.read_clock()
+        return (reading - clocks.skew) * TICK_NS, (reading + clocks.skew) * TICK_NS
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
         return low_ns
 
     def choose(self, options: int) -> int:
-        choice = self.stage.branch(options)
-        self.stage.words.append(f"chose {choice + 1} of {options}")
+        choice = self.context.branch(options)
+        self.context.notes.append(f"chose {choice + 1} of {options}")
         return choice
 
     def peek(self, node: str, address: Any) -> Any:
-        place = self.stage.host.cast.places.get(node)
-        if place is None or place[0] != self.stage.host.place:
+        place = self.context.host.topology.places.get(node)
+        if place is None or place[0] != self.context.host.place:
             raise BadInput(f"{self.id} cannot read {node} directly: it is on another host")
-        return self.stage.seats[place[1]].node.cells.get(address)  # type: ignore[attr-defined]
+        return self.context.slots[place[1]].node.cells.get(address)  # type: ignore[attr-defined]
 
 
 class NeedsClock(BadInput):
@@ -395,10 +399,10 @@ def _raised_by_checker(error: Exception) -> bool:
     """Return whether `error` comes from checker code that a step called, such as its clock."""
     *_, (frame, _) = walk_tb(error.__traceback__)
     module = frame.f_globals.get("__name__", "")
-    return module.startswith("concur.verify.") and frame.f_code is not Seated.step.__code__
+    return module.startswith("concur.verify.") and frame.f_code is not NodeSlot.step.__code__
 
 
-def time_matters(role: type[Node[Any]]) -> bool:
+def reads_uptime(role: type[Node[Any]]) -> bool:
     """Return whether any method of a node class mentions `uptime`."""
     return any(
         "uptime" in code.co_names

@@ -7,14 +7,14 @@ import msgspec
 
 from concur.verify.engine.behaviour import Step
 from concur.verify.nodes.clocks import TIME, Clocks
-from concur.verify.nodes.host import Cast, Host, HostState
+from concur.verify.nodes.host import Host, HostState, Topology
 
 
 class TrueTime(Host):
     """A host without nodes whose wall clock is the true time."""
 
-    def __init__(self, cast: Cast, place: int, clocks: Clocks) -> None:
-        super().__init__(cast, place, ())
+    def __init__(self, topology: Topology, place: int, clocks: Clocks) -> None:
+        super().__init__(topology, place, ())
         self.name = "true time"
         self.clocks = clocks
 
@@ -22,7 +22,7 @@ class TrueTime(Host):
         return [Step(HostState((), incarnation=0))]
 
     def moves(self, state: HostState) -> Iterator[tuple[str, Step]]:
-        if state.wall < self.clocks.most:
+        if state.wall < self.clocks.reading_max:
             later = msgspec.structs.replace(state, wall=state.wall + 1)
             yield f"is {later.wall}", Step(later, costs=(TIME,))
 

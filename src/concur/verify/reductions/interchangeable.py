@@ -16,7 +16,7 @@ from concur.base import Circumstances
 from concur.machines import KeyValue
 from concur.machines.kv import Append, Cas, Put
 from concur.verify.engine.system import System
-from concur.verify.nodes.histories import Judge
+from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host
 from concur.verify.reductions.symmetry import Symmetry
 from concur.verify.scenario import Scenario
@@ -34,24 +34,24 @@ ALIKE_MAX = 5
 def symmetry_of(scenario: Scenario, system: System) -> Symmetry | None:
     """Return the symmetry of `system`, the model of `scenario`, or None if it has none."""
     hosts = {host.name: host for host in system.behaviours if isinstance(host, Host)}
-    assert isinstance(system.observer, Judge)
+    assert isinstance(system.observer, Checker)
     scripts: Scripts = system.observer.scripts
-    cast = next(iter(hosts.values())).cast
+    topology = next(iter(hosts.values())).topology
     world = Circumstances(
-        config=cast.config,
+        config=topology.config,
         asking=tuple((client, len(script)) for client, script in scripts.items() if script),
-        rings=cast.rules.rings,
-        orders=cast.orders,
-        wipes="wipe" in cast.rules.faults,
+        rings=topology.rules.rings,
+        orders=topology.orders,
+        wipes="wipe" in topology.rules.faults,
     )
-    bounded = {node for _, node in cast.rules.timers}
+    bounded = {node for _, node in topology.rules.timers}
     opaque = isinstance(scenario.replicated, KeyValue)
     words: list[str] = []
     exchanges: list[Exchange] = []
     for group in scenario.protocol.interchangeable(world):
         alike: list[list[str]] = []  # equivalence classes, each compared by its last member
         for id in group:
-            if id not in hosts or any(seat in bounded for seat, _ in hosts[id].seats):
+            if id not in hosts or any(slot in bounded for slot, _ in hosts[id].slots):
                 continue
             for names in alike:
                 exchange = _exchange(hosts[names[-1]], hosts[id], scripts, opaque)
@@ -66,7 +66,7 @@ def symmetry_of(scenario: Scenario, system: System) -> Symmetry | None:
         words += [_listed(names, scripts) for names in alike if len(names) > 1]
     if not exchanges:
         return None
-    return Symmetry(system, exchanges, "; ".join(words), ids=tuple(cast.places))
+    return Symmetry(system, exchanges, "; ".join(words), ids=tuple(topology.places))
 
 
 def _exchange(one: Host, other: Host, scripts: Scripts, opaque: bool) -> Exchange | None:
@@ -74,9 +74,9 @@ def _exchange(one: Host, other: Host, scripts: Scripts, opaque: bool) -> Exchang
 
     Return None if the hosts differ by more than names.
     """
-    if [role for _, role in one.seats] != [role for _, role in other.seats]:
+    if [role for _, role in one.slots] != [role for _, role in other.slots]:
         return None
-    pairs = zip(one.seats, other.seats, strict=True)
+    pairs = zip(one.slots, other.slots, strict=True)
     nodes = {a: b for (mine, _), (its, _) in pairs for a, b in ((mine, its), (its, mine))}
     mine, theirs = scripts.get(one.name, ()), scripts.get(other.name, ())
     if mine == theirs:

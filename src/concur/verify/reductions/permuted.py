@@ -15,9 +15,9 @@ from concur.verify.engine.answers import TransitionCache
 from concur.verify.engine.behaviour import Behaviour
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
-from concur.verify.nodes.histories import Judge, Judged
+from concur.verify.nodes.histories import Checker, CheckerState
 from concur.verify.nodes.host import Host, HostState
-from concur.verify.nodes.step import Wrong
+from concur.verify.nodes.step import Violation
 from concur.verify.reductions.renaming import Renaming, difference, difference_of_hosts
 
 RENAMINGS_MAX = 5040
@@ -121,9 +121,9 @@ class Images:
         return renaming.value(value)
 
     def _rename_observed(self, renaming: Renaming, value: Any) -> Any:
-        if isinstance(value, Judged):
-            assert isinstance(self.system.observer, Judge)
-            return renaming.judged(value, tuple(self.system.observer.scripts))
+        if isinstance(value, CheckerState):
+            assert isinstance(self.system.observer, Checker)
+            return renaming.checker_state(value, tuple(self.system.observer.scripts))
         return renaming.value(value)
 
     # --- validation -------------------------------------------------------------------------------
@@ -265,14 +265,14 @@ def _without_reason(value: Any) -> Any:
 
     The reason is free text that may quote names in any form, so it cannot be renamed.
     """
-    if isinstance(value, Judged) and value.wrong is not None:
-        return msgspec.structs.replace(value, wrong=Wrong(value.wrong.property, ""))
+    if isinstance(value, CheckerState) and value.violation is not None:
+        return msgspec.structs.replace(value, violation=Violation(value.violation.property, ""))
     return value
 
 
 def _nodes(behaviour: Behaviour) -> list[type[Any]]:
     assert isinstance(behaviour, Host)
-    return [role.node for _, role in behaviour.seats]
+    return [role.node for _, role in behaviour.slots]
 
 
 def _group(generators: Sequence[Mapping[str, str]]) -> list[dict[str, str]]:

@@ -27,8 +27,8 @@ from concur.machines import Machine
 from concur.parts.transfer import Incoming, Outgoing, SnapshotChunk
 from concur.values import Map, Set
 from concur.verify.engine.interning import same
-from concur.verify.nodes.histories import Judged
-from concur.verify.nodes.host import HostState, SeatState
+from concur.verify.nodes.histories import CheckerState
+from concur.verify.nodes.host import HostState, SlotState
 
 
 class NotRenamed(ConcurError):
@@ -158,9 +158,9 @@ class Renaming:
 
     # --- host and observer states -----------------------------------------------------------------
 
-    def host(self, state: HostState, seats: Iterable[type[Any]]) -> HostState:
+    def host(self, state: HostState, nodes: Iterable[type[Any]]) -> HostState:
         """Rename the state of a host, given the classes of its nodes."""
-        after = tuple(self._seat(seat, node) for seat, node in zip(state.seats, seats, strict=True))
+        after = tuple(self._slot(slot, node) for slot, node in zip(state.seats, nodes, strict=True))
         fields = {
             field: self.value(getattr(state, field))
             for field in HostState.__struct_fields__
@@ -168,15 +168,15 @@ class Renaming:
         }
         return HostState(after, **fields)
 
-    def _seat(self, seat: SeatState, node: type[Any]) -> SeatState:
+    def _slot(self, slot: SlotState, node: type[Any]) -> SlotState:
         fields = {
-            field: self.value(getattr(seat, field)) for field in SeatState.__struct_fields__[1:]
+            field: self.value(getattr(slot, field)) for field in SlotState.__struct_fields__[1:]
         }
         timers = fields["timers"]
-        if timers is not seat.timers:
+        if timers is not slot.timers:
             fields["timers"] = tuple(sorted(timers, key=repr))
-        state = None if seat.node is None else self._snapshot(seat.node, node)
-        return SeatState(state, **fields)
+        state = None if slot.node is None else self._snapshot(slot.node, node)
+        return SlotState(state, **fields)
 
     def _snapshot(self, snapshot: tuple[Any, ...], node: type[Any]) -> tuple[Any, ...]:
         """Rename a `Node.snapshot` of an instance of `node`, including its children."""
@@ -191,7 +191,7 @@ class Renaming:
         )
         return tuple(renamed), below, self.value(image)
 
-    def judged(self, value: Judged, clients: tuple[str, ...]) -> Judged:
+    def checker_state(self, value: CheckerState, clients: tuple[str, ...]) -> CheckerState:
         """Rename the observer's value. `clients` are the client ids in the observer's order."""
         places = [clients.index(self.names.get(id, id)) for id in clients]
 
@@ -204,22 +204,22 @@ class Renaming:
         known = [
             msgspec.structs.replace(
                 client,
-                ended=tuple(
+                completed=tuple(
                     msgspec.structs.replace(
-                        end, seen=moved(end.seen), result=self.encoded(end.result)
+                        end, preceding=moved(end.preceding), result=self.encoded(end.result)
                     )
-                    for end in client.ended
+                    for end in client.completed
                 ),
-                asked=None if client.asked is None else moved(client.asked),
+                pending=None if client.pending is None else moved(client.pending),
             )
             for client in value.clients
         ]
         others = {
             field: self.value(getattr(value, field))
-            for field in Judged.__struct_fields__
+            for field in CheckerState.__struct_fields__
             if field != "clients"
         }
-        return Judged(clients=moved(tuple(known)), **others)
+        return CheckerState(clients=moved(tuple(known)), **others)
 
 
 def _unchanged(renaming: Renaming, value: Any) -> Any:

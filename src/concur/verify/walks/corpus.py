@@ -26,7 +26,7 @@ from concur._internal.rng import Stream
 from concur.logs import Log
 from concur.verify.engine.packing import LOCAL_MASK, bits
 from concur.verify.engine.system import System
-from concur.verify.nodes.histories import Judged
+from concur.verify.nodes.histories import CheckerState
 from concur.verify.nodes.host import HostState
 
 DEGREE_WEIGHTS = (0, 0, 0, 1, 1, 1, 2)
@@ -102,8 +102,8 @@ class Corpus:
             value = self.system.observed(state)
             history: Hashable = None
             stage: Hashable = None
-            if isinstance(value, Judged):
-                led, lost, history = value.succession, value.forgotten, value.clients
+            if isinstance(value, CheckerState):
+                led, lost, history = value.leader_logs, value.state_lost, value.clients
                 if led.inherited:
                     value, stage = (led, lost), (len(led.inherited), not led.committed, not lost)
                 else:  # the protocol reports no leaders, so use the state of the properties
@@ -137,11 +137,11 @@ class Corpus:
         key = actor, state >> self.system.packing.shifts[actor] & LOCAL_MASK
         if key not in self._sketches:
             host: HostState = self.system.local(state, actor)
-            fields = [value for seat in host.seats if seat.node for value in seat.node[0]]
+            fields = [value for slot in host.seats if slot.node for value in slot.node[0]]
             logs = tuple([tuple(value) for value in fields if type(value) is Log])
             flags = [value for value in fields if type(value) is bool]
             words = [v for v in fields if type(v) is str and v and v not in self._names]
-            disks = [seat.image for seat in host.seats]
+            disks = [slot.image for slot in host.seats]
             outline = self._number((host.down, host.incarnation, logs, *disks, *flags, *words))
             gist = self._number((actor, outline, *map(_abstract, fields)))
             self._sketches[key] = Sketch(outline, gist, logs)
