@@ -1,6 +1,4 @@
-"""Parse the fault and timeout bounds of a scenario, such as "crash=1" or
-"election=2,retry@r1=1".
-"""
+"""Parse the bounds of a scenario, such as "crash=1" or "election=2,retry@r1=1"."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any

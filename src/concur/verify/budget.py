@@ -69,9 +69,7 @@ class Progress(NamedTuple):
 
 
 class Meter:
-    """Enforces a budget. Call `exceeded` when the number of expanded states reaches
-    `next_check`.
-    """
+    """Enforces a budget. Call `exceeded` once `next_check` states have been expanded."""
 
     def __init__(
         self, budget: Budget, progress: Callable[[Progress], None] | None, phase: str = ""

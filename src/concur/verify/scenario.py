@@ -22,7 +22,7 @@ from concur.verify.nodes.clients import ClientHost, scripts
 from concur.verify.nodes.clocks import JUMP, NEEDS, TIME, Clocks
 from concur.verify.nodes.counting import CountingMachine
 from concur.verify.nodes.histories import Checker
-from concur.verify.nodes.host import Host, Rules, Topology
+from concur.verify.nodes.host import Host, Rules, Slots, Topology
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.operators import OperatorHost, format_order, parse_orders
 from concur.verify.nodes.true_time import TrueTime
@@ -165,10 +165,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         places = {
             id: (place, at) for place, host in enumerate(hosts) for at, (id, _) in enumerate(host)
         }
-        counting = CountingMachine(
-            machine, Tally(machine.encode(c) for script in asked for c in script)
-        )
-        topology = Topology(protocol, config, counting, rules, places)
+        limits = Tally(machine.encode(command) for script in asked for command in script)
+        topology = Topology(protocol, config, CountingMachine(machine, limits), rules, places)
         behaviours: list[Behaviour] = []
         for place, slots in enumerate(hosts):
             if slots[0][1] is OPERATOR:
@@ -179,12 +177,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
                 behaviours.append(ClientHost(topology, place, slots, bodies))
             else:
                 behaviours.append(Host(topology, place, slots))
-        counted = {
-            **timeouts,
-            TICK: self.ticks_max,
-            "crash": allowed["crash"],
-            "wipe": allowed["wipe"],
-        }
+        counted = {**timeouts, TICK: self.ticks_max, **{f: allowed[f] for f in ("crash", "wipe")}}
         if clocks is not None:
             counted[JUMP] = allowed["jump"]
             if clocks.bounded:
@@ -247,7 +240,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
-def _hosts(config: Config, roles: tuple[Role, ...]) -> list[tuple[tuple[str, Role], ...]]:
+def _hosts(config: Config, roles: tuple[Role, ...]) -> list[Slots]:
     """Return the id and role of the nodes on each host, servers first."""
     found: dict[str, list[tuple[str, Role]]] = {}
     for id, role, host in placement(config, sorted(roles, key=lambda role: role.place == "client")):
@@ -260,20 +253,20 @@ def _reject_unsupported(
 ) -> None:
     if not machine.pure:
         raise BadInput(
-            f"machine {machine.name}: changes an object in place, and the model checker goes back "
-            "to older states: expected a machine of values"
+            f"machine {machine.name}: changes an object in place, but the checker must restore "
+            "earlier states; use a pure machine"
         )
     what = f"verify: {protocol.label}"
     needs = [need for need in protocol.tags.needs if need not in (*ALWAYS_MET, *offered)]
     if needs:
-        how = "does not have"
+        how = "the model checker does not support"
         if set(needs) <= set(NEEDS):
-            how = "explores within a bound: expected clock_max > 0, as with --clock 1"
-        raise BadInput(f"{what} needs {', '.join(needs)}, which the model checker {how}")
+            how = "requires a bound: set clock_max (--clock) to at least 1"
+        raise BadInput(f"{what} needs {', '.join(needs)}, which {how}")
     if getattr(protocol, "reads", "") == "lease":
         raise BadInput(
-            f"{what}: reads 'lease' rest on the speed of clocks, which the model checker leaves "
-            "open; expected another value of reads"
+            f"{what}: reads 'lease' depend on clock rates, which the model checker does not "
+            "bound; expected another value of reads"
         )
     for role in protocol.roles():
         unmodelled = role.node.unsafe_ - {"send_before_durable"}

@@ -25,12 +25,7 @@ from concur.verify.explore import explore
 from concur.verify.large.parallel import explore_parallel
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.reductions.interchangeable import symmetry_of
-from concur.verify.reductions.reduced import (
-    REDUCTIONS,
-    SATURATION,
-    Reduction,
-    explore_reduced,
-)
+from concur.verify.reductions.reduced import REDUCTIONS, SATURATION, Reduction, explore_reduced
 from concur.verify.reductions.renaming import NotRenamed
 from concur.verify.reductions.saturation import explore_saturating, saturable
 from concur.verify.reductions.symmetry import Symmetry
@@ -280,7 +275,7 @@ def verify_scenario(
     """
     chosen = _reductions(reductions, strategy, processes != 1 or fingerprints)
     if processes != 1 and strategy in ("depth-first", "deepening", "priorities"):
-        raise BadInput(f"processes: strategy {strategy} runs in one; expected breadth-first")
+        raise BadInput(f"processes: strategy {strategy} needs one process, expected 1")
     run = partial(
         _search,
         scenario,
@@ -321,7 +316,7 @@ def _search(
     """Run the phases of `strategy` with the `chosen` reductions. Raises NotRenamed."""
     system, symmetry = modelled(scenario, chosen)
     walked = caveat = ""
-    initial_states = INITIAL_STATES if budget.states is None else min(INITIAL_STATES, budget.states)
+    initial = INITIAL_STATES if budget.states is None else min(INITIAL_STATES, budget.states)
     begin = perf_counter()
 
     def search(within: Budget) -> Exploration:
@@ -339,8 +334,7 @@ def _search(
         if budget.seconds is None:
             return msgspec.structs.replace(budget, states=states_max)
         rest = max(budget.seconds - (perf_counter() - begin), 0.0)
-        seconds = rest * share
-        return msgspec.structs.replace(budget, seconds=seconds, states=states_max)
+        return msgspec.structs.replace(budget, seconds=rest * share, states=states_max)
 
     def prove_or_search() -> tuple[Exploration, NodeSystem]:
         """Try saturation if it is enabled, and fall back to the explicit search."""
@@ -363,7 +357,7 @@ def _search(
                     return proved, separate
                 remark = f"; before that {proved.covered}"
                 if proved.reason:
-                    caveat = f"saturation met a violation, but has no story of it: {proved.reason}"
+                    caveat = f"saturation found a violation, but no trace for it: {proved.reason}"
                 del separate
                 gc.collect()
         found = search(left())
@@ -380,31 +374,22 @@ def _search(
                 progress=progress,
                 model=system,
             )
-        return walk(
-            system,
-            within,
-            seed=seed,
-            walks_max=most,
-            guide=PhaseGuide(system),
-            progress=progress,
-        )
+        guide = PhaseGuide(system)
+        return walk(system, within, seed=seed, walks_max=most, guide=guide, progress=progress)
 
     if strategy == "walks":
         found = walks(budget, None)
     elif strategy == "priorities":
         found = walk_by_priorities(system, budget, seed=seed, depth=bug_depth, progress=progress)
-    elif strategy == "walks first":
-        found = search(left(states_max=initial_states))
-        if found.stopped_by == "states" and initial_states != budget.states:
+    elif strategy == "walks first" or (strategy == "breadth-first" and SATURATION in chosen):
+        found = search(left(states_max=initial))
+        proceed = found.stopped_by == "states" and initial != budget.states
+        if proceed and strategy == "walks first":
             found = walks(left(WALKS_SHARE), None if budget.seconds is not None else WALKS)
-            if found.verdict != "violated" and found.stopped_by != "interrupted":
-                walked = f"; before that {found.covered.partition(': ')[2]}"
-                # Start afresh, or dead-message analysis would cover all that the walks found.
-                system, symmetry = modelled(scenario, chosen)
-                found, system = prove_or_search()
-    elif strategy == "breadth-first" and SATURATION in chosen:
-        found = search(left(states_max=initial_states))
-        if found.stopped_by == "states" and initial_states != budget.states:
+            proceed = found.verdict != "violated" and found.stopped_by != "interrupted"
+            walked = f"; before that {found.covered.partition(': ')[2]}" if proceed else ""
+        if proceed:
+            # Start afresh, or dead-message analysis would cover all that earlier phases found.
             system, symmetry = modelled(scenario, chosen)
             found, system = prove_or_search()
     else:
@@ -412,7 +397,7 @@ def _search(
     if found.verdict != "unknown":
         caveat = ""
     if found.verdict == "holds" and any(scenario.asked()) and not system.any_answered():
-        caveat = "no command is ever answered within these bounds: does a timer have to ring?"
+        caveat = "no command is ever answered within these bounds; a timer may need to fire"
     symmetric = f"; interchangeable: {symmetry.words}" if symmetry and found.symmetry else ""
     return Verification(
         protocol=scenario.protocol.label,
@@ -459,7 +444,7 @@ def _reductions(
         return () if unreduced or strategy in ("walks", "priorities") else REDUCTIONS
     chosen: Collection[Reduction] = () if requested == "none" else requested
     if chosen and unreduced:
-        raise BadInput("reductions: several processes, and fingerprints, go without; expected none")
+        raise BadInput("reductions: not supported with several processes or fingerprints")
     if chosen and strategy not in ("walks first", "breadth-first"):
-        raise BadInput(f"reductions: strategy {strategy} has none; expected breadth-first")
+        raise BadInput(f"reductions: not supported by strategy {strategy}; use breadth-first")
     return chosen

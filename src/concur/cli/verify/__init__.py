@@ -4,7 +4,7 @@ import shlex
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -35,7 +35,7 @@ concur verify unreplicated --commands "put x a, get x; get x" --timeouts retry=1
 concur verify raft --strategy breadth-first --save why.json --diagram why.svg"""
 
 INTERRUPTED = 130
-ON_VIOLATION = "If it breaks"
+ON_VIOLATION = "On a violation"
 WALKS_FIRST = "walks-first"
 WALKS = ("walks", "priorities")
 EXHAUSTIVE = ("breadth-first", "depth-first", "deepening")
@@ -51,257 +51,166 @@ SINGLE_SEARCH = ("liveness", "strategy", "reductions", "processes", "fingerprint
 STATUS = {"holds": 0, "violated": 1, "unknown": 3}
 
 
+def _option(panel: str, help: str, metavar: str | None = None, *, flag: str = "") -> Any:
+    names = [flag] if flag else []
+    return typer.Option(*names, help=help, metavar=metavar, rich_help_panel=panel)
+
+
+_bound, _search, _output = (partial(_option, panel) for panel in (WORLD, RUN, ON_VIOLATION))
+
+
 def verify(
     context: typer.Context,
     protocol: Annotated[
         str,
         typer.Argument(
             metavar="PROTOCOL",
-            help="A name as concur list prints it, package.module:Class or file.py:Class; "
-            "parameters may follow, as in raft:reads=lease.",
+            help="A name from concur list, package.module:Class or file.py:Class. Parameters may "
+            "follow, as in raft:pre_vote=false.",
         ),
     ],
-    replicas: Annotated[int, typer.Option(help="How many replicas.", rich_help_panel=WORLD)] = 3,
+    replicas: Annotated[int, _bound("Number of replicas.")] = 3,
     clients: Annotated[
-        int | None,
-        typer.Option(
-            help="How many clients. Default: 2, or those whose --commands are given.",
-            rich_help_panel=WORLD,
-            show_default=False,
-        ),
+        int | None, _bound("Number of clients. Default: 2, or one for each script in --commands.")
     ] = None,
     commands: Annotated[
         str,
-        typer.Option(
-            help="How many commands there are in all, puts and gets of one key, dealt out in turn; "
-            "or those of each client, as in 'put x a, get x; get x' for two clients.",
-            rich_help_panel=WORLD,
-            metavar="COUNT|SCRIPT",
+        _bound(
+            "Total number of commands (puts and gets on one key, assigned round-robin), or one "
+            "script for each client, as in 'put x a, get x; get x'.",
+            "COUNT|SCRIPT",
         ),
     ] = "2",
     machine: Annotated[
         str,
-        typer.Option(
-            help="What is replicated: kv, register, counter, lock, queue or package.module:Class.",
-            rich_help_panel=WORLD,
-            metavar="NAME",
+        _bound(
+            "The state machine: kv, register, counter, lock, queue or package.module:Class.", "NAME"
         ),
     ] = "kv",
     settings: Settings = None,
-    spares: Annotated[
-        int,
-        typer.Option(
-            help="Replicas beside those, which may become members, where a protocol can change "
-            "them.",
-            rich_help_panel=WORLD,
-        ),
-    ] = 0,
+    spares: Annotated[int, _bound("Extra replicas that a membership change may add.")] = 0,
     order: Annotated[
         list[str] | None,
-        typer.Option(
-            help="What an operator asks for, at any time: members=r1,r2,r4 or leader=r2; may be "
-            "given again, for the next one.",
-            rich_help_panel=WORLD,
-            metavar="ORDER",
+        _bound(
+            "An admin command that an operator issues at any time: members=r1,r2,r4 or leader=r2. "
+            "Repeat it for a sequence.",
+            "ORDER",
         ),
     ] = None,
     prologue: Annotated[
         list[str] | None,
-        typer.Option(
-            help="What has happened before anything is explored, which costs no bounds: an event "
-            "as traces tell it, such as 'r1 timer election', or quiet, until nothing is on its "
-            "way; may be given again.",
-            rich_help_panel=WORLD,
-            metavar="EVENT",
+        _bound(
+            "An event that precedes the search and does not count against the bounds: a label from "
+            "a trace, such as 'r1 timer election', or quiet to deliver all messages. Repeat it "
+            "for a sequence.",
+            "EVENT",
         ),
     ] = None,
     faults: Annotated[
         str,
-        typer.Option(
-            help="What may go wrong, and how often in a run: crash=1 (a replica, which restarts at "
-            "any later time or never), wipe=1 (it loses its disk, too), duplicate=1 (messages), "
-            "duplicate=any (all, at will) or duplicate=servers (those between replicas), "
-            "jump=1 (a wall clock is set back). Any message may be late for ever, which nobody can "
-            "tell from loss or a partition, so these are always there and need no count; loss=2 "
-            "takes up to two messages away as events that a trace shows, which finds nothing more "
-            "and costs more.",
-            rich_help_panel=WORLD,
-            metavar="FAULTS",
+        _bound(
+            "How often each fault may occur in a run: crash=1 (a replica stops, and may restart at "
+            "any time), wipe=1 (it also loses its disk), duplicate=1 (one message), duplicate=any "
+            "(unlimited), duplicate=servers (unlimited between servers), jump=1 (a wall clock is "
+            "set back). Loss and partitions are always covered, because any message may be delayed "
+            "forever; loss=2 makes up to two losses explicit events, which is slower and finds "
+            "nothing more.",
+            "FAULTS",
         ),
     ] = "none",
     timeouts: Annotated[
         str,
-        typer.Option(
-            help="How many timers ring in a run, any of them; or which, as in election=2,retry=1, "
-            "and of which node, as in election@r1=1; then no others do.",
-            rich_help_panel=WORLD,
-            metavar="COUNT|TIMERS",
+        _bound(
+            "How many timers may fire in a run. Limits by name (election=2,retry=1) or by name and "
+            "node (election@r1=1) disable all other timers.",
+            "COUNT|TIMERS",
         ),
     ] = "2",
-    ticks: Annotated[
-        int,
-        typer.Option(
-            help="How often time passes somewhere and nobody's timer rings.", rich_help_panel=WORLD
-        ),
-    ] = 0,
-    clock: Annotated[
-        int,
-        typer.Option(
-            help="Up to which tick, of a second each, wall clocks are explored, if it reads any.",
-            rich_help_panel=WORLD,
-        ),
-    ] = 0,
+    ticks: Annotated[int, _bound("How often time may pass without a timer firing.")] = 0,
+    clock: Annotated[int, _bound("Largest wall-clock reading, in one-second ticks.")] = 0,
     skew: Annotated[
-        int | None,
-        typer.Option(
-            help="By how many ticks wall clocks are wrong at the most. Default: they know nothing "
-            "of each other.",
-            rich_help_panel=WORLD,
-            show_default=False,
-        ),
+        int | None, _bound("Largest wall-clock error, in ticks. Default: clocks are independent.")
     ] = None,
     turns: Annotated[
         bool,
-        typer.Option(
-            "--turns",
-            help="Batches form: the end of a turn is an event of its own. Else it follows each "
-            "event at once.",
-            rich_help_panel=WORLD,
-        ),
+        _bound("Make the end of a turn a separate event, so that batches form.", flag="--turns"),
     ] = False,
     copies: Annotated[
-        int,
-        typer.Option(
-            help="Copies of one message on their way from one node to another; 1, 3, 7, ... and "
-            "more are lost.",
-            rich_help_panel=WORLD,
-        ),
+        int, _bound("Copies of a message that may be in flight (1, 3, 7, ...). Others are lost.")
     ] = 3,
     grow: Annotated[
         bool | None,
-        typer.Option(
-            "--grow/--no-grow",
-            help="Grow replicas, commands, timeouts and crashes step by step, except those that "
-            "are given, and report the largest bounds that were exhausted. Default: only if no "
-            "bound and no kind of search is given.",
-            rich_help_panel=RUN,
-            show_default=False,
+        _search(
+            "Increase replicas, commands, timeouts and crashes step by step, except those given, "
+            "and report the largest bounds exhausted. Default: only if no bound or search option "
+            "is given.",
+            flag="--grow/--no-grow",
         ),
     ] = None,
     liveness: Annotated[
         bool,
-        typer.Option(
-            "--liveness",
-            help="See besides whether every command is answered once faults stop and messages are "
-            "quick, from every state; the answer says what it assumes.",
-            rich_help_panel=RUN,
+        _search(
+            "Also check that, from every state, all commands are answered once faults stop and "
+            "messages are fast. The result lists its assumptions.",
+            flag="--liveness",
         ),
     ] = False,
     strategy: Annotated[
         str | None,
-        typer.Option(
-            help="walks-first (random walks for a tenth of the time, then breadth-first), walks, "
-            "priorities (PCTCP: walks that say how likely they find a bug of a given depth), "
-            "breadth-first (the shortest trace), depth-first or deepening. Default: walks-first, "
-            "or breadth-first for --liveness.",
-            rich_help_panel=RUN,
-            metavar="NAME",
-            show_default=False,
+        _search(
+            "walks-first (random walks for a tenth of the time, then breadth-first), walks, "
+            "priorities (PCTCP: walks with a known probability of finding a bug of a given depth), "
+            "breadth-first (shortest trace), depth-first or deepening. Default: walks-first, or "
+            "breadth-first with --liveness.",
+            "NAME",
         ),
     ] = None,
     reductions: Annotated[
         str | None,
-        typer.Option(
-            help="What a breadth-first search leaves out since it cannot matter to any property: "
-            "all, none, or some of dead-messages, dominated-states, sleep-sets, symmetry and "
-            "saturation. "
-            "Default: all.",
-            rich_help_panel=RUN,
-            metavar="all|none|NAME,...",
-            show_default=False,
+        _search(
+            "State-space reductions for a breadth-first search: all (the default), none, or some "
+            "of dead-messages, dominated-states, sleep-sets, symmetry and saturation.",
+            "all|none|NAME,...",
         ),
     ] = None,
     processes: Annotated[
         int,
-        typer.Option(
-            help="Processes that search; -1 is one for each core. More than one leave nothing out, "
-            "so they are for spaces that reductions do not make small.",
-            rich_help_panel=RUN,
+        _search(
+            "Number of search processes, or -1 for one per core. Several processes use no "
+            "reductions, so they suit state spaces that reductions do not shrink."
         ),
     ] = 1,
     fingerprints: Annotated[
         bool,
-        typer.Option(
-            "--fingerprints",
-            help="When the memory is used up, go on with 16 bytes for each state.",
-            rich_help_panel=RUN,
+        _search(
+            "At the memory limit, continue with 16 bytes for each state.", flag="--fingerprints"
         ),
     ] = False,
-    budget_s: Annotated[
-        float,
-        typer.Option(
-            help="Seconds that the search may take; after that the answer is partial.",
-            rich_help_panel=RUN,
-        ),
-    ] = 60.0,
-    max_states: Annotated[
-        int | None,
-        typer.Option(
-            help="Different states that may be seen. Default: no limit.",
-            rich_help_panel=RUN,
-            show_default=False,
-        ),
-    ] = None,
+    budget_s: Annotated[float, _search("Time limit of the search, in seconds.")] = 60.0,
+    max_states: Annotated[int | None, _search("Limit on distinct states. Default: none.")] = None,
     max_memory: Annotated[
         str | None,
-        typer.Option(
-            help="Memory that the search may take, as in 500MB or 2GB, in all its processes "
-            "together. Default: three quarters of what there is here.",
-            rich_help_panel=RUN,
-            metavar="SIZE",
-            show_default=False,
+        _search(
+            "Memory limit for all processes together, as in 500MB or 2GB. Default: three quarters "
+            "of this machine's memory.",
+            "SIZE",
         ),
     ] = None,
     seed: Seed = None,
     minimise: Annotated[
-        bool,
-        typer.Option(
-            help="Leave out of the trace what is not needed, then look for one with fewer "
-            "replicas, clients and commands.",
-            rich_help_panel=ON_VIOLATION,
-        ),
+        bool, _output("Remove unnecessary events, then try fewer replicas, clients and commands.")
     ] = True,
     transcript: Annotated[
-        bool,
-        typer.Option(
-            "--transcript",
-            help="Print what each node does at each event, not the events alone.",
-            rich_help_panel=ON_VIOLATION,
-        ),
+        bool, _output("Print each node's effects at each event.", flag="--transcript")
     ] = False,
     diagram: Annotated[
-        Path | None,
-        typer.Option(
-            help="Draw the trace as a space-time diagram, .svg or .html.",
-            rich_help_panel=ON_VIOLATION,
-            metavar="FILE",
-        ),
+        Path | None, _output("Draw the trace as a space-time diagram, .svg or .html.", "FILE")
     ] = None,
     save: Annotated[
-        Path | None,
-        typer.Option(
-            help="Write the counter-example, for concur replay.",
-            rich_help_panel=ON_VIOLATION,
-            metavar="FILE",
-        ),
+        Path | None, _output("Save the counterexample for concur replay.", "FILE")
     ] = None,
     regression_test: Annotated[
-        Path | None,
-        typer.Option(
-            help="Write a test for pytest that replays it.",
-            rich_help_panel=ON_VIOLATION,
-            metavar="FILE",
-        ),
+        Path | None, _output("Write a pytest file that replays the counterexample.", "FILE")
     ] = None,
     json: Json = False,
 ) -> int:
@@ -311,28 +220,27 @@ def verify(
     and reports the largest that it exhausted. With any bound, it makes one
     search, and the other bounds have the defaults shown below.
 
-    Looks in every state at agreement, at one leader for each ballot, at the
-    invariants of the nodes, at linearizability of what clients saw, at
-    validity, and that each operation ends once.
+    Checks every state against the consistency model and the properties
+    that the protocol declares, the invariants of its nodes, validity, and
+    that each operation is executed at most once and completes at most once.
 
-    Exit status 0: it holds, and every state within the bounds was seen.
-    1: it is violated, and a trace tells how. 2: bad input. 3: unknown,
-    since seconds, states or memory were used up. 130: stopped by Ctrl-C.
+    Exit status 0: no violation in any state within the bounds.
+    1: a violation, with its trace. 2: bad input. 3: unknown, because a limit
+    on time, states or memory was reached. 130: stopped by Ctrl-C.
     """
     from concur.cli.verify.options import budget_of, reductions_of, scenario_of, strategy_of
     from concur.protocols import as_protocol
 
     given = [name for name in (*BOUNDS, *SINGLE_SEARCH) if _was_typed(context, name)]
     if grow and (conflicting := [name for name in given if name in SINGLE_SEARCH]):
-        raise BadInput(f"--{conflicting[0]}: configures a single search, expected none with --grow")
+        raise BadInput(f"--{conflicting[0]}: cannot be combined with --grow")
     number = seeds_of(seed, None)[0]
     method = strategy_of(strategy or (EXHAUSTIVE[0] if liveness else WALKS_FIRST))
     budget = budget_of(budget_s, max_states, max_memory, processes)
     files = _targets(diagram, save, regression_test)
     reducing = reductions_of(reductions)
     if reductions == "all" and (processes != 1 or fingerprints or method in WALKS):
-        raise BadInput("--reductions all: walks, several processes and --fingerprints go without, "
-                       "expected none")  # fmt: skip
+        raise BadInput("--reductions all: conflicts with walks, --processes and --fingerprints")
     if liveness:
         conflicts = {
             "--transcript": transcript,
@@ -401,12 +309,12 @@ def _targets(
     """Return the output files by kind, checking before the search that they can be written."""
     from concur._internal.output import check_target
 
-    named = {"diagram": diagram, "counter-example": save, "regression test": regression_test}
+    named = {"diagram": diagram, "counterexample": save, "regression test": regression_test}
     files = {what: path for what, path in named.items() if path is not None}
     for at, (what, path) in enumerate(files.items()):
         check_target(what, path)
         if path.resolve() in [other.resolve() for other in list(files.values())[:at]]:
-            raise BadInput(f"{what} {path}: is in use here already, expected another file")
+            raise BadInput(f"{what} {path}: is given for two outputs, expected another file")
     if diagram is not None and diagram.suffix not in (".svg", ".html"):
         raise BadInput(f"diagram {diagram}: expected a name that ends in .svg or .html")
     return files
@@ -419,12 +327,9 @@ def _check_liveness(method: str, wanted: list[str]) -> None:
     stop, which a `Counterexample` cannot represent.
     """
     if method not in EXHAUSTIVE:
-        raise BadInput(
-            f"--strategy {method}: leaves states out, expected {', '.join(EXHAUSTIVE)} with "
-            "--liveness"
-        )
+        raise BadInput(f"--strategy {method}: --liveness needs one of {', '.join(EXHAUSTIVE)}")
     if wanted:
-        raise BadInput(f"{wanted[0]}: expected none with --liveness")
+        raise BadInput(f"{wanted[0]}: cannot be combined with --liveness")
 
 
 # --- counterexamples ------------------------------------------------------------------------------
@@ -439,7 +344,7 @@ def _explain(report: Report, *, minimise: bool, transcript: bool) -> None:
         with ticking("explaining") as tell:
             report.example = Counterexample.of(report.scenario, report.found)
             if minimise:
-                tell("looking for the fewest events that show it")
+                tell("minimising the counterexample")
                 report.example = report.example.minimised()
                 report.minimised = True
             report.events = readable(report.example)
@@ -457,13 +362,13 @@ def _write(report: Report, files: dict[str, Path]) -> None:
     example: Counterexample | None = report.example
     for what, path in files.items():
         if example is None:
-            print(f"concur: there is no counter-example, {path} is not written", file=sys.stderr)
+            print(f"concur: there is no counterexample, {path} is not written", file=sys.stderr)
             continue
         again = ""
         try:
             if what == "diagram":
                 example.diagram(path)
-            elif what == "counter-example":
+            elif what == "counterexample":
                 example.save(path)
                 again = f": {_replay(example, path)}"
             else:

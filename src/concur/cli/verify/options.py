@@ -42,14 +42,14 @@ def scenario_of(
     if isinstance(scripts, int):
         if state.name != "kv":
             raise BadInput(
-                f"--commands {commands}: expected those of each client for machine {state.name}, "
+                f"--commands {commands}: machine {state.name} needs a script for each client, "
                 f"made of {_known(state)}"
             )
         client_count = 2 if clients is None else clients
     else:
         client_count = len(scripts)
         if clients not in (None, client_count):
-            raise BadInput(f"--commands: of {client_count} clients, expected those of {clients}")
+            raise BadInput(f"--commands: got {client_count} scripts for {clients} clients")
     whole("--copies", bounds["copies_max"], 1, COPIES_MAX)
     counted, late_is_lost = _faults(faults)
     _check_timeouts(timeouts, protocol)
@@ -137,7 +137,7 @@ def _script(words: list[str], machine: "Machine[Any, Any]") -> Iterator[Any]:
             yield machine.decode(encode([command[0], *arguments]))
         except BadInput:
             raise BadInput(
-                f"--commands: {typed!r} is none of machine {machine.name}, expected a number, or "
+                f"--commands: {typed!r} is not a command of {machine.name}, expected a number, or "
                 f"{_known(machine)}"
             ) from None
 
@@ -145,7 +145,7 @@ def _script(words: list[str], machine: "Machine[Any, Any]") -> Iterator[Any]:
 def _split(text: str, mark: str) -> list[list[str]]:
     """Split `text` at each `mark` into lists of words. A quoted string is one word."""
     if text.count('"') % 2:
-        raise BadInput(f"--commands {text!r}: a quotation mark is open, expected it closed")
+        raise BadInput(f"--commands {text!r}: unclosed quotation mark")
     parts: list[list[str]] = [[]]
     for word in WORD.findall(text):
         if word == mark:
@@ -157,11 +157,10 @@ def _split(text: str, mark: str) -> list[list[str]]:
 
 def _known(machine: "Machine[Any, Any]") -> str:
     """Return the syntax of a machine's commands, for error messages."""
-    shown = [
+    return ", ".join(
         " ".join((str(kind.__struct_config__.tag), *map(str.upper, kind.__struct_fields__)))
         for kind in machine.commands
-    ]
-    return ", ".join(shown)
+    )
 
 
 # --- bounds ---------------------------------------------------------------------------------------
@@ -181,7 +180,7 @@ def _faults(text: str) -> tuple[str, bool]:
         if kind in counted:
             raise BadInput(f"--faults: {kind} is named twice, expected each kind once")
         if kind == "partition" and equals:
-            raise BadInput(f"--faults {part}: there are any partitions, expected no number")
+            raise BadInput(f"--faults {part}: partitions are unlimited, expected no number")
         if kind == "loss":
             late_is_lost = not equals
         counted[kind] = count or "1"

@@ -74,9 +74,8 @@ class Search:
         try:
             return query(partial(self.record, show))
         except BadInput as error:
-            raise BadInput(
-                FIELD.sub(lambda found: OPTION_NAMES[found[0]], str(error), count=1)
-            ) from None
+            message = FIELD.sub(lambda found: OPTION_NAMES[found[0]], str(error), count=1)
+            raise BadInput(message) from None
         except Impure as error:
             raise BadInput(str(error)) from None
         except Asymmetric as error:
@@ -126,7 +125,7 @@ class Search:
         self.states, self.transitions = so_far.states, so_far.transitions
         self.depth, self.seconds, self.phase = so_far.depth, so_far.seconds, so_far.phase
         show(
-            f"{so_far.phase}: {so_far.states:,} states, {so_far.states_per_second:,.0f} a second, "
+            f"{so_far.phase}: {so_far.states:,} states, {so_far.states_per_second:,.0f} states/s, "
             f"queue {so_far.queue:,}, depth {so_far.depth}, {so_far.seconds:.0f} s"
         )
 

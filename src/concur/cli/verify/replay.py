@@ -3,6 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from concur.cli.verify.report import echo
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -26,7 +27,8 @@ def replay_story(
     Return exit status 1 if the counterexample no longer replays, and 0 otherwise.
     """
     from concur.cli.terminal import err, print_json
-    from concur.verify.counterexamples.counterexample import Counterexample, ReplayMismatch
+    from concur.verify.counterexamples.counterexample import Counterexample
+    from concur.verify.counterexamples.replay import ReplayMismatch
     from concur.verify.counterexamples.transcript import replay_blocks
 
     example = Counterexample.load(path, protocol)
@@ -36,14 +38,14 @@ def replay_story(
     try:
         blocks, cluster = replay_blocks(example, stop_at)
         if stop_at is None and not example.happens():
-            divergence = f"{example.property} does not break"
+            divergence = f"{example.property} is not violated"
     except ReplayMismatch as error:
         divergence = str(error)
     if divergence:
         if json:
             print_json({"same": False, "divergence": divergence, "property": example.property})
         else:
-            _echo(f"DIFFERS {divergence}", style="bold red")
+            echo(f"DIFFERS {divergence}", style="bold red")
         return 1
     states = {name: _state(cluster, name) for name in show}
     if diagram is not None:
@@ -98,23 +100,14 @@ def _print(
 ) -> None:
     from concur.verify.counterexamples.transcript import conclusion, headline
 
-    _echo("\n".join(headline(example)))
+    echo("\n".join(headline(example)))
     for block in blocks:
-        _echo(f"\n{block}")
+        echo(f"\n{block}")
     if stop_at is None:
-        _echo("")
-        _echo("\n".join(conclusion(example)), style="bold red")
+        echo("")
+        echo("\n".join(conclusion(example)), style="bold red")
     for name, fields in states.items():
-        _echo("")
-        _echo(name if fields is not None else f"{name} (down)", style="bold")
+        echo("")
+        echo(name if fields is not None else f"{name} (down)", style="bold")
         for key, value in (fields or {}).items():
-            _echo(f"  {key} = {value!r}")
-
-
-def _echo(text: str, style: str = "") -> None:
-    """Print lines that may quote the file, with control characters escaped."""
-    from concur.cli.terminal import out
-    from concur.histories.formats import plain
-
-    text = "\n".join(map(plain, text.split("\n")))
-    out().print(text, style=style or None, soft_wrap=True)
+            echo(f"  {key} = {value!r}")

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 COLOURS = {"holds": "bold green", "violated": "bold red", "unknown": "bold yellow"}
 STOPPED = {
-    "seconds": "the seconds of its budget are used up",
-    "states": "the states of its budget are used up",
-    "memory": "the memory of its budget is used up",
-    "interrupted": "it was stopped",
+    "seconds": "the time limit was reached",
+    "states": "the state limit was reached",
+    "memory": "the memory limit was reached",
+    "interrupted": "the search was interrupted",
 }
 
 
@@ -144,48 +144,53 @@ def _liveness_json(response: "Response | None") -> dict[str, Any]:
     }
 
 
-def _print(report: Report) -> None:
+def echo(text: str, style: str | None = None) -> None:
+    """Print lines that may quote user input, with control characters escaped."""
     from concur.cli.terminal import out
     from concur.histories.formats import plain
 
-    console, found = out(), report.found
+    out().print("\n".join(map(plain, text.split("\n"))), style=style, soft_wrap=True)
+
+
+def _print(report: Report) -> None:
+    found = report.found
     headline = found.verdict.upper()
     if found.verdict == "violated":
         headline += f": {report.broken}"
     elif found.verdict == "unknown":
-        headline += f": {STOPPED.get(found.stopped_by, 'not every state was seen')}"
-    console.print(headline, style=COLOURS[found.verdict], soft_wrap=True)
+        limit = "" if found.reason else found.stopped_by  # with a reason, no budget was the cause
+        headline += f": {STOPPED.get(limit, 'the search is incomplete')}"
+    echo(headline, COLOURS[found.verdict])
     for line in (report.reason or found.caveat).splitlines():
-        console.print(f"  {plain(line)}", soft_wrap=True)
-    if report.transcript:
-        console.print()
-        for line in report.transcript.splitlines():
-            console.print(plain(line), soft_wrap=True)
-        console.print()
-    elif report.trace:
-        console.print()
-        for line in _numbered_events(report):
-            console.print(plain(line), soft_wrap=True)
-        console.print()
-    console.print(plain(report.covered), soft_wrap=True)
-    console.print(plain(report.more), soft_wrap=True)
+        echo(f"  {line}")
+    if report.transcript or report.trace:
+        echo("\n".join(["", *(report.transcript.splitlines() or _numbered_events(report)), ""]))
+    echo(report.covered)
+    echo(report.more)
     if report.response is not None:
-        console.print(f"assumed: {report.response.assumed}", soft_wrap=True)
-    commands = plain(script(report.scenario)).strip("; ")
-    console.print(f"commands: {commands or 'none'}", soft_wrap=True)
-    changed = found.bounds["parameters"]
-    listed = ", ".join(f"{name}={value!r}" for name, value in changed.items())
-    console.print(f"parameters: {listed or 'all as by default'}", soft_wrap=True)
+        echo(f"assumed: {report.response.assumed}")
+    echo(f"checked: {', '.join(_checked(report))}")
+    echo(f"commands: {script(report.scenario).strip('; ') or 'none'}")
+    listed = ", ".join(f"{name}={value!r}" for name, value in found.bounds["parameters"].items())
+    echo(f"parameters: {listed or 'defaults'}")
     rate = found.unique_states / found.seconds if found.seconds else 0.0
-    console.print(
+    echo(
         f"{found.strategy}: {found.transitions:,} transitions in {found.seconds:.1f} s, "
-        f"{rate:,.0f} states a second; seed {report.seed}",
-        soft_wrap=True,
+        f"{rate:,.0f} states/s; seed {report.seed}"
     )
     if report.growth is not None and found.verdict != "violated":
-        console.print()
-        for line in _searches(report.growth):
-            console.print(plain(line), soft_wrap=True)
+        echo("\n".join(["", *_searches(report.growth)]))
+
+
+def _checked(report: Report) -> list[str]:
+    """Return the protocol's guarantees to which the verdict refers."""
+    from concur.histories.declared import WITHOUT_TIME
+    from concur.verify.nodes.histories import guarantee
+
+    consistency = report.scenario.protocol.tags.consistency
+    untimed = " (without deadline or convergence)" * (consistency.partition("=")[0] in WITHOUT_TIME)
+    declared = [known.name for known in report.scenario.properties]
+    return [guarantee(consistency) + untimed, *declared, "validity", "node invariants"]
 
 
 def _searches(growth: "Growth") -> Iterator[str]:
@@ -242,7 +247,7 @@ def _numbered_events(report: Report) -> Iterator[str]:
         if bounds != report.found.bounds:
             yield f"  with {describe_bounds(report.found.protocol, bounds)}"
     if response is not None and response.after:
-        yield f"  and then faults stop; {response.schedule}:"
+        yield f"  then faults stop; {response.schedule}:"
         yield from _after_faults(response, " " * (width + 4))
 
 
@@ -251,11 +256,11 @@ def _after_faults(response: "Response", indent: str) -> Iterator[str]:
     left_out = range(SHOWN_MAX // 2, len(response.after) - SHOWN_MAX // 2)
     for number, event in enumerate(response.after):
         if response.lasso and number == repeats:
-            yield "  and from here on, again and again:"
+            yield "  these events repeat forever:"
         if number not in left_out:
             yield f"{indent}{event}"
         elif number == left_out[0]:
-            yield f"{indent}... {len(left_out)} more events, which --json has ..."
+            yield f"{indent}... {len(left_out)} more events (see --json) ..."
 
 
 # --- bounds in words ------------------------------------------------------------------------------
@@ -294,15 +299,12 @@ def describe_bounds(protocol: str, bounds: dict[str, Any]) -> str:
         if bound in COUNTED:
             word = COUNTED[bound]
             many = PLURALS.get(word, f"{word}s")
-        if isinstance(value, int) and not isinstance(value, bool) and bound in COUNTED:
-            if value:
-                some.append(f"{value} {word if value == 1 else many}")
-            else:
-                none.append(f"no {many}")
+        if not value:
+            none.append(f"no {many}")
+        elif type(value) is int and bound in COUNTED:
+            some.append(f"{value} {word if value == 1 else many}")
         elif value == "any" and (bound, value) not in WORDS:
             some.append(f"any {word}")
-        elif not value:
-            none.append(f"no {many}")
         elif isinstance(value, str | int):
             some.append(WORDS.get((bound, value), f"{many} {value}"))
         else:

@@ -26,21 +26,21 @@ NAMED = {type(machine): machine.name for machine in all_machines()}
 
 TEMPLATE = '''"""{title}
 
-A story that the model checker found. It fails as long as this can happen.
+A counterexample from the model checker. The test fails as long as the bug can be reproduced.
 """
 
 {imports}
 
-STORY = {story}
+EXAMPLE = {example}
 
 
 def test_{name}() -> None:
-    broken = STORY.again()
-    assert broken is None or broken[0] != STORY.property, broken[1]
-    # Its events may be gone, or have other names, and the bug still be there.
+    broken = EXAMPLE.again()
+    assert broken is None or broken[0] != EXAMPLE.property, broken[1]
+    # Search again, in case the events were renamed but the bug remains.
     budget = Budget(seconds=60, states=20_000)
-    found = verify_scenario(STORY.scenario, budget=budget, reductions="none")
-    assert found.property != STORY.property, found.reason
+    found = verify_scenario(EXAMPLE.scenario, budget=budget, reductions="none")
+    assert found.property != EXAMPLE.property, found.reason
 '''
 
 
@@ -61,7 +61,7 @@ def regression_test(example: "Counterexample") -> str:
     label = re.sub(r"\W+", "_", example.scenario.protocol.label).strip("_").lower()
     called = re.sub(r"\W+", "_", example.property).strip("_").lower()
     return TEMPLATE.format(
-        title=f"{example.scenario.protocol.label}: {example.property} breaks.",
+        title=f"{example.scenario.protocol.label}: violation of {example.property}.",
         imports=names.imports(),
         example=source,
         name=f"{label}_keeps_{called}",
@@ -97,7 +97,7 @@ class Names:
                 "of a module"
             )
         if self._known.setdefault(name, module) != module:
-            raise BadInput(f"regression test: two classes {name}, of {module} and of "
+            raise BadInput(f"regression test: {name} is defined in both {module} and "
                            f"{self._known[name]}")  # fmt: skip
         return name
 
@@ -138,7 +138,7 @@ class Names:
             return f"{{{', '.join(f'{self.value(k)}: {self.value(v)}' for k, v in value.items())}}}"
         if isinstance(value, Machine) or kind.__init__ is object.__init__:
             return f"{self.kind(kind)}()"
-        raise BadInput(f"regression test: {value!r} cannot be written down")
+        raise BadInput(f"regression test: {value!r} cannot be written as a Python expression")
 
     def line(self, name: str, fields: dict[str, Any]) -> str:
         return f"{name}({', '.join(f'{k}={self.value(v)}' for k, v in fields.items())})"

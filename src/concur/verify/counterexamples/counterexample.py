@@ -5,13 +5,13 @@ it, because a replay runs the protocol's code again for each event.
 """
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Self
 
 import msgspec
 
-from concur.errors import BadInput, ConcurError
-from concur.verify.counterexamples.replay import Replayer
-from concur.verify.engine.system import Action, Parts
+from concur.errors import BadInput
+from concur.verify.counterexamples.minimise import from_the_beginning, minimised
+from concur.verify.counterexamples.replay import Replayer, ReplayMismatch, TraceState
 from concur.verify.scenario import Scenario
 
 if TYPE_CHECKING:
@@ -21,18 +21,6 @@ if TYPE_CHECKING:
 
 MINIMISE_S = 3.0
 """The CPU seconds after which no new search for a shorter counterexample starts."""
-
-
-class ReplayMismatch(ConcurError):
-    """A counterexample no longer replays, because the protocol or its model has changed."""
-
-
-class TraceState(NamedTuple):
-    """An event of a counterexample and the state after it. The initial state has no event."""
-
-    label: str
-    action: Action | None
-    parts: Parts
 
 
 class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,7 +57,6 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         Raises ValueError if the verdict is not "violated", and ReplayMismatch if the trace does not
         replay.
         """
-        from concur.verify.counterexamples.minimise import from_the_beginning
 
         if verification.verdict != "violated":
             raise ValueError(f"verdict {verification.verdict!r}, expected 'violated'")
@@ -83,8 +70,7 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
             )
             if example.happens():
                 return from_the_beginning(example)
-        raise ReplayMismatch(f"{scenario.protocol.label}: the trace of {verification.property} cannot be "
-                    "followed in a fresh model")  # fmt: skip
+        raise ReplayMismatch(f"the trace of {verification.property} does not replay")
 
     # --- replaying --------------------------------------------------------------------------------
 
@@ -102,10 +88,7 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
     def happens(self) -> bool:
         """Return whether every event is enabled in turn and the last one violates `property`."""
         result = Replayer(self.scenario).read(self.events, self.start, strict=True)
-        return len(result.events) == len(self.events) and self._is(result.broken)
-
-    def _is(self, broken: tuple[str, str] | None) -> bool:
-        return broken is not None and broken[0] == self.property
+        return len(result.events) == len(self.events) and result.violates(self.property)
 
     def moments(self) -> tuple[TraceState, ...]:
         """Return the initial state and the state after each event.
@@ -122,7 +105,9 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
                     states.append(TraceState(label, action, system.parts(after)))
                     break
             else:
-                raise ReplayMismatch(f"event {number} of {len(self.events)} cannot happen: {label}")
+                raise ReplayMismatch(
+                    f"event {number} of {len(self.events)} is not enabled: {label}"
+                )
         return tuple(states)
 
     def replayed(self, stop_at: int | None = None) -> "ReplayCluster":
@@ -143,7 +128,6 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         shorter one starts after `budget_s` CPU seconds; the remaining work takes a fraction of the
         default.
         """
-        from concur.verify.counterexamples.minimise import minimised
 
         return minimised(self, budget_s)
 
@@ -193,5 +177,4 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         """
         from concur.verify.counterexamples.files import load
 
-        fields: dict[str, Any] = load(path, protocol)
-        return cls(**fields)
+        return cls(**load(path, protocol))

@@ -82,7 +82,7 @@ def save(example: "Counterexample", path: str | Path) -> None:
     for known in scenario.properties:
         if type(_storable(scenario.protocol).get(known.name)) is not type(known):
             raise BadInput(
-                f"counterexample {path}: property {known.name!r} cannot stand in a file, expected "
+                f"counterexample {path}: property {known.name!r} cannot be saved, expected "
                 f"some of {', '.join(PROPERTIES)}"
             )
     commands = [
@@ -110,8 +110,8 @@ def save(example: "Counterexample", path: str | Path) -> None:
     )
     if not saved.machine:
         raise BadInput(
-            f"counterexample {path}: machine {type(machine).__name__} cannot stand in a file, "
-            "expected one of Concur's"
+            f"counterexample {path}: machine {type(machine).__name__} cannot be saved, "
+            "expected a built-in machine"
         )
     text = msgspec.json.format(msgspec.json.encode(saved), indent=2)
     write_whole("counterexample", path, text.decode() + "\n")
@@ -125,7 +125,7 @@ def _command(machine: Machine[Any, Any], command: Any, path: str | Path) -> Any:
     except (BadInput, TypeError, ValueError):
         again = None
     if again != command:
-        raise BadInput(f"counterexample {path}: {command!r} cannot stand in JSON")
+        raise BadInput(f"counterexample {path}: {command!r} cannot be saved as JSON")
     return plain
 
 
@@ -145,7 +145,7 @@ def load(
     if unknown := [name for name in saved.properties if name not in known]:
         raise BadInput(f"{where}: property {unknown[0]!r}, expected some of {', '.join(known)}")
     if ":" in saved.machine:
-        raise BadInput(f"{where}: machine {saved.machine!r}, expected the name of one of Concur's")
+        raise BadInput(f"{where}: machine {saved.machine!r}, expected a built-in machine")
     machine = machine_named(saved.machine)
     try:
         commands = tuple(
@@ -173,7 +173,7 @@ def load(
 
 def _read(path: str | Path, where: str) -> Saved:
     text = decode_text(read_bytes(path, where, BYTES_MAX), where)
-    expected = "a counter-example as JSON"
+    expected = "a counterexample as JSON"
     head = parse_json(text, where, dict[str, Any], expected=expected)
     if head.get("format") != FORMAT:
         raise BadInput(f"{where}: format {head.get('format')!r}, expected {FORMAT!r}")

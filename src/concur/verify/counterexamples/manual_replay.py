@@ -6,6 +6,7 @@ counterexample supplies all nondeterminism: which message arrives, which timer f
 state in the model checker.
 """
 
+import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +24,7 @@ from concur.errors import BadInput
 from concur.manual.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
 from concur.manual.render import Renderer
 from concur.messages import encode
+from concur.verify.counterexamples.replay import ReplayMismatch, TraceState
 from concur.verify.nodes.clients import ClientHost
 from concur.verify.nodes.clocks import READING_PREFIX, TICK_NS
 from concur.verify.nodes.host import CRASH_AFTER_RELEASE, Host, HostState, SlotState, timer_label
@@ -32,7 +34,7 @@ from concur.verify.nodes.true_time import TrueTime
 from concur.verify.scenario import Scenario
 
 if TYPE_CHECKING:
-    from concur.verify.counterexamples.counterexample import Counterexample, TraceState
+    from concur.verify.counterexamples.counterexample import Counterexample
 
 CHOSE = "chose "
 UNWRITTEN = "crash: sent, but not written"
@@ -142,31 +144,26 @@ class ReplayCluster(Cluster):
 
     # --- events -----------------------------------------------------------------------------------
 
-    def begin(self, current: "TraceState") -> None:
+    def begin(self, current: TraceState) -> None:
         """Start all nodes as the model does."""
         for host, state in zip(self.hosts_, current.parts.locals, strict=True):
             self._restart(host, state)
 
-    def take(self, before: "TraceState", current: "TraceState") -> None:
+    def take(self, before: TraceState, current: TraceState) -> None:
         """Apply one event. Raises BadInput if the cluster has no equivalent."""
         action = current.action
         assert action is not None
         host, after = self.hosts_[action.place], current.parts.locals[action.place]
-        outcomes = action.step.label.split(", ")
-        self.choices = [int(note.split()[1]) - 1 for note in outcomes if note.startswith(CHOSE)]
-        read = (
-            note.removeprefix(READING_PREFIX)
-            for note in outcomes
-            if note.startswith(READING_PREFIX)
-        )
-        self.readings = [int(reading) for reading in read]
+        self.choices = [choice - 1 for choice in _numbers(action.step.label, CHOSE)]
+        self.readings = _numbers(action.step.label, READING_PREFIX)
         for (id, _), slot in zip(host.slots, after.seats, strict=True):
             replayed = self.slots[id]
             assert isinstance(replayed, ReplaySlot)
             replayed.clock = slot.uptime
         disks = self._disks(host.name)
         self.records.clear()
-        nodes = {id: self._snapshot(id) for id, _ in host.slots}
+        nodes = [self.slots[id].node for id, _ in host.slots]
+        snapshots = [(node, node.snapshot()) for node in nodes if node is not None]
         try:
             if action.kind == "move":
                 self._move(host, before.parts.locals[action.place], after, action.name)
@@ -174,13 +171,9 @@ class ReplayCluster(Cluster):
                 self._network_event(action.kind, action.message)
         except Violated as error:  # fail-stop: the step did not happen
             self.failed = str(error)
-            for id, snapshot in nodes.items():
-                self._restore(id, snapshot)
-        lost_records = [
-            int(note.removeprefix(CRASH_AFTER_RELEASE))
-            for note in outcomes
-            if note.startswith(CRASH_AFTER_RELEASE)
-        ]
+            for node, snapshot in snapshots:
+                node.restore(snapshot)
+        lost_records = _numbers(action.step.label, CRASH_AFTER_RELEASE)
         if lost_records:
             disks, sent_count = self.records[lost_records[0] - 1]
             del self.in_flight[sent_count:]
@@ -191,7 +184,9 @@ class ReplayCluster(Cluster):
             self.command += f", and crash {host.name} before it is written"
 
     def _network_event(self, kind: str, packet: Packet) -> None:
-        sent = self.find_message(packet)
+        sent = next(iter(self._copies(packet)), None)
+        if sent is None:
+            raise BadInput(f"{packet}: no such message is in flight")
         what = f"{packet.source} {packet.to} {type(packet.message).__name__}"
         if kind == "receive":
             self.command = f"deliver {what}"
@@ -206,13 +201,10 @@ class ReplayCluster(Cluster):
                 InFlight(self.sent, sent.source, sent.to, sent.message, sent.stream)
             )
 
-    def find_message(self, packet: Packet) -> InFlight:
-        """Return the oldest message in flight that matches `packet`."""
-        ends = packet.source, packet.to
-        for sent in self.in_flight:
-            if (sent.source, sent.to) == ends and sent.message == packet.message:
-                return sent
-        raise BadInput(f"{packet}: no such message is under way")
+    def _copies(self, packet: Packet) -> list[InFlight]:
+        """Return the messages in flight that match `packet`, oldest first."""
+        key = packet.source, packet.to, packet.message
+        return [sent for sent in self.in_flight if (sent.source, sent.to, sent.message) == key]
 
     def _move(self, host: Host, before: HostState, after: HostState, name: str) -> None:
         if before.down and not after.down:
@@ -234,7 +226,7 @@ class ReplayCluster(Cluster):
         elif name == "time passes":
             self.command = f"time passes at {host.name}"
         elif name == "hears its neighbour":
-            self._deliver_local(host)
+            self._deliver_one_local(host)
         else:
             self._move_at_slot(host, name, before, after)
 
@@ -256,13 +248,13 @@ class ReplayCluster(Cluster):
                 self.command = f"save snapshot of {id}"
                 self.step(slot, SnapshotSaved(snapshot.index, path))
                 return
-        raise BadInput(f"{host.name}: {name}: a cluster cannot do this")
+        raise BadInput(f"{host.name}: {name}: this event cannot be replayed in a cluster")
 
-    def _deliver_local(self, host: Host) -> None:
+    def _deliver_one_local(self, host: Host) -> None:
         ids = [id for id, _ in host.slots]
         at = next(at for at, (slot, _) in enumerate(self._local) if slot.id in ids)
         slot, event = self._local.pop(at)
-        self.command = f"deliver {slot.id} from its neighbour"
+        self.command = f"deliver {slot.id} from its own host"
         self.step(slot, event)
 
     # --- hosts ------------------------------------------------------------------------------------
@@ -282,18 +274,9 @@ class ReplayCluster(Cluster):
             slot = self.slots[id]
             self.step(slot, Start(state.began, after.incarnation, slot.saved.get("")))
 
-    def _snapshot(self, id: str) -> tuple[Any, ...] | None:
-        node = self.slots[id].node
-        return None if node is None else node.snapshot()
-
-    def _restore(self, id: str, snapshot: tuple[Any, ...] | None) -> None:
-        node = self.slots[id].node
-        if node is not None and snapshot is not None:
-            node.restore(snapshot)
-
     # --- comparing --------------------------------------------------------------------------------
 
-    def differences(self, current: "TraceState") -> list[str]:
+    def differences(self, current: TraceState) -> list[str]:
         """Return the differences between this cluster and a state of the model checker."""
         found: list[str] = []
         for host, state in zip(self.hosts_, current.parts.locals, strict=True):
@@ -302,16 +285,17 @@ class ReplayCluster(Cluster):
             here = [(slot.id, event) for slot, event in self._local if slot.host == host.name]
             waiting = [(host.slots[at][0], event) for at, event in state.inbox]
             if here != waiting:
-                found.append(f"{host.name}: messages from neighbours {here}, expected {waiting}")
+                found.append(f"{host.name}: local messages {here}, expected {waiting}")
         for (_, _, packet), copies in current.parts.network:
-            ends = packet.source, packet.to
-            count = sum(
-                (sent.source, sent.to) == ends and sent.message == packet.message
-                for sent in self.in_flight
-            )
+            count = len(self._copies(packet))
             if count < copies:  # the cluster may have more, because the model limits copies
-                found.append(f"{packet}: {count} under way, expected {copies}")
+                found.append(f"{packet}: {count} in flight, expected {copies}")
         return found
+
+
+def _numbers(label: str, prefix: str) -> list[int]:
+    """Return the number that follows each occurrence of `prefix` in the label of an outcome."""
+    return [int(number) for number in re.findall(rf"{prefix}(\d+)", label)]
 
 
 def _differences(slot: NodeSlot, expected: SlotState) -> list[str]:
@@ -348,7 +332,6 @@ def step_through(
     `on_state` is called after the start and after each event. Raises ReplayMismatch if the nodes
     differ from their states in the model checker.
     """
-    from concur.verify.counterexamples.counterexample import ReplayMismatch
 
     states = example.moments()
     cluster = ReplayCluster(example.scenario, watchers)
@@ -359,7 +342,7 @@ def step_through(
             cluster.take(states[number - 1], current)
         differences = cluster.differences(current)
         if differences:
-            after = f"after event {number}, {current.label}" if number else "at the beginning"
+            after = f"after event {number}, {current.label}" if number else "in the initial state"
             raise ReplayMismatch(f"{after}: {differences[0]}")
         if on_state is not None:
             on_state(cluster, current)

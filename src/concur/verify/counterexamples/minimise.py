@@ -17,7 +17,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from time import process_time
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
@@ -25,8 +25,7 @@ from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.verify.bounds import TICK
 from concur.verify.budget import Budget
-from concur.verify.counterexamples.counterexample import Counterexample, ReplayMismatch
-from concur.verify.counterexamples.replay import Event, Replayer
+from concur.verify.counterexamples.replay import Event, Replayer, ReplayMismatch
 from concur.verify.engine.interning import TooMany
 from concur.verify.explore import explore
 from concur.verify.model import Model
@@ -36,7 +35,10 @@ from concur.verify.scenario import FAULTS, Scenario
 from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
 
-C = TypeVar("C", bound=Counterexample)
+if TYPE_CHECKING:
+    from concur.verify.counterexamples.counterexample import Counterexample
+
+C = TypeVar("C", bound="Counterexample")
 
 ORDERS = 4
 """The number of removal orders to try. More rarely help."""
@@ -56,7 +58,7 @@ def minimised(told: C, budget_s: float) -> C:
     """
     end = process_time() + budget_s
     best = _shrunk(told)
-    for search in (_searched, _walked):
+    for search in (_search, _walked):
         found = search(best, best.scenario, len(best.events) - 1, end)
         best = best if found is None else found
     return _with_fewer_replicas(best, end)
@@ -69,8 +71,10 @@ def _shrunk(original: C) -> C:
     """Remove unnecessary events, and lower the bounds to what the others use."""
     replayer = Replayer(original.scenario)
     result = replayer.read(original.events, original.start)
-    if result.broken is None or result.broken[0] != original.property:
-        raise ReplayMismatch(f"{original.property} does not break in {len(original.events)} events")
+    if not result.violates(original.property):
+        raise ReplayMismatch(
+            f"{original.property} is not violated by these {len(original.events)} events"
+        )
     found = [
         needed(replayer, result.events, original.property, original.start, Stream(seed, "minimise"))
         for seed in range(ORDERS)
@@ -92,8 +96,7 @@ def _postponed(
         for to in range(len(events) - 1, at, -1):
             moved = (*events[:at], *events[at + 1 : to + 1], events[at], *events[to + 1 :])
             result = replayer.follow(moved, start)
-            breaks = result.broken is not None and result.broken[0] == property
-            if breaks and len(result.events) == len(events):
+            if result.violates(property) and len(result.events) == len(events):
                 events = result.events
                 break
     return events
@@ -137,7 +140,7 @@ def _breaks(
     """Return the events that occur in a replay, if it violates `property`."""
     for loosely in (True, False) if strictly else (True,):
         result = replayer.follow(events, start, loosely=loosely)
-        if result.broken is not None and result.broken[0] == property:
+        if result.violates(property):
             return result.events
     return None
 
@@ -171,24 +174,18 @@ def _fitted(original: C, events: Sequence[str]) -> C:
             timeouts[f"{timer['kind']}@{timer['node']}"] += 1
     used = Counter(replayer.read(events, original.start).costs)
     commands = tuple(script[:count] for script, count in zip(scenario.asked(), asked, strict=True))
-    bounds = {
-        "commands": commands,
+    bounds: dict[str, object] = {
         "timeouts_max": dict(sorted(timeouts.items())),
         "faults": {fault: used[fault] for fault in FAULTS if used[fault]},
         "ticks_max": used[TICK],
         "orders": tuple(scenario.orders)[:ordered],
     }
-    best = original
-    for fewer in _fewer_clients(commands, events):
-        clients = max(len(fewer[0]), 1)
-        low = msgspec.structs.replace(
-            scenario, **{**bounds, "commands": fewer[0] or ((),), "clients": clients}
-        )
-        found = _transferred(original, low, fewer[1])
+    for scripts, labels in _fewer_clients(commands, events):
+        bounds |= {"commands": scripts or ((),), "clients": max(len(scripts), 1)}
+        found = _transferred(original, msgspec.structs.replace(scenario, **bounds), labels)
         if found is not None:
-            best = found
-            break
-    return best
+            return found
+    return original
 
 
 def _invoked(system: NodeSystem, events: Iterable[str]) -> tuple[list[int], int]:
@@ -229,7 +226,7 @@ def _transferred(original: C, scenario: Scenario, events: Sequence[str]) -> C | 
     if original.start >= len(replayer.starts):
         return None
     result = replayer.read(events, original.start, strict=True)
-    if result.broken is None or result.broken[0] != original.property:
+    if result.broken is None or not result.violates(original.property):
         return None
     return msgspec.structs.replace(
         original,
@@ -264,11 +261,6 @@ class Only(Model[int]):
         return wrong if wrong is not None and wrong[0] == self.property else None
 
 
-def _searched(original: C, scenario: Scenario, events_max: int, end: float) -> C | None:
-    """Search `scenario` breadth-first for a counterexample of at most `events_max` events."""
-    return _search(original, scenario, events_max, end, 0)
-
-
 def _walked(original: C, scenario: Scenario, events_max: int, end: float) -> C | None:
     """Return the shortest counterexample that several rounds of random walks find."""
     best = None
@@ -281,7 +273,9 @@ def _walked(original: C, scenario: Scenario, events_max: int, end: float) -> C |
     return best
 
 
-def _search(original: C, scenario: Scenario, events_max: int, end: float, seed: int) -> C | None:
+def _search(
+    original: C, scenario: Scenario, events_max: int, end: float, seed: int = 0
+) -> C | None:
     """Search for a short enough counterexample: by walks from `seed`, or breadth-first if 0."""
     if events_max < 1 or process_time() >= end:
         return None
@@ -289,13 +283,8 @@ def _search(original: C, scenario: Scenario, events_max: int, end: float, seed: 
         system = scenario.system()
         model = Only(system, original.property)
         if seed:
-            found = walk(
-                model,
-                Budget(states=WALK_STATES_MAX),
-                seed=seed,
-                walks_max=WALKS,
-                guide=PhaseGuide(system),
-            )
+            budget = Budget(states=WALK_STATES_MAX)
+            found = walk(model, budget, seed=seed, walks_max=WALKS, guide=PhaseGuide(system))
         else:
             found = explore(model, "breadth-first", Budget(states=SEARCH_STATES_MAX))
     except (BadInput, TooMany):
@@ -323,7 +312,7 @@ def _with_fewer_replicas(original: C, end: float) -> C:
         small = msgspec.structs.replace(
             scenario, replicas=replicas, timeouts_max=dict(sorted(anywhere.items()))
         )
-        for search in (_walked, _searched):
+        for search in (_walked, _search):
             found = search(original, small, len(original.events), end)
             if found is not None:
                 return found

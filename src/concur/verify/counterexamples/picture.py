@@ -12,17 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from concur._internal.drawing.palette import style_of
 from concur._internal.output import check_target, write_whole
-from concur.effects import (
-    Complete,
-    Decide,
-    Effect,
-    Event,
-    Invoke,
-    Observe,
-    Ok,
-    Start,
-    Timer,
-)
+from concur.effects import Complete, Decide, Effect, Event, Invoke, Observe, Ok, Start, Timer
 from concur.errors import BadInput
 from concur.manual.cluster import Cluster, NodeSlot
 from concur.manual.render import Renderer
@@ -38,10 +28,11 @@ from concur.plot.recorder import (
     Span,
 )
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
+from concur.verify.counterexamples.replay import TraceState
 from concur.verify.counterexamples.transcript import conclusion, headline, transcript
 
 if TYPE_CHECKING:
-    from concur.verify.counterexamples.counterexample import Counterexample, TraceState
+    from concur.verify.counterexamples.counterexample import Counterexample
 
 EVENT_NS = 1_000_000
 """The distance between events, in the nanoseconds that diagrams use."""
@@ -66,7 +57,7 @@ class DiagramBuilder:
     def at(self) -> int:
         return max(self.events, 0) * EVENT_NS
 
-    def event(self, cluster: ReplayCluster, state: "TraceState") -> None:
+    def event(self, cluster: ReplayCluster, state: TraceState) -> None:
         """Record the messages and crashes of the event that has just been replayed."""
         action = state.action
         gone = set(self._flying) - {sent.number for sent in cluster.in_flight}
@@ -74,7 +65,7 @@ class DiagramBuilder:
             arrow = self._flying.pop(number)
             arrow.arrived_ns, arrow.late = self.at, False
             if action is not None and action.kind == "lose":
-                arrow.lost = "lost on the way"
+                arrow.lost = "lost in the network"
         duplicated = action is not None and action.kind == "duplicate"
         for sent in cluster.in_flight:
             if sent.number not in self._flying:
@@ -105,12 +96,12 @@ class DiagramBuilder:
             self._mark("timer", slot.id, label, f"timer {text} fires")
         elif isinstance(event, Invoke):
             text = write.body(event.body)
-            self._mark("asked", slot.id, text, f"is asked to {text}")
+            self._mark("asked", slot.id, text, f"invokes {text}")
         elif isinstance(event, Start) and self.events:
             span = self.down.pop(slot.id, None)
             if span is not None:
                 span.to_ns = self.at
-            text = "starts, knows nothing" if event.kind == "wiped" else "restarts"
+            text = "restarts without state" if event.kind == "wiped" else "restarts"
             self._mark("started", slot.id, text, f"{text} ({event.kind})")
         for effect in effects:
             self._seen(slot.id, effect)
@@ -123,7 +114,7 @@ class DiagramBuilder:
         elif isinstance(effect, Complete):
             text = write.outcome(effect.outcome)
             how = "answered" if type(effect.outcome) is Ok else "unanswered"
-            self._mark(how, node, text, f"the client's command ends: {text}")
+            self._mark(how, node, text, f"completes: {text}")
         elif isinstance(effect, Observe):
             text = " ".join(map(write.value, effect.values))
             if effect.name in ("leader", "stepped_down", "recovering"):
@@ -157,16 +148,16 @@ class DiagramBuilder:
         items = len(self.arrows) + len(self.marks)
         if items > ITEMS_MAX:
             raise BadInput(
-                f"diagram: {items} arrows and marks, at most {ITEMS_MAX} can be read; expected a "
-                "story that is minimised"
+                f"diagram: {items} arrows and marks, but the limit is {ITEMS_MAX}; "
+                "minimise the counterexample first"
             )
         self.marks.append(
-            Mark(BROKEN, node, self.at + EVENT_NS // 2, self.events, "broken",
+            Mark(BROKEN, node, self.at + EVENT_NS // 2, self.events, "violation",
                  f"{example.property}: {example.reason}")
         )  # fmt: skip
         for arrow in self.arrows:
             content = self.renderer.value(arrow.message)
-            fate = "plays no part: it does not arrive before this is broken"
+            fate = "does not arrive before the violation"
             if not arrow.late:
                 fate = arrow.lost or f"arrives in event {arrow.arrived_ns // EVENT_NS}"
             copy = ", a copy" if arrow.copy else ""
@@ -199,7 +190,7 @@ def picture(example: "Counterexample", note: str = "") -> str:
     """Return the diagram as SVG text, with `note` below its title."""
     builder = DiagramBuilder(Renderer(example.scenario.replicated))
 
-    def event(cluster: ReplayCluster, state: "TraceState") -> None:
+    def event(cluster: ReplayCluster, state: TraceState) -> None:
         builder.event(cluster, state)
         builder.events += 1  # later effects belong to the next event
 
@@ -207,7 +198,7 @@ def picture(example: "Counterexample", note: str = "") -> str:
     builder.events -= 1
     last = example.moments()[-1].action
     node = cluster.hosts_[last.place].name if last is not None else cluster.hosts_[0].name
-    title = f"{example.scenario.protocol.label}: {example.property} breaks"
+    title = f"{example.scenario.protocol.label}: violation of {example.property}"
     return draw(builder.build(cluster, example, node), title=title, note=note)
 
 
@@ -225,7 +216,7 @@ def write_picture(example: "Counterexample", path: str | Path) -> None:
 def _page(example: "Counterexample", drawn: str) -> str:
     import concur
 
-    title = f"{example.scenario.protocol.label}: {example.property} breaks"
+    title = f"{example.scenario.protocol.label}: violation of {example.property}"
     explanation = "\n".join(conclusion(example))
     bounds = ", ".join(f"{name} {value}" for name, value in example.scenario.bounds().items())
     return (
@@ -235,8 +226,8 @@ def _page(example: "Counterexample", drawn: str) -> str:
         f"<body>\n<header><h1>{escape(title)}</h1></header>\n<main>\n"
         f'<section class="verdict bad"><p>{escape(" ".join(headline(example)))}</p>\n'
         f"<pre>{escape(explanation)}</pre>\n<p>{escape(bounds)}</p></section>\n"
-        f'<section><h2>In order</h2>\n<div class="wide">{drawn}</div></section>\n'
-        f"<section><h2>Step by step</h2>\n<pre>{escape(transcript(example))}</pre></section>\n"
+        f'<section><h2>Space-time diagram</h2>\n<div class="wide">{drawn}</div></section>\n'
+        f"<section><h2>Transcript</h2>\n<pre>{escape(transcript(example))}</pre></section>\n"
         f"</main>\n<footer>Written by Concur {escape(concur.__version__)}.</footer>\n"
         "</body>\n</html>\n"
     )

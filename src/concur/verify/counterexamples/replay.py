@@ -12,14 +12,27 @@ many replays of a minimisation share nearly all of their transitions.
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from concur.errors import ConcurError
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
-from concur.verify.engine.system import Action
+from concur.verify.engine.system import Action, Parts
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.nodes.step import Packet
 from concur.verify.scenario import Scenario
 
 NETWORK_FAULTS = {"lose": ("loss",), "duplicate": ("duplicate",)}
 """The kinds of network fault, and the bound that each counts against."""
+
+
+class ReplayMismatch(ConcurError):
+    """A counterexample no longer replays, because the protocol or its model has changed."""
+
+
+class TraceState(NamedTuple):
+    """An event of a counterexample and the state after it. The initial state has no event."""
+
+    label: str
+    action: Action | None
+    parts: Parts
 
 
 class Event(NamedTuple):
@@ -50,6 +63,9 @@ class ReplayResult(NamedTuple):
     state: int
     broken: tuple[str, str] | None
     costs: tuple[str, ...] = ()
+
+    def violates(self, property: str) -> bool:
+        return self.broken is not None and self.broken[0] == property
 
 
 class Replayer:
@@ -98,9 +114,7 @@ class Replayer:
     def follow(
         self, events: Sequence[Event], start: int = 0, *, loosely: bool = False
     ) -> ReplayResult:
-        """Replay `events` from the cache. If `loosely`, a similar message replaces a missing
-        one.
-        """
+        """Replay `events` quickly. If `loosely`, a similar message replaces a missing one."""
         system = self.system
         state = self.starts[start]
         happened: list[Event] = []

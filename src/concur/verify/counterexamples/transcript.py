@@ -7,6 +7,7 @@ violation comes last, with an explanation of the history if that is not lineariz
 
 from typing import TYPE_CHECKING, Any
 
+from concur._internal.plural import counted
 from concur.effects import Effect, Event, Persist, TurnEnd
 from concur.histories import check, explain
 from concur.manual.cluster import Cluster, NodeSlot
@@ -14,10 +15,11 @@ from concur.manual.render import Renderer
 from concur.manual.transcripts import RULE
 from concur.node import Node
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
+from concur.verify.counterexamples.replay import TraceState
 from concur.verify.nodes.histories import Checker
 
 if TYPE_CHECKING:
-    from concur.verify.counterexamples.counterexample import Counterexample, TraceState
+    from concur.verify.counterexamples.counterexample import Counterexample
 
 LINEARIZABILITY = "linearizability"
 EXPLAIN_S_MAX = 2.0
@@ -71,9 +73,8 @@ def transcript(example: "Counterexample") -> str:
     blocks, cluster = replay_blocks(example)
     parts = ["\n".join(f"# {line}" for line in headline(example)), *blocks]
     last = [f"# {line}".rstrip() for line in conclusion(example)]
-    never = len(cluster.in_flight)
-    if never:
-        last.append(f"# {never} more message{'s'[: never != 1]} sent, which had not arrived then.")
+    if cluster.in_flight:
+        last.append(f"# {counted(len(cluster.in_flight), 'message')} still in flight.")
     return "\n\n".join([*parts, "\n".join(last)]) + "\n"
 
 
@@ -84,7 +85,7 @@ def replay_blocks(
     recorder = TranscriptRecorder(Renderer(example.scenario.replicated))
     blocks: list[str] = []
 
-    def block(cluster: ReplayCluster, state: "TraceState") -> None:
+    def block(cluster: ReplayCluster, state: TraceState) -> None:
         command = cluster.command if state.label else _start(example)
         if cluster.failed:
             recorder.lines.append(f"VIOLATED {cluster.failed}")
@@ -96,12 +97,10 @@ def replay_blocks(
 
 def headline(example: "Counterexample") -> list[str]:
     """Return the lines that introduce a counterexample."""
-    scenario, events = example.scenario, len(example.events)
-    label = scenario.protocol.label
-    clients = f"{scenario.clients} client{'s'[: scenario.clients != 1]}"
+    scenario, events = example.scenario, counted(len(example.events), "event")
     return [
-        f"{label}: how {example.property} breaks, in {events} event{'s'[: events != 1]}",
-        f"with {scenario.replicas} replica{'s'[: scenario.replicas != 1]} and {clients}.",
+        f"{scenario.protocol.label}: violation of {example.property} in {events}",
+        f"with {counted(scenario.replicas, 'replica')} and {counted(scenario.clients, 'client')}.",
     ]
 
 

@@ -20,7 +20,7 @@ import msgspec
 
 from concur._internal.plural import counted
 from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.exploration import Moment, Trace
+from concur.verify.exploration import Moment, Trace, coverage
 from concur.verify.liveness.graph import Graph, Transition
 from concur.verify.liveness.lasso import BadSuffix, Lasso, find_lasso
 from concur.verify.model import Model
@@ -40,7 +40,7 @@ class Eventually(msgspec.Struct, frozen=True):
 
     def broken(self) -> tuple[BadSuffix, str]:
         never = _negation(self.holds)
-        return BadSuffix(_always, never, _always, at_once=True), "it never comes true"
+        return BadSuffix(_always, never, _always, at_once=True), "the predicate never holds"
 
 
 class AlwaysEventually(msgspec.Struct, frozen=True):
@@ -54,7 +54,7 @@ class AlwaysEventually(msgspec.Struct, frozen=True):
 
     def broken(self) -> tuple[BadSuffix, str]:
         never = _negation(self.holds)
-        return BadSuffix(_always, never, _always), "from some point on it is never true"
+        return BadSuffix(_always, never, _always), "the predicate eventually stays false"
 
 
 class LeadsTo(msgspec.Struct, frozen=True):
@@ -69,7 +69,7 @@ class LeadsTo(msgspec.Struct, frozen=True):
 
     def broken(self) -> tuple[BadSuffix, str]:
         never = _negation(self.effect)
-        return BadSuffix(self.cause, never, _always), "the cause is there, the effect never comes"
+        return BadSuffix(self.cause, never, _always), "the cause holds, but the effect never does"
 
 
 class EventuallyStable(msgspec.Struct, frozen=True):
@@ -85,7 +85,7 @@ class EventuallyStable(msgspec.Struct, frozen=True):
 
     def broken(self) -> tuple[BadSuffix, str]:
         unmatched = _negation(self.matched)
-        why = "what is desired stays, and again and again it is not matched"
+        why = "`desired` stays true, but `matched` is false infinitely often"
         return BadSuffix(_always, self.desired, unmatched), why
 
 
@@ -204,15 +204,12 @@ def live(
     if lasso is not None:
         stem, cycle = _traces(graph, lasso)
         if not cycle:
-            why += ": nothing can happen any more"
+            why += ": the last state has no successors"
     found = f"{counted(len(graph.states), 'state')} of {model.name}, " + (
         f"weak fairness of {', '.join(fair.name for fair in fairness)}"
         if fairness
         else "no fairness assumed"
     )
-    covered = f"exhausted: {found}"
-    if not exhausted:
-        covered = f"not exhausted (stopped by {graph.stopped_by}): {found}"
     return Liveness(
         model=model.name,
         claim=claim.name,
@@ -226,7 +223,7 @@ def live(
         cycle=cycle,
         seconds=meter.seconds,
         stopped_by=graph.stopped_by,
-        covered=covered,
+        covered=coverage(found, exhausted, graph.stopped_by),
     )
 
 

@@ -6,6 +6,7 @@ states numbered `expanded` and above have unknown successors.
 """
 
 from array import array
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar
 
@@ -75,13 +76,7 @@ class Graph(Generic[S]):
 
     def source(self, edge: int) -> int:
         """Return the state that an edge leaves."""
-        low, high = 0, self.expanded
-        while high - low > 1:
-            middle = (low + high) // 2
-            low, high = (middle, high) if self.begin[middle] <= edge else (low, middle)
-        while self.begin[low + 1] <= edge:  # states that nothing follows share a beginning
-            low += 1
-        return low
+        return bisect_right(self.begin, edge) - 1
 
     def label(self, edge: int) -> str:
         """Return the model's label for an edge."""

@@ -35,7 +35,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from concur.base import Circumstances
+from concur._internal.plural import counted
 from concur.errors import BadInput
 from concur.node import SECOND
 from concur.verify.budget import Budget, Progress, StoppedBy
@@ -48,7 +48,6 @@ from concur.verify.nodes.clocks import NEEDS
 from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host, HostState
 from concur.verify.nodes.node_system import NodeSystem
-from concur.verify.nodes.step import reads_uptime
 from concur.verify.scenario import Scenario
 from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
@@ -159,21 +158,13 @@ def responds(
     if set(scenario.protocol.tags.needs) & set(NEEDS):
         raise BadInput(
             f"liveness: {scenario.protocol.label} reads wall clocks, which are not modelled once "
-            "faults stop; expected concur simulate --faults all, which checks it in every run"
+            "faults stop; use concur simulate --faults all, which checks liveness in every run"
         )
     if scenario.clock_max:
-        raise BadInput(
-            "responds: expected clock_max 0, for once faults stop wall clocks are not modelled"
-        )
+        raise BadInput("liveness: wall clocks are not modelled, expected clock_max 0")
     model = Responding(scenario, rings_max)
     if strategy == "walks":
-        found = walk(
-            model,
-            budget,
-            seed=seed,
-            guide=PhaseGuide(model.system),
-            progress=progress,
-        )
+        found = walk(model, budget, seed=seed, guide=PhaseGuide(model.system), progress=progress)
     else:
         found = explore(model, strategy, budget, symmetry=False, progress=progress)
     after: list[str] = []
@@ -190,8 +181,9 @@ def responds(
     covered = found.covered
     if found.verdict != "violated":
         covered += (
-            f"; from {len(model.responded):,} situations under {len(model.runners)} schedules "
-            f"all was answered within at most {slowest.timeouts} rings, {slowest.span_ns / SECOND:.3f} s"
+            f"; from {len(model.responded):,} start states under {len(model.runners)} schedules, "
+            f"all commands were answered within {counted(slowest.timeouts, 'timeout')} "
+            f"and {slowest.span_ns / SECOND:.3f} s"
         )
     return Response(
         protocol=scenario.protocol.label,
@@ -219,9 +211,7 @@ def responds(
 
 
 class Responding(Model[int]):
-    """A scenario's model, with the added invariant that all commands are answered from each
-    state.
-    """
+    """A scenario's model, with the added invariant that all commands will be answered."""
 
     def __init__(self, scenario: Scenario, rings_max: int = RINGS_MAX) -> None:
         self.scenario = scenario
@@ -297,11 +287,11 @@ class Responding(Model[int]):
     def assumed(self) -> str:
         first = ", ".join(dict.fromkeys(self.hosts[a.schedule.first].name for a in self.runners))
         return (
-            "faults have stopped; old messages have arrived or are lost; hosts that are down stay "
-            f"down if at most {self.tolerance}; messages take no time compared with timers and "
-            "arrive oldest first, or newest first; clocks run at one rate; timers ring when they "
-            "are due, those armed before at their time, or those of servers at once; the quickest "
-            f"to time out is each of {first}, the others in turn"
+            "faults have stopped; old messages have arrived or are lost; up to "
+            f"{self.tolerance} crashed hosts stay down; messages take no time compared with timers "
+            "and arrive oldest first or newest first; clocks run at the same rate; timers fire "
+            "when due, or at once if a server armed them before faults stopped; each of "
+            f"{first} is in turn the first to time out"
         )
 
 
@@ -310,14 +300,8 @@ def timed(system: NodeSystem) -> NodeSystem:
     for host in system.behaviours:
         assert isinstance(host, Host)
         rules = msgspec.structs.replace(host.topology.rules, durations=True)
-        host.topology = host.cast = topology = msgspec.structs.replace(host.topology, rules=rules)
-        circumstances = Circumstances(  # after faults stop, all timers may fire
-            config=topology.config, orders=topology.orders, wipes="wipe" in topology.rules.faults
-        )
-        host.tells_time = tuple(
-            reads_uptime(role.node) and topology.protocol.tells_time(role, circumstances)
-            for _, role in host.slots
-        )
+        host.topology = host.cast = msgspec.structs.replace(host.topology, rules=rules)
+        host.tells_time = host.uptime_readers(lambda name, node: True)  # now all timers may fire
     return system
 
 

@@ -28,6 +28,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from concur._internal.plural import counted
 from concur.node import SECOND
 from concur.verify.liveness.stable_steps import (
     ANSWERED,
@@ -40,7 +41,7 @@ from concur.verify.liveness.stable_steps import (
     by_deadline,
 )
 from concur.verify.nodes.clients import ClientHost
-from concur.verify.nodes.host import HostState, TimerKey
+from concur.verify.nodes.host import HostState, timer_label
 
 EVENTS_MAX = 10_000
 """The limit on events between two timeouts. A longer exchange is treated as endless."""
@@ -118,14 +119,13 @@ class StableRunner:
                 break
             if quiescent in visited:
                 since, loop_start = visited[quiescent]
-                failure = Failure(
-                    ANSWERED,
-                    f"{len(path) - since} timers ring, and all is as it was before: for ever",
-                    loop_start,
+                reason = (
+                    f"the run loops forever, with {counted(len(path) - since, 'timeout')} a cycle"
                 )
+                failure = Failure(ANSWERED, reason, loop_start)
                 break
             if len(path) >= self.rings_max:
-                failure = self._too_late(len(path), span_ns)
+                failure = self._too_late(span_ns)
                 break
             visited[quiescent] = len(path), len(trace or ())
             before = quiescent
@@ -139,11 +139,11 @@ class StableRunner:
             timeouts, left_ns = timeouts + 1, left_ns + after_ns
             known[before] = ResponseTime(timeouts, left_ns)
         if timeouts > self.rings_max:
-            return self._too_late(timeouts, left_ns)
+            return self._too_late(left_ns)
         return ResponseTime(timeouts, left_ns)
 
-    def _too_late(self, timeouts: int, span_ns: int) -> Failure:
-        reason = f"not within {self.rings_max} rings of timers, {_seconds(span_ns)}"
+    def _too_late(self, span_ns: int) -> Failure:
+        reason = f"not answered within {self.rings_max} timeouts ({_seconds(span_ns)})"
         return Failure(ANSWERED, reason)
 
     def _all_answered(self, quiescent: Quiescent) -> bool:
@@ -166,7 +166,7 @@ class StableRunner:
             if timers and (after_ns < 0 or timers[0][1] < after_ns):
                 after_ns, earliest = timers[0][1], place
         if after_ns < 0:
-            reason = "no timer is armed and no message is on its way: nothing happens any more"
+            reason = "deadlock: no timer is armed and no message is in flight"
             return quiescent, 0, Failure(ANSWERED, reason, len(self.trace or ()))
         place = earliest
         locals = list(quiescent)
@@ -177,7 +177,7 @@ class StableRunner:
         if self.trace is not None:
             name = self.hosts[place].slots[at][0]
             when = _seconds(so_far_ns + after_ns)
-            self.trace.append(f"{name}: timer {words_of_timer(key)} rings after {when}")
+            self.trace.append(f"{name}: timer {timer_label(key)} fires after {when}")
         messages: deque[int] = deque()
         failure = self._apply(place, locals, messages, (TIMEOUT, at, key))
         if failure is not None:
@@ -207,7 +207,7 @@ class StableRunner:
             failure = self._apply(place, locals, messages, event)
             if failure is not None:
                 return tuple(locals), failure
-        reason = f"{EVENTS_MAX} messages in a row, and they go on without a timer"
+        reason = f"livelock: more than {EVENTS_MAX:,} messages without a timeout"
         return tuple(locals), Failure(ANSWERED, reason)
 
     def _apply(
@@ -252,9 +252,3 @@ class StableRunner:
 
 def _seconds(span_ns: int) -> str:
     return f"{span_ns / SECOND:.3f} s"
-
-
-def words_of_timer(key: TimerKey) -> str:
-    path, name = key
-    words = name if isinstance(name, str) else " ".join(map(str, name))
-    return f"{path}/{words}" if path else words

@@ -73,8 +73,10 @@ class StepCache:
 
     def __init__(self, hosts: Sequence[Host]) -> None:
         self.hosts = hosts
-        self.cores = [InternTable(f"later states of {host.name}", NUMBERS_MAX) for host in hosts]
-        self.messages = InternTable("later envelopes", NUMBERS_MAX)
+        self.cores = [
+            InternTable(f"post-fault states of {host.name}", NUMBERS_MAX) for host in hosts
+        ]
+        self.messages = InternTable("post-fault messages", NUMBERS_MAX)
         self.locals: list[list[Local]] = [[] for _ in hosts]
         self._known: list[dict[Local, int]] = [{} for _ in hosts]
         self._later: list[dict[tuple[int, int], int]] = [{} for _ in hosts]
@@ -203,7 +205,7 @@ def failure_of(host: Host, step: Step, is_timeout: bool) -> Failure | None:
         # an answer only if it has a result.
         ended = event.effect
         if isinstance(ended, Complete) and type(ended.outcome) is not Ok:
-            reason = f"{event.node} gives up on its command {ended.op}: {ended.outcome}"
+            reason = f"{event.node} gives up on command {ended.op}: {ended.outcome}"
             return Failure(ANSWERED, reason)
     return None
 

@@ -54,18 +54,18 @@ def scripts(
     if commands is not None and not isinstance(commands, int):
         given = tuple(tuple(script) for script in commands)
         if len(given) != clients:
-            raise BadInput(f"commands: of {len(given)} clients, expected those of {clients}")
+            raise BadInput(f"commands: got scripts for {len(given)} clients, expected {clients}")
         for script in given:
             for command in script:
                 machine.encode(command)
         return given
     if not isinstance(machine, KeyValue):
-        raise BadInput(f"commands: expected those of each client, for machine {machine.name}")
+        raise BadInput(f"commands: machine {machine.name} needs a script for each client")
     number = 2 * clients if commands is None else commands
     if not 0 <= number <= COMMANDS_MAX or isinstance(number, bool):
         raise BadInput(f"commands: {number}, expected a whole number from 0 to {COMMANDS_MAX}")
     if number and not clients:
-        raise BadInput(f"clients: none, expected at least one to ask for {number} commands")
+        raise BadInput(f"clients: 0, expected at least one to invoke {number} commands")
     assigned: list[list[Any]] = [[] for _ in range(clients)]
     for at in range(number):
         client, turn = at % clients, at // clients

@@ -81,10 +81,8 @@ class TimedPacking(Packing):
     def price(self, costs: tuple[str, ...], state: int) -> int | None:
         if TIME in self.fields:
             time = self.bounds[TIME] - self.left(state)[TIME]
-            if any(
-                cost.startswith(TRUE_TIME_PREFIX) and cost != f"{TRUE_TIME_PREFIX}{time}"
-                for cost in costs
-            ):
+            required = {cost for cost in costs if cost.startswith(TRUE_TIME_PREFIX)}
+            if required - {f"{TRUE_TIME_PREFIX}{time}"}:
                 return None
-            costs = tuple(cost for cost in costs if not cost.startswith(TRUE_TIME_PREFIX))
+            costs = tuple(cost for cost in costs if cost not in required)
         return super().price(costs, state)

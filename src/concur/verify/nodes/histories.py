@@ -86,6 +86,11 @@ class CheckerState(msgspec.Struct, frozen=True, array_like=True):
     leader_logs: LeaderLogs = LeaderLogs()
 
 
+def guarantee(consistency: str) -> str:
+    """Return the property name under which a violation of a consistency model is reported."""
+    return "linearizability" if consistency == "linearizable" else f"{consistency} consistency"
+
+
 class Checker(Observer):
     """Checks the consistency of client histories, validity and the protocol's properties.
 
@@ -140,16 +145,14 @@ class Checker(Observer):
                 return self._violated(value, LEADER_COMPLETENESS, str(broken))
         if isinstance(effect, Observe):
             if effect == LOST:
-                state_lost = value.state_lost.add(event.node)
-                out_of_scope = len(state_lost) > self.state_loss_max
-                return msgspec.structs.replace(
-                    value, state_lost=state_lost, out_of_scope=out_of_scope
-                )
+                lost = value.state_lost.add(event.node)
+                too_many = len(lost) > self.state_loss_max
+                return msgspec.structs.replace(value, state_lost=lost, out_of_scope=too_many)
             if effect.name == RECOVERED:
                 state_lost = value.state_lost.discard(event.node)
                 value = msgspec.structs.replace(value, state_lost=state_lost)
         elif not self._valid(value, effect):
-            reason = f"{event.node} decided {effect.command}, which nobody asked for"
+            reason = f"{event.node} decided {effect.command}, which no client invoked"
             return self._violated(value, "validity", reason)
         return self._folded(value, event.node, effect)
 
@@ -161,15 +164,10 @@ class Checker(Observer):
         verdict = self.verdict(value.clients)
         if verdict.valid is True:
             return None
+        name = guarantee(self.consistency)
         if verdict.valid is not False:
-            raise TooMany(f"the {self.guarantee} check of a history is undecided: {verdict.reason}")
-        return self.guarantee, verdict.reason
-
-    @property
-    def guarantee(self) -> str:
-        """The name under which an inconsistent history is reported."""
-        linearizable = self.consistency == "linearizable"
-        return "linearizability" if linearizable else f"{self.consistency} consistency"
+            raise TooMany(f"the {name} check of a history is undecided: {verdict.reason}")
+        return name, verdict.reason
 
     def verdict(self, clients: tuple[ClientHistory, ...]) -> Verdict:
         """Check the clients' history against the protocol's consistency model."""

@@ -29,6 +29,8 @@ small:
 * `jitter` returns a single value. Each option of `choose` is a branch.
 * **A turn ends** right after each step, or in a separate event (`Rules.turns`).
 * **Snapshots** become durable later, in order, each in a separate event.
+
+Event labels are stored in counterexample files and typed in prologues, so their wording is fixed.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -222,19 +224,24 @@ class Host(Behaviour):
         self.place = place
         self.names = {there: id for id, (there, at) in topology.places.items() if at == 0}
         """The name of each host, by index."""
-        circumstances = Circumstances(
-            config=topology.config,
-            orders=topology.orders,
-            wipes="wipe" in topology.rules.faults,
-            rings=topology.rules.rings,
-        )
-        self.tells_time = tuple(
-            reads_uptime(role.node) and topology.protocol.tells_time(role, circumstances)
-            for _, role in slots
-        )
+        self.tells_time = self.uptime_readers(topology.rules.rings)
+        """For each slot, whether its uptime is modelled."""
         self.may_crash = all(role.place != "client" for _, role in slots)
         self.hasty = any("send_before_durable" in role.node.unsafe_ for _, role in slots)
+        """Whether a mutant on this host sends before its writes are durable."""
         self._scratch: list[Node[Any]] = [self.new_node(at, {}) for at in range(len(slots))]
+
+    def uptime_readers(self, fires: Callable[[TimerName, str], bool]) -> tuple[bool, ...]:
+        """Return which nodes depend on their uptime, given which timers may fire."""
+        topology = self.topology
+        wipes = "wipe" in topology.rules.faults
+        run = Circumstances(
+            config=topology.config, orders=topology.orders, wipes=wipes, rings=fires
+        )
+        return tuple(
+            reads_uptime(role.node) and topology.protocol.tells_time(role, run)
+            for _, role in self.slots
+        )
 
     def new_node(self, at: int, durable: dict[tuple[str, str], Any]) -> Node[Any]:
         """Create the node of slot `at` from its `durable` fields."""
@@ -337,10 +344,10 @@ class Host(Behaviour):
         up = msgspec.structs.replace(state, down="", incarnation=state.incarnation + 1)
 
         def begin(context: StepContext) -> None:
+            for slot, how in zip(context.slots, kinds, strict=True):
+                slot.create(how)
             for at, how in enumerate(kinds):
-                context.create(at, how)
-            for at, how in enumerate(kinds):
-                saved = dict(context.slot_state(at).saved).get("")
+                saved = dict(up.seats[at].saved).get("")
                 context.step(at, Start(how, up.incarnation, saved))
 
         return self._outcomes(up, begin)
@@ -361,10 +368,8 @@ class Host(Behaviour):
                 idle = not step.sends and not step.events and not step.costs
                 if idle and _with(step.state, at, uptime=slot.uptime) in (disarmed, state):
                     continue
-                yield (
-                    f"{self.slots[at][0]} timer {timer_label(key)}",
-                    step._replace(costs=(cost, *step.costs)),
-                )
+                label = f"{self.slots[at][0]} timer {timer_label(key)}"
+                yield label, step._replace(costs=(cost, *step.costs))
 
     def _ticks(self, state: HostState) -> Iterator[tuple[str, Step]]:
         """Advance this host's uptime to the deadline of its last timer, or beyond."""
@@ -385,24 +390,14 @@ class Host(Behaviour):
 
     def _crashed(self, state: HostState, *, wiped: bool = False) -> tuple[HostState, NodeEvents]:
         """Return the state after a crash, and the events to report to the observer."""
-        slots = tuple(
-            SlotState(
-                None,
-                Map() if wiped else slot.image,
-                () if wiped else slot.saved,
-                began=slot.began,
-            )
-            for slot in state.seats
-        )
+        slots = tuple(SlotState(None, began=slot.began) for slot in state.seats)
+        if not wiped:
+            slots = tuple(SlotState(None, s.image, s.saved, began=s.began) for s in state.seats)
         down = "wiped" if wiped else "restart"
         if all(self._restart_kind(slot) == "wiped" for slot in slots):
             down = "wiped"
-        forgets = loses_state(self.topology.protocol.tags, wiped=wiped)
-        lost = (
-            (NodeEvent(self.name, LOST),)
-            if forgets and self.name in self.topology.config.universe
-            else ()
-        )
+        is_replica = self.name in self.topology.config.universe
+        forgets = is_replica and loses_state(self.topology.protocol.tags, wiped=wiped)
         after = HostState(
             slots,
             incarnation=state.incarnation,
@@ -411,7 +406,7 @@ class Host(Behaviour):
             sent=state.sent,
             heard=state.heard,
         )
-        return after, lost
+        return after, (NodeEvent(self.name, LOST),) if forgets else ()
 
     def _crash_before_write(self, state: HostState, step: Step) -> Iterator[Step]:
         """Yield a crash after a step's messages have left but before its record is written.

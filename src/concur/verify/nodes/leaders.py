@@ -84,6 +84,6 @@ def _compare(committed: Committed, inherited: Inherited) -> None:
     if there != (committed.entry,):
         raise Broken(
             f"the leader of {committed.ballot} committed {committed.entry} at index "
-            f"{committed.index}; that of {inherited.ballot} began with "
+            f"{committed.index}, but the leader of {inherited.ballot} started with "
             f"{there[0] if there else 'nothing'} there"
         )

@@ -66,10 +66,6 @@ class NodeSystem(System):
             full, mask = full & ~(rest << shift), mask & ~(rest << shift)
         return state & ~mask | full
 
-    def names(self) -> list[str]:
-        """Return the names of the hosts, by index."""
-        return [behaviour.name for behaviour in self.behaviours]
-
     def situation(self, state: int) -> tuple[int, ...]:
         """Return the intern ids of all local states."""
         return tuple((state >> shift) & LOCAL_MASK for shift in self.packing.shifts)

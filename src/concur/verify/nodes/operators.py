@@ -56,7 +56,7 @@ def parse_orders(
     """
     found = tuple(_parsed(order) if isinstance(order, str) else order for order in given)
     if found and OPERATOR not in protocol.roles():
-        raise BadInput(f"orders: {protocol.label} takes none, for it has no operator")
+        raise BadInput(f"orders: {protocol.label} does not accept admin commands")
     for order in found:
         order_body(order.members, order.learners, order.leader)  # raises BadInput if malformed
         for name in (*order.members, *order.learners, *filter(None, [order.leader])):

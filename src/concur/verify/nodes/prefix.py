@@ -13,12 +13,13 @@ Prologue events do not count against the bounds, but an event whose bound is zer
 """
 
 from collections.abc import Sequence
-from typing import Any
-from typing import Protocol as Interface
+from typing import TYPE_CHECKING, Any
 
 from concur.errors import BadInput
-from concur.verify.engine.system import Action
 from concur.verify.exploration import Moment
+
+if TYPE_CHECKING:
+    from concur.verify.nodes.node_system import NodeSystem
 
 QUIET, AMONG = "quiet", "quiet among "
 QUIET_MAX = 10_000
@@ -29,27 +30,7 @@ LABEL_CHARS_MAX = 90
 """The length to which labels are truncated in error messages."""
 
 
-class Playable(Interface):
-    """The methods of `NodeSystem` that a prologue needs."""
-
-    def actions(self, state: int) -> list[tuple[Action, int]]: ...
-
-    def label(self, action: Action) -> str: ...
-
-    def refilled(self, state: int) -> int:
-        """Return `state` with all bounds reset."""
-        ...
-
-    def names(self) -> list[str]:
-        """Return the names of the hosts, by index."""
-        ...
-
-    def keeps(self, source: int, target: int, message: Any) -> bool:
-        """Return whether a message stays in flight after it is delivered."""
-        ...
-
-
-def play(system: Playable, state: int, prologue: Sequence[str]) -> list[Moment]:
+def play(system: "NodeSystem", state: int, prologue: Sequence[str]) -> list[Moment]:
     """Return the trace of `prologue` from `state`. Raises BadInput if an entry is impossible."""
     moments = [Moment("", state)]
     for number, entry in enumerate(prologue, 1):
@@ -63,20 +44,20 @@ def play(system: Playable, state: int, prologue: Sequence[str]) -> list[Moment]:
     return moments
 
 
-def _take_event(system: Playable, state: int, entry: str, where: str) -> Moment:
+def _take_event(system: "NodeSystem", state: int, entry: str, where: str) -> Moment:
     options = [(system.label(action), after) for action, after in system.actions(state)]
     matches = [option for option in options if option[0] == entry]
     matches = matches or [option for option in options if entry in option[0]]
     if len({system.refilled(after) for _, after in matches}) != 1:
-        what = "several events are" if matches else "no event is"
+        what = "several events match" if matches else "no enabled event matches"
         known = "; ".join(dict.fromkeys(_short(label) for label, _ in matches or options))
         raise BadInput(f"{where}: {what} {entry!r}; expected one of: {known}")
     label, after = matches[0]
     return Moment(label, system.refilled(after))
 
 
-def _quiesce(system: Playable, moments: list[Moment], among: str, where: str) -> None:
-    known = system.names()
+def _quiesce(system: "NodeSystem", moments: list[Moment], among: str, where: str) -> None:
+    known = [behaviour.name for behaviour in system.behaviours]
     names = [name.strip() for name in among.split(",")] if among else known
     for name in names:
         if name not in known:
@@ -89,15 +70,15 @@ def _quiesce(system: Playable, moments: list[Moment], among: str, where: str) ->
         for action, after in system.actions(state):
             internal = action.kind == "receive" or action.name in INTERNAL
             here = action.place in places and action.source in places
+            if not internal or not here or action.step.costs:
+                continue
             envelope = (action.source, action.place, action.message)
             if action.kind == "receive" and system.keeps(*envelope):
                 if envelope in delivered:
                     continue
-                if internal and here and not action.step.costs:
-                    delivered.add(envelope)
-            if internal and here and not action.step.costs:
-                moments.append(Moment(system.label(action), system.refilled(after)))
-                break
+                delivered.add(envelope)
+            moments.append(Moment(system.label(action), system.refilled(after)))
+            break
         else:
             return
     raise BadInput(f"{where}: not quiet after {QUIET_MAX:,} events")

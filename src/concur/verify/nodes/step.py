@@ -109,14 +109,7 @@ class StepContext:
         self.records = 0
         self.early_sends: list[EarlySend] = []
 
-    def slot_state(self, at: int) -> "SlotState":
-        return self.state.seats[at]
-
     # --- actions ----------------------------------------------------------------------------------
-
-    def create(self, at: int, kind: str) -> None:
-        """Create the node of slot `at` from its disk, for a start of the given kind."""
-        self.slots[at].create(kind)
 
     def step(self, at: int, event: Event) -> None:
         """Handle `event` in slot `at`, then end the turn unless that is a separate event."""
@@ -177,8 +170,8 @@ class StepContext:
         clocks = self.host.topology.rules.clocks
         if clocks is None:
             raise NeedsClock(
-                f"{self.host.name} reads the wall clock, which the model checker does not have "
-                "without a clock_max"
+                f"{self.host.name} reads the wall clock, which is not modelled by default; "
+                "set clock_max (--clock) to at least 1"
             )
         if clocks.bounded and self.time is None:
             times = clocks.times(self.wall)
@@ -197,17 +190,15 @@ class StepContext:
             return
         if type(effect) is Complete:
             if effect.op not in self.in_flight:
-                reason = f"{effect.op} ended, which was not under way"
-                self.events.append(
-                    Violation("every_operation_ends_exactly_once", f"{node}: {reason}")
-                )
+                reason = f"{node}: operation {effect.op} completed, but was not in flight"
+                self.events.append(Violation("every_operation_ends_exactly_once", reason))
             self.in_flight = [op for op in self.in_flight if op != effect.op]
             if not self.host.tells:
                 return
         self.events.append(NodeEvent(node, effect))
 
     def note_record(self, *, sent_early: bool) -> None:
-        """Count a record that is about to be written. If `sent_early`, earlier effects have left."""
+        """Count a record that is about to be written. If `sent_early`, effects precede it."""
         self.records += 1
         if sent_early:
             disks = tuple([slot.disk() for slot in self.slots])
@@ -258,6 +249,7 @@ class NodeSlot:
         return self._node
 
     def create(self, kind: str) -> None:
+        """Create the node from its disk, for a start of the given kind."""
         self.began = kind
         durable = restored(dict(self.before.image.items()), self.saved)
         self._node = self.context.host.new_node(self.at, durable)
@@ -289,11 +281,11 @@ class NodeSlot:
         """Check the node's invariants and at-most-once execution, if the node was restored."""
         if self._node is not None:
             for name in self._node.broken_invariants():
-                self.context.events.append(Violation(name, f"broken at {self.id}"))
+                self.context.events.append(Violation(name, f"violated at {self.id}"))
             for node in self._node.with_descendants():
                 body = repeated(node.machine_state)
                 if body:
-                    reason = f"{node.id} executed {node.machine.decode(body)} once more"
+                    reason = f"{node.id} executed {node.machine.decode(body)} too often"
                     self.context.events.append(Violation(AT_MOST_ONCE, reason))
 
     def disk(self) -> "SlotState":
@@ -363,7 +355,7 @@ class NodeSlot:
     def uptime(self) -> int:
         if not self.context.host.tells_time[self.at]:
             raise BadInput(
-                f"{self.id} reads uptime where the model checker does not see it: "
+                f"{self.id} reads uptime where the model checker cannot detect it: "
                 "expected self.uptime in a method of its class"
             )
         return self.uptime_ns
