@@ -26,9 +26,13 @@ from concur.verify.verify import SearchStrategy
 from tests.cli.helpers import concur, concur_json, refused
 from tests.cli.test_process import CONCUR
 from tests.processes import hear_ctrl_c
+from tests.scale import scaled
+from tests.verify.cases import cases
+from tests.verify.conftest import frozen_heap  # noqa: F401
 
 SMALL = ("verify", "unreplicated", "--timeouts", "0", "--strategy", "breadth-first")
 R3TERM = ("verify", "tests.mutants.raft:R3Term", "--faults", "crash=1", "--timeouts", "election=1")
+FIGURES = r": [\d,]+ states, [\d,]+ states/s, queue [\d,]+, depth \d+, \d+ s"
 KEYS = {
     "protocol", "verdict", "exhausted", "covered", "bounds", "commands", "unique_states",
     "transitions", "depth", "seconds", "strategy", "reductions", "stopped_by", "seed", "property",
@@ -42,18 +46,29 @@ KEYS = {
 def test_what_holds_is_said_first_and_then_exactly_what_was_covered() -> None:
     done = concur(*SMALL)
     assert (done.exit_code, done.stderr) == (0, "")
-    verdict, covered, states, commands, parameters, how = done.stdout.splitlines()
+    verdict, covered, states, checked, commands, parameters, how = done.stdout.splitlines()
     assert verdict == "HOLDS"
     assert covered == (
         "exhausted: unreplicated, 3 replicas, 2 clients, 2 commands, 3 copies of a message, any "
         "loss, no batches, no timeouts, no ticks, no crashes, no wipes, no duplicates"
     )
-    assert commands == "commands: put x v1.1; put x v2.1"
-    assert parameters == "parameters: all as by default"
-    assert re.match(r"\d+ states of unreplicated, 3 replicas, depth \d+, reduced by dead ", states)
-    assert re.fullmatch(
-        r"breadth-first: \d+ transitions in [\d.]+ s, [\d,]+ states a second; seed 0", how
+    assert checked == (
+        "checked: linearizability, agreement, at_most_one_leader_per_ballot, validity, "
+        "node invariants"
     )
+    assert commands == "commands: put x v1.1; put x v2.1"
+    assert parameters == "parameters: defaults"
+    assert re.match(r"\d+ states of unreplicated, 3 replicas, depth \d+, reduced by dead ", states)
+    assert re.fullmatch(r"breadth-first: \d+ transitions in [\d.]+ s, [\d,]+ states/s; seed 0", how)
+
+
+def test_only_the_guarantees_that_a_protocol_declares_are_claimed() -> None:
+    bounds = ("--replicas", "2", "--commands", "put x a; get x", "--timeouts", "gossip=1")
+    done = concur("verify", "tests.small.gossip:Gossip", *bounds)
+    assert done.exit_code == 0, done.output
+    assert "checked: eventual consistency (without deadline or convergence), " in done.stdout
+    assert "versions_only_rise" in done.stdout
+    assert not re.search("lineariz|agreement", done.stdout + concur("verify", "--help").stdout)
 
 
 def test_json_has_the_keys_that_scripts_rely_on() -> None:
@@ -69,7 +84,7 @@ def test_json_has_the_keys_that_scripts_rely_on() -> None:
     assert found["covered"].startswith("exhausted: unreplicated, 3 replicas, 2 clients, ")
 
 
-def test_parameters_that_are_not_the_defaults_are_told() -> None:
+def test_parameters_that_are_not_the_defaults_are_reported() -> None:
     done = concur(*SMALL, "-p", "deadline_s=9.0")
     assert "parameters: deadline_s=9.0" in done.stdout.splitlines()
 
@@ -97,7 +112,7 @@ def test_loss_without_a_number_is_always_there_and_with_one_it_is_counted() -> N
     assert "1 duplicate, 1 loss, no batches" in counted["covered"]
 
 
-def test_what_is_left_out_can_be_chosen_and_is_told() -> None:
+def test_what_is_left_out_can_be_chosen_and_is_reported() -> None:
     paxos = ("verify", "paxos", "--timeouts", "0", "--strategy", "breadth-first")
     counts = {}
     for asked, used in (
@@ -152,7 +167,7 @@ def test_liveness_says_what_it_assumes() -> None:
     verdict, covered, bounds, assumed, *_ = done.stdout.splitlines()
     assert verdict == "HOLDS"
     assert covered.startswith("exhausted: ")
-    assert "all was answered" in covered
+    assert "all commands were answered" in covered
     assert bounds.startswith("bounds: paxos, 3 replicas, 1 client, 1 command")
     assert assumed.startswith("assumed: faults have stopped")
     found = concur_json(*arguments, "--liveness")
@@ -170,12 +185,14 @@ def broken(tmp_path_factory: pytest.TempPathFactory) -> tuple[Any, Path]:
     return concur(*R3TERM, *options), folder
 
 
-def test_a_violation_is_told_with_its_reason_and_numbered_events(broken: tuple[Any, Path]) -> None:
+def test_a_violation_is_reported_with_its_reason_and_numbered_events(
+    broken: tuple[Any, Path],
+) -> None:
     done, _ = broken
     assert done.exit_code == 1, done.output
     lines = done.stdout.splitlines()
     assert lines[0] == "VIOLATED: terms_never_decrease_along_the_log"
-    assert lines[1] == "  broken at r1"
+    assert lines[1] == "  violated at r1"
     events = [line for line in lines if re.match(r"  \d  ", line)]
     assert events == ["  1  r1 timer election", "  2  r1: crash", "  3  r1: restart"]
     assert any(line.startswith("not exhausted (stopped at a violation)") for line in lines)
@@ -183,7 +200,7 @@ def test_a_violation_is_told_with_its_reason_and_numbered_events(broken: tuple[A
     assert any(line.startswith("  with mutant-r3-term, 1 replica, ") for line in lines)
 
 
-def test_messages_are_told_in_the_words_of_transcripts() -> None:
+def test_messages_are_reported_in_the_words_of_transcripts() -> None:
     done = concur(*R3TERM, "--no-minimise")
     assert done.exit_code == 1
     assert re.search(
@@ -229,7 +246,7 @@ def test_a_transcript_tells_what_each_node_does() -> None:
     )
 
 
-def test_a_command_that_is_never_answered_is_told_until_its_client_gives_up() -> None:
+def test_a_command_that_is_never_answered_is_reported_until_its_client_gives_up() -> None:
     asked = ("verify", "tests.testing.bad_protocols:LosesMessages", "--clients", "1", "--commands",
              "1", "--timeouts", "0", "--liveness")  # fmt: skip
     done = concur(*asked)
@@ -237,9 +254,9 @@ def test_a_command_that_is_never_answered_is_told_until_its_client_gives_up() ->
     lines = done.stdout.splitlines()
     assert lines[0] == "VIOLATED: every_command_is_answered"
     assert "  1  c1: asks for its command 1" in lines
-    stop = lines.index(next(x for x in lines if x.startswith("  and then faults stop; r1 first, ")))
-    assert lines[stop + 1].startswith("     r1: timer repeat rings after ")
-    assert any(re.match(r" +\.\.\. \d+ more events, which --json has", x) for x in lines)
+    stop = lines.index(next(x for x in lines if x.startswith("  then faults stop; r1 first, ")))
+    assert lines[stop + 1].startswith("     r1: timer repeat fires after ")
+    assert any(re.match(r" +\.\.\. \d+ more events \(see --json\)", x) for x in lines)
     found = concur_json(*asked, status=1)
     assert found["after"][-1] in "\n".join(lines)
     assert len(found["after"]) > 40
@@ -254,7 +271,7 @@ def test_a_command_that_is_never_answered_is_told_until_its_client_gives_up() ->
         (("--max-states", "500"), "states"),
         (("--max-memory", "1MB"), "memory"),
         (("--budget-s", "0"), "seconds"),
-        (("--budget-s", "0.3"), "seconds"),
+        (("--budget-s", scaled("0.03", "0.3")), "seconds"),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else value,
 )
@@ -269,9 +286,8 @@ def test_a_budget_that_is_used_up_gives_status_3_and_what_there_is(
     assert found["covered"].startswith(f"not exhausted (stopped by {stopped_by})")
     done = concur(*asked)
     assert done.exit_code == 3
-    assert done.stdout.startswith(f"UNKNOWN: the {stopped_by} of its budget are used up\n") or (
-        stopped_by == "memory" and done.stdout.startswith("UNKNOWN: the memory of its budget is")
-    )
+    limit = {"seconds": "time", "states": "state", "memory": "memory"}[stopped_by]
+    assert done.stdout.startswith(f"UNKNOWN: the {limit} limit was reached\n")
     assert "\nnot exhausted (stopped by " in done.stdout
 
 
@@ -279,7 +295,7 @@ def test_nothing_is_written_if_nothing_is_wrong(tmp_path: Path) -> None:
     done = concur(*SMALL, "--save", str(tmp_path / "why.json"))
     assert done.exit_code == 0
     said = " ".join(done.stderr.split())
-    assert said.startswith("concur: there is no counter-example, ")
+    assert said.startswith("concur: there is no counterexample, ")
     assert said.endswith("why.json is not written")
     assert list(tmp_path.iterdir()) == []
 
@@ -293,7 +309,7 @@ def test_nothing_is_written_if_nothing_is_wrong(tmp_path: Path) -> None:
     ],
     ids=lambda value: type(value).__name__ if isinstance(value, BaseException) else "",
 )
-def test_a_search_that_cannot_answer_any_more_leaves_what_it_told_last(
+def test_an_aborted_search_reports_its_last_progress(
     error: BaseException, status: int, stopped_by: str, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def told(self: Any, *_: Any, **__: Any) -> None:
@@ -351,13 +367,17 @@ def in_terminal(*arguments: str, until: str = "") -> tuple[int, str, str]:
 
 
 @pytest.mark.skipif(os.name == "nt", reason="no terminals of this kind there")
-@pytest.mark.parametrize("strategy", ["walks", "breadth-first", "depth-first", "deepening"])
+@pytest.mark.parametrize(
+    "strategy",
+    cases(["walks", "breadth-first", "depth-first", "deepening"], "depth-first", "deepening"),
+)
 def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
     status, out, shown = in_terminal(
         "--strategy", strategy, "--budget-s", "60", "--json", until=f"{strategy}: [1-9]"
     )
     assert status == 130, shown
     assert "Traceback" not in shown
+    assert re.search(strategy + FIGURES, shown)
     found = json.loads(out)
     assert (found["verdict"], found["stopped_by"]) == ("unknown", "interrupted")
     assert found["unique_states"] > 0
@@ -365,11 +385,12 @@ def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
 
 
 @pytest.mark.skipif(os.name == "nt", reason="no terminals of this kind there")
+@pytest.mark.long
 def test_a_terminal_shows_how_far_it_is_and_in_which_phase() -> None:
     status, out, shown = in_terminal("--no-grow", "--budget-s", "8")
-    figures = r": [\d,]+ states, [\d,]+ a second, queue [\d,]+, depth \d+, \d+ s"
-    assert re.search("walks" + figures, shown)
-    assert re.search("breadth-first" + figures, shown)
+
+    assert re.search("walks" + FIGURES, shown)
+    assert re.search("breadth-first" + FIGURES, shown)
     assert status == 3
     assert out.startswith("UNKNOWN: ")
 
@@ -409,8 +430,10 @@ def test_ctrl_c_at_the_start_prints_no_traceback(module: str) -> None:
     assert done.stdout == ""
 
 
-def test_elsewhere_a_line_now_and_then_says_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = ("verify", "raft", "--budget-s", "2", "--strategy", "breadth-first")
+def test_without_a_terminal_progress_is_printed_periodically(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    asked = ("verify", "raft", "--budget-s", scaled("1.2", "2"), "--strategy", "breadth-first")
     assert concur(*asked).stderr == ""
     monkeypatch.setattr(terminal, "LINE_EVERY_S", 0.0)
     done = concur(*asked, "--json")
@@ -442,17 +465,17 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("paxos --clients -1", "clients: -1, expected a whole number from 0"),
         ("paxos --clients many", "--clients"),
         ("paxos --commands 1000", "commands: 1000, expected a whole number from 0 to 100"),
-        ("paxos --commands -1", "'-1' is none of machine kv, expected a number, or get KEY, put"),
-        ("paxos --commands 'put x'", "'put x' is none of machine kv, expected a number, or get"),
+        ("paxos --commands -1", "'-1' is not a command of kv, expected a number, or get KEY, put"),
+        ("paxos --commands 'put x'", "'put x' is not a command of kv, expected a number, or get"),
         ("paxos --commands 'get x,, get x'", "an empty command, expected get KEY, put KEY VALUE"),
-        ("paxos --commands 'put x \"a'", "a quotation mark is open"),
-        ("paxos --clients 3 --commands 'get x; get x'", "of 2 clients, expected those of 3"),
-        ("paxos --machine register", "--commands 2: expected those of each client for machine reg"),
+        ("paxos --commands 'put x \"a'", "unclosed quotation mark"),
+        ("paxos --clients 3 --commands 'get x; get x'", "got 2 scripts for 3 clients"),
+        ("paxos --machine register", "--commands 2: machine register needs a script for each"),
         ("paxos --machine toaster", "machine 'toaster': unknown, expected one of"),
         ("paxos --faults crush=1", "faults: 'crush', expected one of crash, wipe"),
         ("paxos --faults crash=often", "--faults crash=often: expected a whole number, as in"),
         ("paxos --faults crash=1,crash=2", "--faults: crash is named twice, expected each kind"),
-        ("paxos --faults partition=2", "--faults partition=2: there are any partitions, expected"),
+        ("paxos --faults partition=2", "--faults partition=2: partitions are unlimited, expected"),
         ("paxos --faults jump=1", "there are no wall clocks"),
         ("paxos --clock -1", "--clock: -1, expected a whole number from 0"),
         ("paxos --faults crash=99999", "faults crash: 99999, expected a whole number from 0 to"),
@@ -464,15 +487,15 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("paxos --copies 0", "--copies: 0, expected a whole number from 1 to"),
         ("paxos --strategy sideways", "--strategy 'sideways': expected one of walks-first, walks,"),
         ("paxos --reductions magic", "--reductions 'magic': expected some of all, none, dead-mess"),
-        ("paxos --strategy walks --reductions symmetry", "strategy walks has none"),
-        ("paxos --processes 2 --reductions all", "several processes and --fingerprints go without"),
-        ("paxos --liveness --reductions all", "--reductions: expected none with --liveness"),
+        ("paxos --strategy walks --reductions symmetry", "not supported by strategy walks"),
+        ("paxos --processes 2 --reductions all", "conflicts with walks, --processes and"),
+        ("paxos --liveness --reductions all", "--reductions: cannot be combined with --liveness"),
         ("paxos --processes 0", "--processes: 0, expected a whole number from 1 to"),
-        ("paxos --processes 2 --strategy depth-first", "processes: strategy depth-first runs in"),
-        ("paxos --processes 2 --reductions symmetry", "several processes, and fingerprints, go"),
-        ("paxos --liveness --processes 2", "--processes: expected none with --liveness"),
-        ("paxos --liveness --fingerprints", "--fingerprints: expected none with --liveness"),
-        ("paxos --grow --liveness", "--liveness: configures a single search, expected none with"),
+        ("paxos --processes 2 --strategy depth-first", "processes: strategy depth-first needs"),
+        ("paxos --processes 2 --reductions symmetry", "not supported with several processes"),
+        ("paxos --liveness --processes 2", "--processes: cannot be combined with --liveness"),
+        ("paxos --liveness --fingerprints", "--fingerprints: cannot be combined with --liveness"),
+        ("paxos --grow --liveness", "--liveness: cannot be combined with --grow"),
         (f"paxos -p retry_s={'[' * 2000}", "parameter retry_s: nested too deeply"),
         (f"paxos --commands 'put x {'[' * 2000}'", "--commands: nested too deeply"),
         ("paxos -p retry_s=\udcff", "parameter retry_s: not text"),
@@ -483,14 +506,14 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("paxos --max-memory lots", "--max-memory 'lots': expected a size such as 500MB or 2GB"),
         ("paxos --seed -1", "--seed -1: expected a whole number from 0"),
         ("paxos --spares 1", "spares: 1, but paxos never changes its members"),
-        ("paxos --order leader=r2", "--order: paxos takes none"),
+        ("paxos --order leader=r2", "--order: paxos does not accept admin commands"),
         ("raft --order leader=r9", "r9"),
         ("paxos --diagram why.png", "diagram why.png: expected a name that ends in .svg or .html"),
         ("paxos --save nowhere/why.json", "there is no folder nowhere"),
         ("paxos --regression-test .", "is a folder"),
-        ("paxos --save a.svg --diagram a.svg", "is in use here already, expected another file"),
-        ("paxos --liveness --strategy walks", "--strategy walks: leaves states out, expected br"),
-        ("paxos --liveness --save why.json", "counter-example: expected none with --liveness"),
+        ("paxos --save a.svg --diagram a.svg", "is given for two outputs, expected another file"),
+        ("paxos --liveness --strategy walks", "--strategy walks: --liveness needs one of br"),
+        ("paxos --liveness --save why.json", "counterexample: cannot be combined with --liveness"),
         ("raft -p reads=lease", "reads 'lease'"),
         ("tests.mutants.multi_paxos:PromiseOvertakesSync", "not modelled"),
     ],
@@ -503,24 +526,24 @@ def test_wrong_input_gets_one_clear_line(arguments: str, complaint: str, tmp_pat
     assert list(tmp_path.iterdir()) == [], "nothing is written"
 
 
-def test_a_prologue_that_cannot_happen_is_refused() -> None:
+def test_a_prologue_that_cannot_happen_is_rejected() -> None:
     assert "prologue, entry 2" in refused(*SMALL, "--prologue", "quiet", "--prologue", "r9 melts")
     assert "--prologue, entry 1: is empty" in refused(*SMALL, "--prologue", "")
 
 
-def test_a_complaint_names_the_option_that_was_typed() -> None:
+def test_an_error_names_the_option_that_was_typed() -> None:
     complaint = refused("verify", "raft", "--timeouts", "election@r9=1")
     assert complaint.startswith("--timeouts: node 'r9', expected one of r1, ")
     assert refused("verify", "paxos", "--timeouts", "-1").startswith("--timeouts -1: expected a ")
 
 
 class Own(Counter):
-    """No file of a counter-example names a machine that is not of Concur."""
+    """No file of a counterexample names a machine that is not of Concur."""
 
     name = "own"
 
 
-def test_what_cannot_be_written_takes_nothing_back(tmp_path: Path) -> None:
+def test_a_failed_save_keeps_the_verdict_and_other_files(tmp_path: Path) -> None:
     save, picture = tmp_path / "why.json", tmp_path / "why.svg"
     found = concur(*R3TERM, "--machine", "tests.cli.test_verify:Own", "--commands", "read",
                    "--save", str(save), "--diagram", str(picture))  # fmt: skip
@@ -594,7 +617,7 @@ def test_the_examples_of_help_are_right(monkeypatch: pytest.MonkeyPatch, tmp_pat
     lines = [line for line in EXAMPLES.splitlines() if line.startswith("concur verify")]
     assert len(lines) >= 4
     for line in lines:
-        done = concur(*shlex.split(line)[1:], "--max-states", "300")
+        done = concur(*shlex.split(line)[1:], "--max-states", scaled("30", "300"))
         assert done.exit_code in (0, 3), done.output
 
 

@@ -1,4 +1,4 @@
-"""Is a counter-example minimal, does its message help, and does the line that it prints work?"""
+"""Counterexamples are minimal, their messages help, and their replay commands work."""
 
 import os
 import re
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, given, settings
 
 from concur.faults.schedule import Schedule
 from concur.simulate.case import failures
@@ -20,9 +20,10 @@ from tests.mutants.base import Mutant
 from tests.mutants.hunt import MUTANTS
 from tests.mutants.multi_paxos import P7
 from tests.testing.bad_protocols import BAD
+from tests.verify.cases import cases
 
 ROOT = Path(__file__).parents[2]
-STORIES = ROOT / "tests" / "testing" / "transcripts"
+TRANSCRIPTS = ROOT / "tests" / "testing" / "transcripts"
 FEW_FAULTS = {"mutant-p3": 1, "mutant-p7": 1}
 """The mutants that shrink fastest, and how many faults each of them takes."""
 
@@ -56,7 +57,7 @@ def paste(line: str) -> "subprocess.CompletedProcess[str]":
 # --- schedules ------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("name", sorted(FEW_FAULTS))
+@pytest.mark.parametrize("name", cases(FEW_FAULTS, "mutant-p7"))
 def test_a_shrunk_schedule_is_small_and_still_fails(name: str) -> None:
     small = shrunk(name)
     assert small.exhausted
@@ -66,7 +67,7 @@ def test_a_shrunk_schedule_is_small_and_still_fails(name: str) -> None:
     assert small.failure.property in found
 
 
-@pytest.mark.parametrize("name", sorted(FEW_FAULTS))
+@pytest.mark.parametrize("name", cases(FEW_FAULTS, "mutant-p7"))
 def test_no_fault_of_it_can_be_left_out(name: str) -> None:
     small = shrunk(name)
     for fault in small.schedule.faults:
@@ -83,8 +84,8 @@ def test_the_unbroken_protocol_passes_the_shrunk_schedule() -> None:
     assert failures(right.run()) == ()
 
 
-@pytest.mark.parametrize("name", sorted(FEW_FAULTS))
-def test_it_reads_like_a_story(name: str) -> None:
+@pytest.mark.parametrize("name", cases(FEW_FAULTS, "mutant-p7"))
+def test_a_shrunk_schedule_is_printed_readably(name: str) -> None:
     lines = str(shrunk(name)).splitlines()
     assert lines[0].startswith(f"{shrunk(name).failure.property} is violated at r")
     assert re.match(r"  \d replicas.*, \d faults? of \d+, .* s of 10; seed \d+; found in", lines[2])
@@ -135,9 +136,9 @@ QUICK = [
 
 
 @pytest.mark.parametrize("check", QUICK)
-def test_a_failing_check_says_what_where_and_how_to_mend_it(check: str) -> None:
+def test_a_failing_check_says_what_where_and_how_to_fix_it(check: str) -> None:
     with pytest.raises(CheckFailed) as failed:
-        check_protocol(BAD[check], effort=0.1, only=[check], transcripts=STORIES)
+        check_protocol(BAD[check], effort=0.1, only=[check], transcripts=TRANSCRIPTS)
     heading, named, found, *rest = str(failed.value).splitlines()
     assert heading.startswith("1 of ")
     assert named == check
@@ -148,7 +149,7 @@ def test_a_failing_check_says_what_where_and_how_to_mend_it(check: str) -> None:
 
 def test_an_example_of_hypothesis_is_printed_as_values() -> None:
     @given(faults=strategies.schedules(P7(), kinds=["crash"], clients=1, seconds=2.0))
-    @settings(derandomize=True, deadline=None, database=None)
+    @settings(derandomize=True, deadline=None, database=None, phases=[Phase.generate, Phase.shrink])
     def holds(faults: Schedule) -> None:
         assert not faults.faults
 

@@ -1,4 +1,4 @@
-"""Protocols that were changed and are right all the same: what finds a bug in them is wrong."""
+"""Harmless variants of protocols: a violation reported in one is a false alarm."""
 
 from collections.abc import Collection
 

@@ -1,4 +1,4 @@
-"""Two known bugs of protocols that the house does not have, as models: P4 and P5 of the corpus.
+"""Two known bugs of protocols that Concur does not implement, as models: P4 and P5 of the corpus.
 
 Two commands conflict, and reach five acceptors in any order. In the fast round each acceptor votes
 by that order, and a value that a fast quorum has voted for is chosen. Anybody may recover instead:

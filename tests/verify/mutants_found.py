@@ -2,7 +2,7 @@
 `benchmarks/checkers/verify_mutants.py` and the tests.
 
 A scenario states how much may happen, and never in which order: how many commands, elections and
-crashes a bug needs is known from its description; the story is for the search to find. A prologue,
+crashes a bug needs is known from its description; the trace is for the search to find. A prologue,
 where there is one, elects the first leader. Each `unbroken` protocol is searched within the same
 bounds, and nothing may be found there.
 """

@@ -1,4 +1,4 @@
-"""Protocols whose commands are not all answered once faults stop: each has one fault in it."""
+"""Protocols with one liveness bug each, so that some command is never answered."""
 
 from typing import Any, ClassVar
 

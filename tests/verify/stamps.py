@@ -1,4 +1,4 @@
-"""Tiny protocols that read wall clocks, each with the property that it is after."""
+"""Tiny protocols that read wall clocks, each with the property that it aims for."""
 
 from typing import Any, ClassVar
 

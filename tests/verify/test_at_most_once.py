@@ -1,4 +1,4 @@
-"""No command is executed twice, however that comes about, and whether or not anybody could tell."""
+"""A repeated execution is detected, whatever its cause and even if no client can see it."""
 
 from collections import Counter as Tally
 from typing import Any
@@ -81,7 +81,7 @@ def test_a_put_that_is_executed_twice_is_found_though_no_client_can_tell(
 ) -> None:
     answer = searched(protocol)
     assert (answer.verdict, answer.property) == ("violated", AT_MOST_ONCE)
-    assert answer.reason == "r1 executed Put(key='x', value='a') once more"
+    assert answer.reason == "r1 executed Put(key='x', value='a') too often"
 
 
 def test_the_session_table_keeps_retries_from_being_executed() -> None:
@@ -142,7 +142,7 @@ def test_a_command_of_which_clients_know_nothing_may_be_executed() -> None:
     assert not repeated(state)
 
 
-def test_a_machine_that_changes_an_object_in_place_is_refused() -> None:
+def test_a_machine_that_changes_an_object_in_place_is_rejected() -> None:
     class Cell:
         def apply(self, command: Any) -> None: ...
 

@@ -48,7 +48,7 @@ def answer(protocol: Protocol, **bounds: Any) -> tuple[str, str]:
 # --- what breaks, and what does not ---------------------------------------------------------------
 
 
-def test_stamps_that_are_readings_alone_are_alike_when_clocks_tie() -> None:
+def test_timestamps_without_a_tiebreaker_collide_when_clocks_tie() -> None:
     assert answer(ByTheClock(), clock_max=1) == ("violated", NoTwoAlike.name)
 
 
@@ -71,24 +71,24 @@ def test_stamps_with_a_count_and_a_name_differ_whatever_clocks_say(
 
 
 @pytest.mark.parametrize(("skew", "verdict"), [(0, "holds"), (1, "violated"), (None, "violated")])
-def test_who_trusts_in_synchronized_clocks_is_wrong_when_they_are_not(
+def test_assuming_synchronized_clocks_fails_when_they_are_skewed(
     skew: int | None, verdict: str
 ) -> None:
     assert answer(AtOnce(), clock_max=3, skew_max=skew)[0] == verdict
 
 
 @pytest.mark.parametrize(("skew", "verdict"), [(0, "holds"), (1, "holds"), (2, "violated")])
-def test_who_trusts_in_a_bound_of_the_skew_is_wrong_beyond_it(skew: int, verdict: str) -> None:
+def test_assuming_a_skew_bound_fails_beyond_it(skew: int, verdict: str) -> None:
     assert answer(ASecondOff(), clock_max=5, skew_max=skew, timeouts_max=3)[0] == verdict
 
 
 @pytest.mark.parametrize("skew", [0, 1, 2, None])
-def test_who_waits_for_certainty_is_right_whatever_the_skew(skew: int | None) -> None:
+def test_commit_wait_is_safe_with_any_skew(skew: int | None) -> None:
     assert answer(CommitWait(), clock_max=5, skew_max=skew, timeouts_max=3) == ("holds", "")
 
 
 @pytest.mark.parametrize(("skew", "ends"), [(0, True), (1, True), (None, False)])
-def test_certainty_comes_where_the_skew_is_bounded(skew: int | None, ends: bool) -> None:
+def test_commit_wait_ends_if_the_skew_is_bounded(skew: int | None, ends: bool) -> None:
     here = scenario(CommitWait(), clock_max=5, skew_max=skew, timeouts_max=2).system()
     assert any("Stamped" in label for label in labels(here)) is ends
 
@@ -139,7 +139,7 @@ def test_readings_go_on_from_the_last_and_stay_near_the_true_time(
     assert Clocks(5, skew).readings(last, time) == said
 
 
-def test_at_every_time_at_which_a_clock_can_be_read_it_says_something() -> None:
+def test_a_clock_has_a_reading_at_every_possible_true_time() -> None:
     for skew in range(4):
         for jumps in (False, True):
             clocks = Clocks(4, skew, jumps)
@@ -177,7 +177,7 @@ def test_readings_are_whole_seconds() -> None:
     while fresh:
         state = fresh.pop()
         node = model.parts(state).locals[0].seats[0].node
-        found.add(node[0][model.behaviours[0].seats[0][1].node.fields_.index("forgotten")])  # type: ignore[attr-defined]
+        found.add(node[0][model.behaviours[0].slots[0][1].node.fields_.index("forgotten")])  # type: ignore[attr-defined]
         fresh += model.successors(state)
     assert found == {0, SECOND, 2 * SECOND}
 
@@ -200,7 +200,7 @@ def test_reductions_know_that_time_is_not_just_another_bound(
 
 
 @pytest.mark.parametrize(("protocol", "skew"), [(AtOnce(), None), (ASecondOff(), 2)])
-def test_a_story_tells_what_clocks_said(protocol: Protocol, skew: int | None) -> None:
+def test_a_counterexample_shows_the_clock_readings(protocol: Protocol, skew: int | None) -> None:
     here = scenario(protocol, clock_max=5, skew_max=skew, timeouts_max=3)
     found = verify_scenario(here, strategy="breadth-first", budget=Budget())
     assert "its clock says" in " ".join(found.trace)
@@ -211,7 +211,7 @@ def test_a_story_tells_what_clocks_said(protocol: Protocol, skew: int | None) ->
 # --- what is told, and refused --------------------------------------------------------------------
 
 
-def test_bounds_of_clocks_are_told() -> None:
+def test_the_bounds_include_the_clocks() -> None:
     bounds = scenario(AtOnce(), clock_max=2, faults="jump=1").bounds()
     assert (bounds["clock"], bounds["skew"], bounds["jump"]) == (2, "any", 1)
     assert "clock" not in scenario(AtOnce()).bounds()
@@ -220,15 +220,15 @@ def test_bounds_of_clocks_are_told() -> None:
 @pytest.mark.parametrize(
     ("protocol", "bounds", "words"),
     [
-        (AtOnce(), {}, "synchronized_clock, which .* expected clock_max > 0"),
-        (OnTheWall(), {}, "s1 reads the wall clock, which .* without a clock_max"),
+        (AtOnce(), {}, "synchronized_clock, which .* set clock_max"),
+        (OnTheWall(), {}, "s1 reads the wall clock, which .* set clock_max"),
         (AtOnce(), {"clock_max": -1}, "clock_max: -1, expected a whole number from 0"),
         (AtOnce(), {"clock_max": 1, "skew_max": -1}, "skew_max: -1, expected a whole number"),
         (OnTheWall(), {"skew_max": 1}, "skew_max: there are no wall clocks"),
         (OnTheWall(), {"faults": "jump"}, "faults jump: there are no wall clocks"),
     ],
 )
-def test_clocks_that_cannot_be_are_refused(
+def test_invalid_clock_bounds_are_rejected(
     protocol: Protocol, bounds: dict[str, Any], words: str
 ) -> None:
     with pytest.raises(BadInput, match=words) as refusal:

@@ -1,4 +1,4 @@
-"""Counter-examples: made small, told, drawn, replayed by real nodes, kept, and made a test."""
+"""Minimising, printing, drawing, replaying and saving counterexamples."""
 
 import json
 import os
@@ -22,15 +22,16 @@ from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
 from concur.protocols.viewstamped_replication import ViewstampedReplication
 from concur.verify.budget import Budget
-from concur.verify.counterexamples.counterexample import Counterexample, ReplayMismatch
+from concur.verify.counterexamples.counterexample import Counterexample
 from concur.verify.counterexamples.minimise import needed
-from concur.verify.counterexamples.replay import Replayer
+from concur.verify.counterexamples.replay import Replayer, ReplayMismatch
 from concur.verify.scenario import Scenario
 from concur.verify.verify import verify_scenario
 from tests.cli.helpers import concur, concur_json, refused
 from tests.mutants.multi_paxos import P7
 from tests.mutants.raft import R3, PastTheLog, SendsBeforeSync, StaleTail
 from tests.mutants.viewstamped_replication import NoRecovery
+from tests.scale import scaled
 from tests.verify.ping import Batching, Choosing, PingPong, Saving, Telling, Timed
 from tests.verify.stamps import ByTheClock, CommitWait
 
@@ -85,21 +86,21 @@ def small(property: str) -> Counterexample:
     return found(property).minimised()
 
 
-def crashes(story: Counterexample) -> int:
-    return sum(": crash" in label or "(crash: " in label for label in story.events)
+def crashes(example: Counterexample) -> int:
+    return sum(": crash" in label or "(crash: " in label for label in example.events)
 
 
 def walked(scenario: Scenario, seed: int, events: int) -> Counterexample:
     """Some events in a row, of which nothing need break."""
     system = scenario.system()
-    dice = Stream(seed, "some walk")
+    rng = Stream(seed, "some walk")
     state = next(iter(system.initial()))
     labels: list[str] = []
     for _ in range(events):
         options = system.actions(state)
         if not options:
             break
-        action, state = dice.choice(options)
+        action, state = rng.choice(options)
         labels.append(system.label(action))
     return Counterexample(scenario=scenario, property="", reason="", events=tuple(labels))
 
@@ -108,18 +109,18 @@ def walked(scenario: Scenario, seed: int, events: int) -> Counterexample:
 
 
 @pytest.mark.parametrize("property", MUTANTS)
-def test_of_a_small_story_no_event_can_be_left_out(property: str) -> None:
-    story = small(property)
-    assert story.happens()
-    assert story.property == property
-    assert len(story.events) <= min(NEEDED[property], len(found(property).events))
-    for left_out in range(len(story.events)):
-        events = (*story.events[:left_out], *story.events[left_out + 1 :])
-        again = msgspec.structs.replace(story, events=events).again()
+def test_no_event_of_a_minimised_counterexample_can_be_removed(property: str) -> None:
+    example = small(property)
+    assert example.happens()
+    assert example.property == property
+    assert len(example.events) <= min(NEEDED[property], len(found(property).events))
+    for left_out in range(len(example.events)):
+        events = (*example.events[:left_out], *example.events[left_out + 1 :])
+        again = msgspec.structs.replace(example, events=events).again()
         assert again is None or again[0] != property, f"event {left_out + 1} is not needed"
-    retrace = Replayer(story.scenario)
-    events_ = retrace.read(story.events, story.start).events
-    assert needed(retrace, events_, property, story.start) == events_
+    retrace = Replayer(example.scenario)
+    events_ = retrace.read(example.events, example.start).events
+    assert needed(retrace, events_, property, example.start) == events_
 
 
 @pytest.mark.parametrize("property", MUTANTS)
@@ -128,8 +129,8 @@ def test_its_bounds_and_its_clients_are_what_it_needs(property: str) -> None:
     assert scenario.replicas <= MUTANTS[property].replicas
     assert scenario.clients <= MUTANTS[property].clients
     assert isinstance(scenario.timeouts_max, dict)
-    rung = sum(" timer " in label for label in small(property).events)
-    assert sum(scenario.timeouts_max.values()) == rung
+    fired = sum(" timer " in label for label in small(property).events)
+    assert sum(scenario.timeouts_max.values()) == fired
     assert scenario.allowed()["crash"] == crashes(small(property))
 
 
@@ -144,29 +145,29 @@ def test_a_client_that_asks_for_nothing_goes_and_the_other_takes_its_name() -> N
         commands=((), (), (Put("x", "a"), Get("x"))),
     )  # fmt: skip
     answer = verify_scenario(scenario, strategy="breadth-first")
-    story = Counterexample.of(scenario, answer).minimised()
-    assert story.scenario.clients == 1
-    assert story.events[0] == "c1: asks for its command 1"
-    assert story.happens()
+    example = Counterexample.of(scenario, answer).minimised()
+    assert example.scenario.clients == 1
+    assert example.events[0] == "c1: asks for its command 1"
+    assert example.happens()
 
 
 def test_without_searches_it_is_minimal_too_and_the_same_each_time() -> None:
-    story = found("agreement").minimised(0)
-    assert story == found("agreement").minimised(0)
-    events = Replayer(story.scenario).read(story.events).events
-    assert needed(Replayer(story.scenario), events, "agreement") == events
+    example = found("agreement").minimised(0)
+    assert example == found("agreement").minimised(0)
+    events = Replayer(example.scenario).read(example.events).events
+    assert needed(Replayer(example.scenario), events, "agreement") == events
 
 
-def test_a_prologue_becomes_a_part_of_the_story() -> None:
+def test_a_prologue_becomes_part_of_the_counterexample() -> None:
     scenario = msgspec.structs.replace(
         MUTANTS[LEADERS], prologue=("r2 timer election",), timeouts_max="election=1"
     )
     answer = verify_scenario(scenario, strategy="breadth-first", budget=Budget(states=100_000))
     assert answer.property == LEADERS
-    story = Counterexample.of(scenario, answer)
-    assert not story.scenario.prologue
-    assert story.events == ("r2: r2 timer election", *answer.trace)
-    assert story.happens()
+    example = Counterexample.of(scenario, answer)
+    assert not example.scenario.prologue
+    assert example.events == ("r2: r2 timer election", *answer.trace)
+    assert example.happens()
 
 
 # --- labels ---------------------------------------------------------------------------------------
@@ -199,28 +200,28 @@ RIGHT: dict[str, Scenario] = {
 
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_label_names_one_event_of_a_state(name: str) -> None:
-    for seed in range(2):
-        for scene in walked(RIGHT[name], seed, 40).moments()[::8]:
-            assert scene.label == "" or "object at 0x" not in scene.label
+    for seed in range(scaled(1, 2)):
+        for step in walked(RIGHT[name], seed, 40).moments()[::8]:
+            assert step.label == "" or "object at 0x" not in step.label
         system = RIGHT[name].system()
-        dice, state = Stream(seed, "labels"), next(iter(system.initial()))
+        rng, state = Stream(seed, "labels"), next(iter(system.initial()))
         for _ in range(60):
             options = system.actions(state)
             labels = [system.label(action) for action, _ in options]
             assert len(set(labels)) == len(labels)
             if not options:
                 break
-            state = dice.choice(options)[1]
+            state = rng.choice(options)[1]
 
 
 @pytest.mark.parametrize("name", RIGHT)
-def test_following_quickly_is_following(name: str) -> None:
-    story = walked(RIGHT[name], 3, 50)
-    slow, fast = Replayer(story.scenario), Replayer(story.scenario)
-    ending = slow.read(story.events)
-    assert tuple(event.label for event in ending.events) == story.events
+def test_the_cached_replay_equals_the_full_one(name: str) -> None:
+    example = walked(RIGHT[name], 3, 50)
+    slow, fast = Replayer(example.scenario), Replayer(example.scenario)
+    ending = slow.read(example.events)
+    assert tuple(event.label for event in ending.events) == example.events
     quick = fast.follow(ending.events)
-    assert [event.label for event in quick.events] == list(story.events)
+    assert [event.label for event in quick.events] == list(example.events)
     one, other = fast.system.parts(quick.state), slow.system.parts(ending.state)
     assert (one.locals, one.observed, one.left) == (other.locals, other.observed, other.left)
     assert sorted(map(repr, one.network)) == sorted(map(repr, other.network))
@@ -231,13 +232,13 @@ def test_following_quickly_is_following(name: str) -> None:
 
 @pytest.mark.parametrize("name", RIGHT)
 def test_real_nodes_are_in_the_same_states_after_each_event(name: str) -> None:
-    for seed in range(3):
-        story = walked(RIGHT[name], seed, 40)
-        story.replayed()  # compares all fields after each event, and raises
-    half = len(story.events) // 2
-    cluster = story.replayed(half)
-    scene = story.moments()[half]
-    nodes = [slot for host in scene.parts.locals for slot in host.seats]
+    for seed in range(scaled(1, 3)):
+        example = walked(RIGHT[name], seed, 40)
+        example.replayed()  # compares all fields after each event, and raises
+    half = len(example.events) // 2
+    cluster = example.replayed(half)
+    step = example.moments()[half]
+    nodes = [slot for host in step.parts.locals for slot in host.seats]
     for slot, state in zip(cluster.slots.values(), nodes, strict=True):
         assert (slot.node is None) == (state.node is None)
         if slot.node is not None:
@@ -245,25 +246,25 @@ def test_real_nodes_are_in_the_same_states_after_each_event(name: str) -> None:
 
 
 def test_a_difference_is_noticed() -> None:
-    story = small(LEADERS)
-    cluster = story.replayed()
+    example = small(LEADERS)
+    cluster = example.replayed()
     node = cluster.slots["r1"].node
     assert node is not None
     node.term = 7  # type: ignore[attr-defined]
-    (difference,) = cluster.differences(story.moments()[-1])
+    (difference,) = cluster.differences(example.moments()[-1])
     assert difference == "r1.term is 7, expected 1"
 
 
-def test_another_protocol_does_not_tell_the_same_story() -> None:
-    story = small(LEADERS)
-    mended = msgspec.structs.replace(
-        story, scenario=msgspec.structs.replace(story.scenario, protocol=Raft(**CALM))
+def test_a_fixed_protocol_does_not_replay_it() -> None:
+    example = small(LEADERS)
+    fixed = msgspec.structs.replace(
+        example, scenario=msgspec.structs.replace(example.scenario, protocol=Raft(**CALM))
     )
-    assert story.again() == (LEADERS, story.reason)
-    assert mended.again() is None
-    assert not mended.happens()
-    with pytest.raises(ReplayMismatch, match="cannot happen"):
-        mended.moments()
+    assert example.again() == (LEADERS, example.reason)
+    assert fixed.again() is None
+    assert not fixed.happens()
+    with pytest.raises(ReplayMismatch, match="is not enabled"):
+        fixed.moments()
 
 
 # --- told and drawn -------------------------------------------------------------------------------
@@ -273,16 +274,20 @@ def test_another_protocol_does_not_tell_the_same_story() -> None:
 def test_a_transcript_has_a_block_for_each_event_and_ends_with_what_is_broken(
     property: str,
 ) -> None:
-    story = small(property)
-    text = story.transcript()
+    example = small(property)
+    text = example.transcript()
     blocks, last = parse(text)
-    assert len(blocks) == 1 + len(story.events)
+    assert len(blocks) == 1 + len(example.events)
     assert blocks[0].command.startswith("start ")
-    assert blocks[0].comments[0].startswith(f"# {story.scenario.protocol.label}: how {property}")
-    assert f"# BROKEN {property}: {story.reason}" in last
+    assert (
+        blocks[0]
+        .comments[0]
+        .startswith(f"# {example.scenario.protocol.label}: violation of {property}")
+    )
+    assert f"# BROKEN {property}: {example.reason}" in last
 
 
-def test_who_does_what_can_be_read() -> None:
+def test_a_transcript_shows_volatile_changes_and_restarts() -> None:
     text = small(LEADERS).transcript()
     forgets = text[text.index("\n\nrestart ") + 10 :][:2]
     assert len(set(re.findall(r"now voted_for = (r\d)", text))) == 2  # which they should persist
@@ -291,7 +296,7 @@ def test_who_does_what_can_be_read() -> None:
     assert "persists voted_for" not in text
 
 
-def test_what_clients_saw_is_told_in_words_and_drawn() -> None:
+def test_what_clients_saw_is_reported_in_words_and_drawn() -> None:
     text = small("linearizability").transcript()
     assert "c1 is asked to get x" in text
     ending = text[text.index("# BROKEN") :]
@@ -301,20 +306,20 @@ def test_what_clients_saw_is_told_in_words_and_drawn() -> None:
 
 @pytest.mark.parametrize("property", MUTANTS)
 def test_a_diagram_is_one_file_that_needs_no_other(property: str, tmp_path: Path) -> None:
-    story = small(property)
-    story.diagram(tmp_path / "story.svg")
-    text = (tmp_path / "story.svg").read_text("utf-8")
+    example = small(property)
+    example.diagram(tmp_path / "example.svg")
+    text = (tmp_path / "example.svg").read_text("utf-8")
     drawing = ET.fromstring(text)
     names = {node.text for node in drawing.iter() if node.get("class") == "name"}
     assert {"r1", "c1", "s1"} & names
     kinds = [node.get("class") for node in drawing.iter()]
     assert kinds.count("broken") == 2  # where it breaks, and in the legend
-    assert kinds.count("crashed") == crashes(story)
-    received = sum(" -> " in label for label in story.events)
+    assert kinds.count("crashed") == crashes(example)
+    received = sum(" -> " in label for label in example.events)
     assert kinds.count("arrow") >= received
-    assert f"{property}: {story.reason.splitlines()[0]}"[:60] in "".join(drawing.itertext())
-    story.diagram(tmp_path / "story.html")
-    page = (tmp_path / "story.html").read_text("utf-8")
+    assert f"{property}: {example.reason.splitlines()[0]}"[:60] in "".join(drawing.itertext())
+    example.diagram(tmp_path / "example.html")
+    page = (tmp_path / "example.html").read_text("utf-8")
     assert "<svg" in page
     assert property in page
     assert not re.search(
@@ -322,13 +327,13 @@ def test_a_diagram_is_one_file_that_needs_no_other(property: str, tmp_path: Path
     )
 
 
-def test_a_diagram_of_too_much_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    story = walked(RIGHT["Raft"], 0, 40)
+def test_a_diagram_of_too_much_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    example = walked(RIGHT["Raft"], 0, 40)
     monkeypatch.setattr("concur.verify.counterexamples.picture.ITEMS_MAX", 20)
-    with pytest.raises(BadInput, match="expected a story that is minimised"):
-        story.diagram(tmp_path / "story.svg")
+    with pytest.raises(BadInput, match="minimise the counterexample first"):
+        example.diagram(tmp_path / "example.svg")
     with pytest.raises(BadInput, match=r"ends in \.svg or \.html"):
-        story.diagram(tmp_path / "story.png")
+        example.diagram(tmp_path / "example.png")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -336,19 +341,19 @@ def test_a_diagram_of_too_much_is_refused(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("property", MUTANTS)
-def test_a_story_that_was_saved_is_the_same(property: str, tmp_path: Path) -> None:
-    story = small(property)
-    story.save(tmp_path / "story.json")
-    again = Counterexample.load(tmp_path / "story.json", story.scenario.protocol)
-    assert again == story
+def test_a_saved_counterexample_loads_unchanged(property: str, tmp_path: Path) -> None:
+    example = small(property)
+    example.save(tmp_path / "example.json")
+    again = Counterexample.load(tmp_path / "example.json", example.scenario.protocol)
+    assert again == example
     assert again.happens()
 
 
 def test_a_file_does_not_decide_what_is_imported(tmp_path: Path) -> None:
-    small(LEADERS).save(tmp_path / "story.json")
+    small(LEADERS).save(tmp_path / "example.json")
     with pytest.raises(BadInput, match=r"expected --protocol tests\.mutants\.raft:R3"):
-        Counterexample.load(tmp_path / "story.json")
-    assert "expected --protocol" in refused("replay", str(tmp_path / "story.json"))
+        Counterexample.load(tmp_path / "example.json")
+    assert "expected --protocol" in refused("replay", str(tmp_path / "example.json"))
 
 
 WRONG: dict[str, Any] = {
@@ -367,8 +372,8 @@ WRONG: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("field", WRONG)
-def test_a_file_that_is_none_is_refused_in_one_line(field: str, tmp_path: Path) -> None:
-    path = tmp_path / "story.json"
+def test_an_invalid_field_is_rejected_in_one_line(field: str, tmp_path: Path) -> None:
+    path = tmp_path / "example.json"
     walked(RIGHT["Raft"], 0, 5).save(path)
     told = json.loads(path.read_text("utf-8"))
     path.write_text(json.dumps({**told, field: WRONG[field]}), "utf-8")
@@ -379,8 +384,8 @@ def test_a_file_that_is_none_is_refused_in_one_line(field: str, tmp_path: Path) 
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"\xff", b"[" * 100_000, b'{"format": 1}'])
-def test_whatever_else_is_in_a_file_is_refused(data: bytes, tmp_path: Path) -> None:
-    path = tmp_path / "story.json"
+def test_whatever_else_is_in_a_file_is_rejected(data: bytes, tmp_path: Path) -> None:
+    path = tmp_path / "example.json"
     path.write_bytes(data)
     with pytest.raises(BadInput, match="counterexample"):
         Counterexample.load(path)
@@ -399,24 +404,41 @@ def pytested(path: Path) -> "subprocess.CompletedProcess[str]":
     )  # fmt: skip
 
 
-def test_a_regression_test_fails_until_the_protocol_is_mended(tmp_path: Path) -> None:
+def test_a_regression_test_fails_until_the_protocol_is_fixed() -> None:
+    def run(source: str) -> None:
+        names: dict[str, Any] = {}
+        exec(source, names)
+        names[f"test_mutant_r3_keeps_{LEADERS}"]()
+
     source = small(LEADERS).regression_test()
-    path = tmp_path / "test_story.py"
+    for text in (source, source.replace("Vote(", "Ballot(")):  # as if a message were renamed
+        with pytest.raises(AssertionError, match=r"r\d and r\d both lead in 1"):
+            run(text)
+    fixed = source.replace(
+        "tests.mutants.raft import R3", "concur.protocols.raft import Raft as R3"
+    )
+    run(fixed.replace("20_000", "2_000"))
+
+
+@pytest.mark.long
+def test_under_pytest_a_regression_test_fails_until_the_protocol_is_fixed(tmp_path: Path) -> None:
+    source = small(LEADERS).regression_test()
+    path = tmp_path / "test_example.py"
     path.write_text(source, "utf-8")
     failed = pytested(path)
     assert failed.returncode == 1, failed.stdout
     assert re.search(r"r\d and r\d both lead in 1", failed.stdout)
     path.write_text(source.replace("Vote(", "Ballot("), "utf-8")  # as if they were renamed since
     assert "assert found.property" in pytested(path).stdout
-    mended = source.replace("import R3", "import Raft").replace("protocol=R3", "protocol=Raft")
-    path.write_text(mended.replace("tests.mutants.raft", "concur.protocols.raft"), "utf-8")
+    fixed = source.replace("import R3", "import Raft").replace("protocol=R3", "protocol=Raft")
+    path.write_text(fixed.replace("tests.mutants.raft", "concur.protocols.raft"), "utf-8")
     passed = pytested(path)
     assert passed.returncode == 0, passed.stdout
 
 
 @pytest.mark.parametrize("property", MUTANTS)
 def test_a_regression_test_is_tidy(property: str, tmp_path: Path) -> None:
-    path = tmp_path / "test_story.py"
+    path = tmp_path / "test_example.py"
     path.write_text(small(property).regression_test(), "utf-8")
     settings = ["--config", str(ROOT / "pyproject.toml"), str(path)]
     for command in (["check", "--no-cache"], ["format", "--no-cache", "--check"]):
@@ -427,7 +449,7 @@ def test_a_regression_test_is_tidy(property: str, tmp_path: Path) -> None:
         assert ruff.returncode == 0, ruff.stdout
     names: dict[str, Any] = {}
     exec(path.read_text("utf-8"), names)
-    assert names["STORY"] == small(property)
+    assert names["EXAMPLE"] == small(property)
 
 
 def test_what_cannot_be_imported_makes_no_test() -> None:
@@ -441,8 +463,8 @@ def test_what_cannot_be_imported_makes_no_test() -> None:
 # --- the command line -----------------------------------------------------------------------------
 
 
-def test_concur_replay_tells_a_story_step_by_step(tmp_path: Path) -> None:
-    path = str(tmp_path / "story.json")
+def test_concur_replay_prints_each_event(tmp_path: Path) -> None:
+    path = str(tmp_path / "example.json")
     small(LEADERS).save(path)
     words = ("replay", path, "--protocol", "tests.mutants.raft:R3")
     done = concur(*words)
@@ -454,14 +476,14 @@ def test_concur_replay_tells_a_story_step_by_step(tmp_path: Path) -> None:
     assert early.count("----") == 1
     assert "BROKEN" not in early
     assert "  voted_for = 'r" in early
-    drawn = tmp_path / "story.svg"
+    drawn = tmp_path / "example.svg"
     told = concur_json(*words, "--diagram", str(drawn))
     assert (told["same"], told["property"], told["steps"]) == (True, LEADERS, 7)
     assert drawn.exists()
 
 
-def test_a_story_that_is_not_so_any_more_differs(tmp_path: Path) -> None:
-    path = str(tmp_path / "story.json")
+def test_concur_replay_reports_a_divergence(tmp_path: Path) -> None:
+    path = str(tmp_path / "example.json")
     small(LEADERS).save(path)
     done = concur("replay", path, "--protocol", "raft")
     assert done.exit_code == 1
@@ -475,13 +497,13 @@ def test_a_story_that_is_not_so_any_more_differs(tmp_path: Path) -> None:
         (("--show", "r9"), "expected one of r1, r2, r3, c1"),
         (("--from", "2"), "not to a counterexample"),
         (("--stop-at", "99"), "expected an event, from 1 to 7"),
-        (("--diagram", "story.png"), r"ends in \.svg or \.html"),
+        (("--diagram", "example.png"), r"ends in \.svg or \.html"),
     ],
 )
-def test_wrong_questions_about_a_story_are_refused(
+def test_invalid_replay_options_are_rejected(
     words: tuple[str, ...], why: str, tmp_path: Path
 ) -> None:
-    path = str(tmp_path / "story.json")
+    path = str(tmp_path / "example.json")
     small(LEADERS).save(path)
     assert re.search(why, refused("replay", path, "--protocol", "tests.mutants.raft:R3", *words))
 
@@ -494,11 +516,11 @@ def test_a_long_walk_is_made_small_by_hundreds_of_replays_that_cost_little() -> 
         protocol=StaleTail(**CALM), commands=PUTS, timeouts_max="election=2,heartbeat=1"
     )
     answer = verify_scenario(scenario, strategy="walks", seed=2000, budget=Budget(states=50_000))
-    story = Counterexample.of(scenario, answer)
-    assert len(story.minimised(0).events) <= 17 < len(story.events)
+    example = Counterexample.of(scenario, answer)
+    assert len(example.minimised(0).events) <= 17 < len(example.events)
 
 
-def test_the_small_story_does_not_depend_on_the_hash_seed() -> None:
+def test_minimisation_does_not_depend_on_the_hash_seed() -> None:
     script = (
         "from tests.verify.test_counterexample import LEADERS, found\n"
         "print(*found(LEADERS).minimised(0).events, sep='\\n')"
@@ -515,7 +537,7 @@ def test_the_small_story_does_not_depend_on_the_hash_seed() -> None:
 
 
 def test_a_file_may_have_a_byte_order_mark_and_its_text_is_printed_as_text(tmp_path):
-    path = tmp_path / "story.json"
+    path = tmp_path / "example.json"
     small(LEADERS).save(path)
     saved = json.loads(path.read_text("utf-8"))
     path.write_text(json.dumps({**saved, "reason": "[/red]\x1b[2J"}), "utf-8-sig")

@@ -1,6 +1,6 @@
 """A crash under a driver that syncs many steps at once comes to nothing that is not explored.
 
-The driver here is written against the rule alone (CORE.md, 5): it takes steps, writes their records
+The driver here is written against the rule alone (docs/contract.md, rule 5): it writes records
 in groups, and releases what they send when their group is durable. It crashes at every moment.
 """
 
@@ -182,7 +182,7 @@ def reachable(model: NodeSystem) -> list[int]:
 
 
 @pytest.mark.parametrize("server", [Numbering, Sparing, Halves, Releasing])
-def test_what_a_driver_leaves_that_syncs_in_groups_is_what_is_explored(
+def test_every_crash_state_of_a_group_commit_driver_is_explored(
     server: type[Node[Any]],
 ) -> None:
     assert crashes(server) == explored(server)

@@ -1,4 +1,4 @@
-"""Claims of liveness about finite models: classics, traps, and a second way to judge them."""
+"""Liveness claims on finite models: classic examples, pitfalls and a reference algorithm."""
 
 from collections.abc import Iterable
 from itertools import combinations, pairwise
@@ -35,7 +35,7 @@ def labels(answer: Liveness) -> tuple[list[str], list[str]]:
 def test_what_comes_true_on_one_of_two_ways_that_join_need_not_come_true() -> None:
     answer = live(JOIN, Eventually(lambda s: s == 1))
     assert (answer.verdict, labels(answer)) == ("violated", (["bad", "on"], []))
-    assert answer.reason == "it never comes true: nothing can happen any more"
+    assert answer.reason == "the predicate never holds: the last state has no successors"
     assert live(JOIN, Eventually(lambda s: s in (1, 2))).verdict == "holds"
     assert live(JOIN, Eventually(lambda s: s == 3)).verdict == "holds"
 
@@ -55,7 +55,7 @@ def test_a_state_that_nothing_follows_stays_for_ever() -> None:
     assert live(ending, EventuallyStable(lambda s: True, lambda s: s == 1)).verdict == "holds"
 
 
-def test_a_step_that_changes_nothing_is_fair_to_nobody() -> None:
+def test_a_stuttering_step_does_not_satisfy_fairness() -> None:
     waits = Drawn({0: (("go", 0), ("go", 1))})
     claim = Eventually(lambda s: s == 1)
     assert labels(live(waits, claim)) == ([], ["go"])
@@ -118,7 +118,7 @@ def test_threads_with_a_lock_come_to_an_end_without_fairness() -> None:
     assert live(IncrementLock(3), done).unique_states == 61
 
 
-def test_two_phase_commit_decides_if_nobody_is_kept_waiting() -> None:
+def test_two_phase_commit_decides_under_fairness() -> None:
     model = TwoPhaseCommit(3)
     decided = Eventually(lambda s: s & model.committed & 0xEEE0 == 0xEEE0 & model.committed)
     managers = [f"manager {n} is told *" for n in (1, 2, 3)]
@@ -172,14 +172,14 @@ def test_the_end_of_the_budget_is_not_the_end_of_a_run() -> None:
 # --- against a second way to judge ----------------------------------------------------------------
 
 
-def random_graph(dice: Stream) -> Drawn:
-    states = 1 + dice.below(5)
+def random_graph(rng: Stream) -> Drawn:
+    states = 1 + rng.below(5)
     return Drawn(
         {
-            state: tuple([("abc"[dice.below(3)], dice.below(states)) for _ in range(dice.below(4))])
+            state: tuple([("abc"[rng.below(3)], rng.below(states)) for _ in range(rng.below(4))])
             for state in range(states)
         },
-        tuple(range(1 + dice.below(min(2, states)))),
+        tuple(range(1 + rng.below(min(2, states)))),
     )
 
 
@@ -261,12 +261,12 @@ def check_lasso(model: Drawn, claim: Claim, fair: str, answer: Liveness) -> None
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_two_ways_to_judge_random_graphs_agree(seed: int) -> None:
-    dice = Stream(seed, "graphs")
+def test_two_liveness_algorithms_agree_on_random_graphs(seed: int) -> None:
+    rng = Stream(seed, "graphs")
     verdicts = []
     for _ in range(60):
-        model = random_graph(dice)
-        one, other = ([dice.below(3) == 0 for _ in range(5)] for _ in range(2))
+        model = random_graph(rng)
+        one, other = ([rng.below(3) == 0 for _ in range(5)] for _ in range(2))
         claims: tuple[Claim, ...] = (
             Eventually(lambda s: one[s]),  # noqa: B023
             AlwaysEventually(lambda s: one[s]),  # noqa: B023

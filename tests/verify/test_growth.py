@@ -13,6 +13,7 @@ from concur.verify import Budget, Scenario, growth
 from concur.verify.growth import SCRIPTS, STEPS, WRITE_THEN_READ, Step, grow
 from tests.cli.helpers import concur, concur_json
 from tests.mutants.raft import UnboundedLease
+from tests.scale import scaled
 
 SMALL = ("--max-states", "600", "--budget-s", "1000")
 """A budget whose outcome does not depend on the speed of the machine."""
@@ -96,7 +97,9 @@ def test_any_bound_selects_one_search_with_the_fixed_defaults(option):
     ],
 )
 def test_given_bounds_stay_fixed_while_the_others_grow(option, bound, value):
-    done = concur("verify", "unreplicated", "--grow", *option, "--max-states", "50", "--json")
+    done = concur(
+        "verify", "unreplicated", "--grow", *option, "--max-states", scaled("10", "50"), "--json"
+    )
     searches = json.loads(done.stdout)["searches"]
     assert {search["bounds"][bound] for search in searches} == {value}
     assert len({str(search["bounds"]) for search in searches}) > 2

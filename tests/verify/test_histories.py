@@ -1,4 +1,4 @@
-"""Histories without times: the order in real time, and nothing else, is what they keep."""
+"""The checker's histories keep the real-time order of operations and nothing else."""
 
 from typing import Any
 
@@ -24,14 +24,14 @@ SCRIPTS: dict[str, tuple[Any, ...]] = {
 NONE = encode(None)
 
 
-def judge(scripts: dict[str, tuple[Any, ...]] = SCRIPTS, state_loss_max: int = 1) -> Checker:
+def checker(scripts: dict[str, tuple[Any, ...]] = SCRIPTS, state_loss_max: int = 1) -> Checker:
     return Checker(scripts, MACHINE, STANDARD, state_loss_max)
 
 
-def told(judged: Checker, *facts: NodeEvent | Violation) -> CheckerState:
-    value = judged.initial()
+def observed_after(observer: Checker, *facts: NodeEvent | Violation) -> CheckerState:
+    value = observer.initial()
     for fact in facts:
-        value = judged.after(value, 0, fact)
+        value = observer.after(value, 0, fact)
     return value
 
 
@@ -57,16 +57,16 @@ def order(history: History) -> set[tuple[int, int]]:
 @pytest.mark.parametrize("seed", range(200))
 def test_a_rebuilt_history_has_the_same_order_in_real_time(seed: int) -> None:
     """Every put has a value of its own, by which it is known again."""
-    dice = Stream(seed, "history")
+    rng = Stream(seed, "history")
     scripts = {f"c{c}": tuple(Put("x", 10 * c + i) for i in range(1, 4)) for c in (1, 2, 3)}
-    here = judge(scripts)
+    here = checker(scripts)
     value = here.initial()
     real = History("kv")
     open: dict[str, int] = {}
     count = dict.fromkeys(scripts, 0)
     process = {client: at for at, client in enumerate(scripts)}
-    for time in range(1, dice.below(20)):
-        client = dice.choice(tuple(scripts))
+    for time in range(1, rng.below(20)):
+        client = rng.choice(tuple(scripts))
         if client not in open:
             if count[client] < 3:
                 put = scripts[client][count[client]]
@@ -75,7 +75,7 @@ def test_a_rebuilt_history_has_the_same_order_in_real_time(seed: int) -> None:
                 value = here.after(value, 0, asked(client, count[client]))
             continue
         outcome: Outcome = Ok(NONE)
-        if dice.below(4) == 0:
+        if rng.below(4) == 0:
             outcome = Indefinite(f"nothing heard for {time}")
             process[client] += 10
         kind: Any = "ok" if isinstance(outcome, Ok) else "info"
@@ -92,53 +92,67 @@ def _without_ends(history: History) -> History:
     return History.of(known)
 
 
-def test_what_no_client_can_tell_apart_is_one_value() -> None:
-    here = judge()
-    first = told(here, asked("c1"), asked("c2"), ended("c1", Indefinite("after 3 attempts")))
-    other = told(here, asked("c2"), asked("c1"), ended("c1", Indefinite("after 4 attempts")))
+def test_indistinguishable_histories_are_equal() -> None:
+    here = checker()
+    first = observed_after(
+        here, asked("c1"), asked("c2"), ended("c1", Indefinite("after 3 attempts"))
+    )
+    other = observed_after(
+        here, asked("c2"), asked("c1"), ended("c1", Indefinite("after 4 attempts"))
+    )
     assert first == other
-    later = told(here, asked("c1"), ended("c1", Indefinite("after 4 attempts")), asked("c2"))
+    later = observed_after(
+        here, asked("c1"), ended("c1", Indefinite("after 4 attempts")), asked("c2")
+    )
     assert later != first
 
 
 def test_a_read_from_the_past_is_found() -> None:
-    here = judge()
+    here = checker()
     put = (asked("c1"), ended("c1", Ok(NONE)))
-    stale = told(here, *put, asked("c2"), ended("c2", Ok(NONE)))
+    stale = observed_after(here, *put, asked("c2"), ended("c2", Ok(NONE)))
     assert (here.broken(stale) or ("", ""))[0] == "linearizability"
-    at_once = told(here, asked("c2"), *put, ended("c2", Ok(NONE)))
+    at_once = observed_after(here, asked("c2"), *put, ended("c2", Ok(NONE)))
     assert here.broken(at_once) is None
-    refused = told(here, asked("c1"), ended("c1", Definite("no")), asked("c2"))
+    refused = observed_after(here, asked("c1"), ended("c1", Definite("no")), asked("c2"))
     assert here.broken(here.after(refused, 0, ended("c2", Ok(encode(1))))) is not None
 
 
 def test_only_what_clients_asked_for_may_be_decided() -> None:
-    here = judge()
+    here = checker()
     body = MACHINE.encode(SCRIPTS["c1"][0])
     right = (NOOP, Command("open:c1-1", 1, b""), Command("c1-1.1", 2, body))
     for slot, command in enumerate(right, 1):
-        assert here.broken(told(here, asked("c1"), NodeEvent("r1", Decide(slot, command)))) is None
-    early = told(here, asked("c2"), NodeEvent("r1", Decide(3, right[-1])), asked("c1"))
+        assert (
+            here.broken(observed_after(here, asked("c1"), NodeEvent("r1", Decide(slot, command))))
+            is None
+        )
+    early = observed_after(here, asked("c2"), NodeEvent("r1", Decide(3, right[-1])), asked("c1"))
     assert (here.broken(early) or ("",))[0] == "validity"
     made_up = Command("c1-1.1", 2, MACHINE.encode(Put("x", "made up")))
-    assert here.broken(told(here, NodeEvent("r1", Decide(1, made_up)))) == (
+    assert here.broken(observed_after(here, NodeEvent("r1", Decide(1, made_up)))) == (
         "validity",
-        f"r1 decided {made_up}, which nobody asked for",
+        f"r1 decided {made_up}, which no client invoked",
     )
 
 
 def test_global_properties_are_folded_and_local_ones_reported() -> None:
-    here = judge()
+    here = checker()
     leads = [NodeEvent(node, Observe("leader", (1,))) for node in ("r1", "r2")]
-    assert (here.broken(told(here, *leads)) or ("",))[0] == "at_most_one_leader_per_ballot"
-    assert here.broken(told(here, Violation("a_rule", "why"), *leads)) == ("a_rule", "why")
+    assert (here.broken(observed_after(here, *leads)) or ("",))[
+        0
+    ] == "at_most_one_leader_per_ballot"
+    assert here.broken(observed_after(here, Violation("a_rule", "why"), *leads)) == (
+        "a_rule",
+        "why",
+    )
 
 
-def test_a_run_that_lost_more_memories_than_the_protocol_bears_proves_nothing() -> None:
-    here = judge()
+def test_a_run_with_more_state_loss_than_tolerated_is_not_checked() -> None:
+    here = checker()
     lost = NodeEvent("r1", LOST), NodeEvent("r2", LOST)
     leads = [NodeEvent(node, Observe("leader", (1,))) for node in ("r1", "r2")]
-    assert told(here, *lost).over
-    assert here.broken(told(here, *lost, *leads)) is None
+    assert observed_after(here, *lost).out_of_scope
+    assert here.broken(observed_after(here, *lost, *leads)) is None
     recovered = NodeEvent("r1", Observe("recovered", (2,)))
-    assert here.broken(told(here, lost[0], recovered, lost[1], *leads)) is not None
+    assert here.broken(observed_after(here, lost[0], recovered, lost[1], *leads)) is not None

@@ -1,4 +1,4 @@
-"""Leader completeness, fact by fact; tests/verify/test_mutants.py has it at work."""
+"""Leader completeness, event by event. test_mutants.py tests it on whole protocols."""
 
 from functools import reduce
 from itertools import permutations
@@ -15,7 +15,7 @@ B_AT_2 = Committed(ballot=5, index=2, entry="b")
 @pytest.mark.parametrize("later", [Inherited(6, 0, ("a",)), Inherited(6, 1, ("c", "b"))])
 def test_a_later_leader_must_have_what_was_committed_before_or_after(later: Inherited) -> None:
     for facts in permutations((B_AT_2, Committed(7, 2, "b"), later)):
-        with pytest.raises(Broken, match="leader of 5 committed b at index 2; that of 6 began"):
+        with pytest.raises(Broken, match="leader of 5 committed b at index 2, but the leader of 6"):
             reduce(LeaderLogs.after, facts, LeaderLogs())
 
 
@@ -24,7 +24,7 @@ def test_a_later_leader_must_have_what_was_committed_before_or_after(later: Inhe
     [Inherited(6, 1, ("b",)), Inherited(6, 2, ()), Inherited(5, 0, ()), Inherited(4, 1, ("c",))],
     ids=["has it", "in a snapshot", "the same leader", "an earlier one"],
 )
-def test_the_order_of_facts_that_fit_leaves_no_trace(other: Inherited) -> None:
+def test_the_order_of_consistent_events_does_not_matter(other: Inherited) -> None:
     assert LeaderLogs().after(B_AT_2).after(other) == LeaderLogs().after(other).after(B_AT_2)
 
 

@@ -1,4 +1,4 @@
-"""Whether every command is answered once faults stop: protocols of the house, and broken ones."""
+"""Bounded response after faults stop, for built-in protocols and broken variants."""
 
 import os
 import subprocess
@@ -80,14 +80,14 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any], tuple[int, int, int]]] = {
 }
 
 
-@pytest.mark.parametrize("story", SMALL)
-def test_every_command_is_answered_from_every_state(story: str) -> None:
-    protocol, bounds, counts = SMALL[story]
+@pytest.mark.parametrize("name", SMALL)
+def test_every_command_is_answered_from_every_state(name: str) -> None:
+    protocol, bounds, counts = SMALL[name]
     answer = answered(protocol, **bounds)
     assert (answer.verdict, answer.exhausted, answer.reason) == ("holds", True, ""), answer
     assert (answer.states, answer.situations, answer.rounds_max) == counts
     assert answer.covered.startswith("exhausted")
-    assert f"within at most {answer.rounds_max} rings" in answer.covered
+    assert f"answered within {answer.rounds_max} timeout" in answer.covered
     assert "messages take no time compared with timers" in answer.assumed
 
 
@@ -107,21 +107,21 @@ LARGE: dict[str, tuple[Protocol, dict[str, Any]]] = {
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("story", LARGE)
-def test_every_command_is_answered_from_every_state_of_larger_spaces(story: str) -> None:
-    protocol, bounds = LARGE[story]
+@pytest.mark.parametrize("name", LARGE)
+def test_every_command_is_answered_from_every_state_of_larger_spaces(name: str) -> None:
+    protocol, bounds = LARGE[name]
     answer = answered(protocol, **bounds)
     assert (answer.verdict, answer.exhausted, answer.reason) == ("holds", True, ""), answer
 
 
-def test_of_what_is_not_exhausted_it_is_not_said_that_it_holds() -> None:
+def test_an_incomplete_search_gives_unknown() -> None:
     answer = answered(Raft(), budget=Budget(states=100), timeouts_max=1)
     assert (answer.verdict, answer.exhausted, answer.stopped_by) == ("unknown", False, "states")
     assert not answer.reason
     assert answer.situations > 0
 
 
-def test_without_enough_replicas_nobody_need_answer() -> None:
+def test_no_response_is_required_without_a_quorum() -> None:
     # Its one server is down, or has lost its disk and is silent for ever.
     for faults in ("crash=1", "wipe=1"):
         assert answered(Unreplicated(), **ONE, timeouts_max=0, faults=faults).verdict == "holds"
@@ -144,8 +144,12 @@ def test_duels_end_where_messages_are_quicker_than_timers() -> None:
     assert answered(hasty, **ONE, timeouts_max=0).verdict == "holds"
 
 
-@pytest.mark.parametrize("protocol", [Raft(**CALM), Raft(), Unreplicated()], ids=lambda p: p.label)
-def test_what_runs_remember_of_each_other_changes_nothing(protocol: Protocol) -> None:
+@pytest.mark.parametrize(
+    "protocol",
+    [Raft(**CALM), pytest.param(Raft(), marks=pytest.mark.long), Unreplicated()],
+    ids=lambda p: p.label,
+)
+def test_sharing_caches_between_runs_changes_nothing(protocol: Protocol) -> None:
     bounds: dict[str, Any] = {**ONE, "timeouts_max": 0, "faults": "crash=1"}
     model = Responding(Scenario(protocol=protocol, **bounds))
     waiting = list(model.initial())
@@ -170,7 +174,7 @@ SILENT: dict[str, tuple[Protocol, dict[str, Any], str]] = {
     "the client never retries": (
         ClientNeverRetries(),
         {**ONE, "timeouts_max": 0},
-        "nothing happens any more",
+        "deadlock",
     ),
     "the reply is not repeated": (
         ReplyIsNotRepeated(),
@@ -180,30 +184,30 @@ SILENT: dict[str, tuple[Protocol, dict[str, Any], str]] = {
     "the leader never resends": (
         LeaderNeverResends(batch_max=1),
         {**ONE, "timeouts_max": "election=1"},
-        "gives up on its command 1",
+        "gives up on command 1",
     ),
     "followers never stand": (
         FollowersNeverStand(batch_max=1),
         {**ONE, "timeouts_max": "election=1", "faults": "crash=1"},
-        "gives up on its command 1",
+        "gives up on command 1",
     ),
     "one vote for all terms": (
         OneVoteForAllTerms(**CALM),
         {**ONE, "timeouts_max": "election=1", "faults": "crash=1"},
-        "gives up on its command 1",
+        "gives up on command 1",
     ),
 }
 
 
-@pytest.mark.parametrize("story", SILENT)
-def test_a_protocol_that_falls_silent_is_found_and_its_story_told(story: str) -> None:
-    protocol, bounds, why = SILENT[story]
+@pytest.mark.parametrize("name", SILENT)
+def test_an_unanswered_command_is_reported_with_a_trace(name: str) -> None:
+    protocol, bounds, why = SILENT[name]
     answer = answered(protocol, **bounds)
     assert (answer.verdict, answer.property) == ("violated", ANSWERED), answer
     assert why in answer.reason
     assert f"({answer.schedule})" in answer.reason
-    assert answer.after or "nothing happens any more" in answer.reason
-    # The first part of the story can be followed in a fresh model.
+    assert answer.after or "deadlock" in answer.reason
+    # The trace before faults stop replays in a fresh model.
     model = timed(Scenario(protocol=protocol, **bounds).system())
     states = list(model.initial())
     for label in answer.trace:
@@ -218,21 +222,21 @@ def test_walks_find_it_too() -> None:
     assert why in answer.reason
 
 
-def test_what_comes_back_to_where_it_was_is_told_as_a_lasso() -> None:
+def test_a_loop_is_reported_as_a_lasso() -> None:
     bounds = {"clients": 1, "commands": [[Get("x")]], "replicas": 1, "timeouts_max": 0}
     answer = answered(AskingTheForgetful(), **bounds)
     assert answer.verdict == "violated"
-    assert answer.reason.startswith("1 timers ring, and all is as it was before: for ever")
-    assert answer.lasso == ("c1: timer again rings after 1.000 s", answer.after[-1])
+    assert answer.reason.startswith("the run loops forever, with 1 timeout a cycle")
+    assert answer.lasso == ("c1: timer again fires after 1.000 s", answer.after[-1])
     assert "c1 -> s1: Ping(number=1)" in answer.lasso[1]
     assert answered(Asking(), **bounds).verdict == "holds"
 
 
-def test_messages_that_never_come_to_rest_are_no_answer() -> None:
+def test_an_endless_message_exchange_is_a_violation() -> None:
     bounds = {"clients": 1, "commands": [[Get("x")]], "replicas": 1, "timeouts_max": 0}
     answer = answered(AskingTheChatty(), **bounds)
     assert (answer.verdict, answer.property) == ("violated", ANSWERED)
-    assert "they go on without a timer" in answer.reason
+    assert "livelock" in answer.reason
 
 
 def test_a_step_that_raises_after_faults_have_stopped_is_a_violation() -> None:
@@ -242,15 +246,15 @@ def test_a_step_that_raises_after_faults_have_stopped_is_a_violation() -> None:
     assert "RuntimeError: it cannot be" in answer.reason
 
 
-def test_a_bound_on_rings_is_a_bound() -> None:
+def test_the_limit_on_timeouts_is_exact() -> None:
     bounds = {**ONE, "timeouts_max": 0, "faults": "crash=1"}
     assert responds(Scenario(protocol=Raft(**CALM), **bounds), rings_max=20).verdict == "holds"
     answer = responds(Scenario(protocol=Raft(**CALM), **bounds), rings_max=19)
     assert (answer.verdict, answer.property) == ("violated", ANSWERED)
-    assert "not within 19 rings" in answer.reason
+    assert "not answered within 19 timeouts" in answer.reason
 
 
-def test_wall_clocks_are_refused() -> None:
+def test_wall_clocks_are_rejected() -> None:
     with pytest.raises(BadInput, match="expected clock_max 0"):
         answered(PingPong(), clock_max=2)
 
@@ -263,8 +267,9 @@ def test_nothing_to_answer_is_answered() -> None:
 # --- determinism ----------------------------------------------------------------------------------
 
 SCRIPT = """
+from tests.scale import scaled
 from tests.verify.test_liveness import SILENT, SMALL, answered
-for name in ("the leader never resends", "followers never stand"):
+for name in ("the leader never resends", *scaled((), ("followers never stand",))):
     protocol, bounds, _ = SILENT[name]
     answer = answered(protocol, **bounds)
     print(answer.reason, *answer.trace, *answer.after, sep="\\n")
@@ -273,7 +278,7 @@ print(answered(protocol, **bounds).covered)
 """
 
 
-def test_the_story_does_not_depend_on_the_hash_seed() -> None:
+def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
     root = Path(__file__).parents[2]
     told = [
         subprocess.run(

@@ -1,4 +1,4 @@
-"""Nodes as places of the model checker: every claim of its semantics, on states counted by hand."""
+"""The semantics of hosts in the model checker, tested on hand-countable state spaces."""
 
 from typing import Any
 
@@ -79,7 +79,7 @@ def field(state: HostState, name: str, role: type[Node[Any]] = Server) -> Any:
 # --- messages, crashes, choices -------------------------------------------------------------------
 
 
-def test_a_question_and_an_answer_are_four_states() -> None:
+def test_a_request_and_its_reply_give_four_states() -> None:
     seen, transitions = states(system(PingPong()))
     assert (len(seen), transitions) == (4, 4)
 
@@ -106,7 +106,7 @@ def test_a_wiped_server_has_lost_its_disk_and_knows_it() -> None:
     assert {(field(s, "kept"), field(s, "began")) for s in again} == {(0, "wiped"), (1, "wiped")}
 
 
-def test_only_a_mutant_can_say_what_a_crash_then_forgets() -> None:
+def test_only_a_mutant_sends_what_a_crash_then_loses() -> None:
     """The answer is out, and the client is content, while the server's disk has nothing of it."""
 
     class Hasty(PingPong):
@@ -163,7 +163,7 @@ def test_copies_of_one_message_are_bounded() -> None:
 # --- timers, time, turns, snapshots ---------------------------------------------------------------
 
 
-def test_timers_ring_as_often_as_the_bound_allows_and_those_without_effect_never() -> None:
+def test_timers_fire_up_to_the_bound_and_only_with_an_effect() -> None:
     model = system(Ringing(), commands=[[]], timeouts_max=2)
     assert states(model)[1] == len(states(model)[0]) == 3
 
@@ -192,27 +192,27 @@ class TwoRinging(Ringing):
     ],
 )
 def test_timers_of_one_node_have_a_bound_of_their_own(
-    timeouts: str, rung: set[tuple[int, int]]
+    timeouts: str, fired: set[tuple[int, int]]
 ) -> None:
     """And what is said of all nodes is about the others."""
     model = system(TwoRinging(), replicas=2, commands=[[]], timeouts_max=timeouts)
-    role = model.behaviours[0].seats[0][1].node  # type: ignore[attr-defined]
+    role = model.behaviours[0].slots[0][1].node  # type: ignore[attr-defined]
     found = {
         tuple(field(server, "forgotten", role) for server in model.parts(state).locals[:2])
         for state in states(model)[0]
     }
-    assert found == rung
+    assert found == fired
 
 
-def test_a_timer_of_nobody_is_refused() -> None:
+def test_a_timer_of_an_unknown_node_is_rejected() -> None:
     with pytest.raises(BadInput, match="node 's9', expected one of s1, s2, c1"):
         system(TwoRinging(), replicas=2, timeouts_max="count@s9=1")
 
 
 @pytest.mark.parametrize(("ticks", "seen"), [(0, {0, 7}), (1, {0, 7, 1_000_000_000})])
-def test_time_passes_when_a_timer_rings_and_by_ticks(ticks: int, seen: set[int]) -> None:
+def test_time_passes_by_timeouts_and_by_ticks(ticks: int, seen: set[int]) -> None:
     model = system(Timed(), timeouts_max="count=1", ticks_max=ticks)
-    role = model.behaviours[0].seats[0][1].node  # type: ignore[attr-defined]
+    role = model.behaviours[0].slots[0][1].node  # type: ignore[attr-defined]
     found = {field(s, "seen", role) for s in servers(model)}
     assert seen <= found
     assert ticks or found == seen
@@ -223,7 +223,7 @@ def test_roles_that_never_look_at_the_time_have_none() -> None:
     assert {s.seats[0].uptime for s in servers(model)} == {0}
 
 
-def test_wall_clocks_are_refused() -> None:
+def test_wall_clocks_are_rejected() -> None:
     with pytest.raises(BadInput, match="wall clock"):
         states(system(OnTheWall()))
 
@@ -236,7 +236,7 @@ def test_batches_form_where_the_end_of_a_turn_is_an_event(turns: bool, largest: 
 
 def test_a_snapshot_is_durable_later_and_a_crash_may_come_before() -> None:
     model = system(Saving(), faults="crash=1")
-    role = model.behaviours[0].seats[0][1].node  # type: ignore[attr-defined]
+    role = model.behaviours[0].slots[0][1].node  # type: ignore[attr-defined]
     again = [s for s in servers(model) if not s.down and s.incarnation == 2]
     ends = {(field(s, "kept", role), field(s, "loaded", role)) for s in again}
     assert ends == {(0, -1), (1, -1), (1, 1)}  # (1, -1): it saved its own after the restart
@@ -327,7 +327,7 @@ PROTOCOLS = (
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS, ids=lambda protocol: protocol.label)
-def test_fresh_nodes_that_are_told_the_same_by_hand_come_to_the_same_states(
+def test_fresh_nodes_reach_the_same_states_from_the_same_events(
     protocol: Protocol,
 ) -> None:
     put = [[Put("x", "a"), Get("x")], [Put("x", "b")]]
@@ -338,7 +338,7 @@ def test_fresh_nodes_that_are_told_the_same_by_hand_come_to_the_same_states(
         model = Scenario(
             protocol=protocol, commands=put, timeouts_max=every, faults=crashes
         ).system()
-        dice = Stream(seed, "path")
+        rng = Stream(seed, "path")
         by_hand = ByHand(model)
         (state,) = model.initial()
         for _ in range(150):
@@ -349,7 +349,7 @@ def test_fresh_nodes_that_are_told_the_same_by_hand_come_to_the_same_states(
             ]
             if not options:
                 break
-            action, state = dice.choice(options)
+            action, state = rng.choice(options)
             by_hand.follow(action.kind, action.place, action.name, action.message)
             steps += 1
             parts = model.parts(state)

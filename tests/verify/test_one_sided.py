@@ -1,4 +1,4 @@
-"""One-sided memory in the model checker: streams keep order, permissions are raced for."""
+"""One-sided memory in the model checker: stream order and races for permissions."""
 
 from typing import ClassVar
 

@@ -15,6 +15,7 @@ from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.scenario import Scenario
 from concur.verify.verify import Verification, verify_scenario
 from tests.mutants.raft import R1, SingleServer
+from tests.scale import scaled
 
 CALM: dict[str, Any] = {"pre_vote": False, "check_quorum": False, "batch_max": 1}
 NOTHING: tuple[tuple[Any, ...], ...] = ((),)
@@ -40,7 +41,7 @@ def held(model: NodeSystem, state: int, name: str) -> dict[str, Any]:
     """What each replica that is up has in a field."""
     found = {}
     for host, local in zip(model.behaviours, model.parts(state).locals, strict=True):
-        ((id, role),) = host.seats  # type: ignore[attr-defined]
+        ((id, role),) = host.slots  # type: ignore[attr-defined]
         if role.place == "replica":
             found[id] = local.seats[0].node[0][role.node.fields_.index(name)]
     return found
@@ -95,11 +96,11 @@ def test_operators_raise_no_alarm_in_walks(protocol: Any) -> None:
         if protocol.name == "raft"
         else ("members=r1,r2,r4",),
     )
-    found = verify_scenario(here, strategy="walks", budget=Budget(states=4000))
+    found = verify_scenario(here, strategy="walks", budget=Budget(states=scaled(1000, 4000)))
     assert found.verdict == "unknown", (found.reason, found.trace)
 
 
-def test_nobody_is_there_without_orders() -> None:
+def test_there_is_no_operator_without_admin_commands() -> None:
     names = [behaviour.name for behaviour in scenario().system().behaviours]
     assert names == ["r1", "r2", "r3", "c1"]
 
@@ -111,21 +112,26 @@ def test_bounds_name_orders_and_spares() -> None:
 
 
 REFUSED: tuple[tuple[dict[str, Any], str], ...] = (
-    ({"protocol": Paxos(), "orders": ("leader=r1",)}, "paxos takes none"),
+    ({"protocol": Paxos(), "orders": ("leader=r1",)}, "paxos does not accept admin commands"),
     ({"protocol": Paxos(), "spares": 1}, "paxos never changes its members"),
     ({"spares": -1}, "spares: -1, expected a whole number"),
     ({"orders": ("members=r1,r4",)}, "'r4', expected some of r1, r2, r3"),
     ({"orders": ("boss=r1",)}, "'boss=r1', expected members="),
     ({"orders": ("members=r1 leader=r1",)}, "expected members, or a leader, and not both"),
     ({"orders": ("members=r1,r1",)}, "named twice"),
-    ({"prologue": ("r1 timer retry",)}, "entry 1: no event is 'r1 timer retry'; expected one of"),
-    ({"prologue": ("election",)}, "several events are 'election'; expected one of: r1: r1 timer"),
+    (
+        {"prologue": ("r1 timer retry",)},
+        "entry 1: no enabled event matches 'r1 timer retry'; expected one of",
+    ),
+    ({"prologue": ("election",)}, "several events match 'election'; expected one of: r1: r1 timer"),
     ({"prologue": ("quiet among r1, r9",)}, "entry 1: 'r9', expected some of r1, r2, r3, c1"),
 )
 
 
 @pytest.mark.parametrize(("bounds", "words"), REFUSED)
-def test_what_cannot_be_is_refused_in_one_line(bounds: dict[str, Any], words: str) -> None:
+def test_invalid_orders_and_prologues_are_rejected_in_one_line(
+    bounds: dict[str, Any], words: str
+) -> None:
     with pytest.raises(BadInput, match=words) as refusal:
         end_of(scenario(**bounds))
     assert "\n" not in str(refusal.value)
@@ -134,7 +140,7 @@ def test_what_cannot_be_is_refused_in_one_line(bounds: dict[str, Any], words: st
 # --- prologues ------------------------------------------------------------------------------------
 
 
-def test_a_prologue_costs_nothing_and_is_told_with_the_bounds() -> None:
+def test_a_prologue_costs_nothing_and_is_reported_with_the_bounds() -> None:
     model, state = end_of(scenario(prologue=ELECTED))
     assert model.parts(state).left == {"timeout election": 1}
     assert held(model, state, "role")["r1"] == "leader"
@@ -193,7 +199,7 @@ TWO_CHANGES = (
 @pytest.mark.parametrize(
     ("protocol", "overwritten"), [(R1(**CALM), True), (SingleServer(**CALM), False)]
 )
-def test_the_published_story_of_two_changes_of_members_can_be_told(
+def test_the_published_bug_of_two_membership_changes_replays(
     protocol: Raft, overwritten: bool
 ) -> None:
     """r2 removes r4 before it has committed anything in its term, with r3 alone; r1, which had

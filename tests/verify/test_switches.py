@@ -13,12 +13,13 @@ from concur.protocols.nopaxos import NOPaxos
 from concur.verify.budget import Budget
 from concur.verify.scenario import Scenario
 from concur.verify.verify import Verification, verify_scenario
+from tests.scale import scaled
 
 
-class NobodyLeadsInAnotherSession(Property):
+class NoLeaderInALaterSession(Property):
     """Not true: it shows that the search gets there."""
 
-    name = "nobody_leads_in_another_session"
+    name = "no_leader_in_a_later_session"
     watches = (Observe,)
 
     def after(self, state: Any, node: str, effect: Any) -> Any:
@@ -35,8 +36,8 @@ def searched(properties: tuple[Property, ...], **bounds: Any) -> Verification:
 
 
 def test_a_sequencer_that_is_replaced_leads_to_a_view_with_its_session() -> None:
-    found = searched((*STANDARD, NobodyLeadsInAnotherSession()), faults="crash=1")
-    assert found.property == NobodyLeadsInAnotherSession.name
+    found = searched((*STANDARD, NoLeaderInALaterSession()), faults="crash=1")
+    assert found.property == NoLeaderInALaterSession.name
     assert any("s1" in event and "crash" in event for event in found.trace)
 
 
@@ -48,13 +49,16 @@ def test_a_sequencer_that_is_replaced_leads_to_a_view_with_its_session() -> None
     ],
     ids=lambda value: getattr(value, "name", ""),
 )
-def test_so_are_those_of_its_relatives(protocol: NOPaxos, bounds: dict[str, Any]) -> None:
+def test_related_protocols_also_explore_sequencer_replacement(
+    protocol: NOPaxos, bounds: dict[str, Any]
+) -> None:
     here = Scenario(protocol=protocol, clients=1, commands=1, faults="crash=1", **bounds)
     budget = Budget(states=10_000)
-    assert verify_scenario(here, strategy="walks", budget=budget).verdict == "unknown"
-    watched = replace(here, properties=(*STANDARD, NobodyLeadsInAnotherSession()))
+    short = Budget(states=scaled(1_500, 10_000))
+    assert verify_scenario(here, strategy="walks", budget=short).verdict == "unknown"
+    watched = replace(here, properties=(*STANDARD, NoLeaderInALaterSession()))
     found = verify_scenario(watched, strategy="walks", budget=budget)
-    assert found.property == NobodyLeadsInAnotherSession.name
+    assert found.property == NoLeaderInALaterSession.name
 
 
 def test_every_order_of_messages_is_safe_while_one_host_crashes() -> None:
@@ -62,7 +66,7 @@ def test_every_order_of_messages_is_safe_while_one_host_crashes() -> None:
     assert found.verdict == "holds"
 
 
-def test_a_switch_is_none_of_the_replicas_whose_memory_counts() -> None:
+def test_a_crashed_switch_does_not_count_as_state_loss() -> None:
     """What follows when more replicas forget than can be spared is not judged. Here none can be."""
-    found = searched((*STANDARD, NobodyLeadsInAnotherSession()), faults="crash=1", replicas=2)
-    assert found.property == NobodyLeadsInAnotherSession.name
+    found = searched((*STANDARD, NoLeaderInALaterSession()), faults="crash=1", replicas=2)
+    assert found.property == NoLeaderInALaterSession.name

@@ -1,4 +1,4 @@
-"""`verify` on the protocols of the house: what holds within small bounds, and what mutants do."""
+"""`verify` on built-in protocols within small bounds, and on mutants."""
 
 import os
 import subprocess
@@ -34,6 +34,8 @@ from tests.mutants.raft import (
     WipedKeepsItsName,
 )
 from tests.mutants.viewstamped_replication import NoRecovery
+from tests.scale import scaled
+from tests.verify.cases import cases
 from tests.verify.ping import Failing, PingPong
 
 PUT = ((Put("x", "a"),),)
@@ -83,9 +85,9 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any], int, int]] = {
 }
 
 
-@pytest.mark.parametrize("story", SMALL)
-def test_protocols_hold_within_small_bounds_which_are_exhausted(story: str) -> None:
-    protocol, bounds, states, transitions = SMALL[story]
+@pytest.mark.parametrize("name", SMALL)
+def test_protocols_hold_within_small_bounds_which_are_exhausted(name: str) -> None:
+    protocol, bounds, states, transitions = SMALL[name]
     answer = searched(protocol, **bounds)
     assert (answer.verdict, answer.exhausted, answer.property) == ("holds", True, "")
     assert (answer.unique_states, answer.transitions) == (states, transitions)
@@ -111,7 +113,7 @@ def test_what_is_not_exhausted_is_unknown(protocol: Protocol) -> None:
     assert answer.covered.startswith("not exhausted (stopped by states)")
 
 
-def test_bounds_are_told_in_full() -> None:
+def test_bounds_are_reported_in_full() -> None:
     answer = searched(PingPong(), clients=1, commands=NOTHING, replicas=1, faults={"loss": 3})
     assert answer.bounds == {
         "replicas": 1, "clients": 1, "commands": 0, "timeouts": 2, "ticks": 0, "copies": 3,
@@ -156,7 +158,7 @@ MUTANTS: dict[str, tuple[Protocol, dict[str, Any], int]] = {
 """A mutant, the bounds within which it breaks, and a seed whose walks soon find out."""
 
 
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize("name", cases(MUTANTS, "P3", "wiped votes", "sends before sync"))
 def test_walks_find_a_mutant_and_tell_how_it_breaks(name: str) -> None:
     protocol, bounds, seed = MUTANTS[name]
     answer = verify(
@@ -167,12 +169,12 @@ def test_walks_find_a_mutant_and_tell_how_it_breaks(name: str) -> None:
     assert len(answer.trace) == len(answer.moments) - 1
     model = Scenario(protocol=protocol, **bounds).system()
     states = list(model.initial())
-    for label in answer.trace:  # the story can be followed in a fresh model too
+    for label in answer.trace:  # the trace replays in a fresh model too
         states = [after for s in states for words, after in model.steps(s) if words == label]
     assert (answer.property, answer.reason) in [model.broken(state) for state in states]
 
 
-def test_the_shortest_story_is_found_breadth_first() -> None:
+def test_the_shortest_trace_is_found_breadth_first() -> None:
     protocol, bounds, _ = MUTANTS["R3"]
     answer = verify(protocol, strategy="breadth-first", budget_s=None, **bounds)
     assert (answer.verdict, answer.property) == ("violated", "at_most_one_leader_per_ballot")
@@ -180,7 +182,7 @@ def test_the_shortest_story_is_found_breadth_first() -> None:
     assert len(answer.trace) == 7
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(1, 3)))
 def test_walks_through_a_protocol_that_is_right_raise_no_alarm(seed: int) -> None:
     for protocol in (Paxos(), MultiPaxos(), Raft(**CALM), ViewstampedReplication()):
         answer = verify(
@@ -199,8 +201,8 @@ def test_a_step_that_raises_is_a_violation() -> None:
 # --- determinism ----------------------------------------------------------------------------------
 
 SCRIPT = """
-from tests.verify.test_verify import MUTANTS, verify
-for name in ("P1", "past the log", "no recovery"):
+from tests.verify.test_verify import MUTANTS, scaled, verify
+for name in scaled(("past the log",), ("P1", "past the log", "no recovery")):
     protocol, bounds, _ = MUTANTS[name]
     for strategy in ("walks", "breadth-first"):
         found = verify(protocol, strategy=strategy, budget_s=None, states_max=3000, **bounds)
@@ -239,15 +241,15 @@ REFUSED: tuple[tuple[Any, dict[str, Any], str], ...] = (
     ("paxos", {"faults": "crush=1"}, "'crush', expected one of crash, wipe, loss, duplicate"),
     ("paxos", {"faults": "crash=many"}, "expected a whole number from 0"),
     ("paxos", {"timeouts_max": "ballot=-1"}, "expected a whole number from 0"),
-    ("paxos", {"commands": PUT}, "of 1 clients, expected those of 2"),
+    ("paxos", {"commands": PUT}, "scripts for 1 clients, expected 2"),
     ("paxos", {"commands": -1}, "expected a whole number from 0"),
-    ("paxos", {"machine": Counter(), "commands": 2}, "expected those of each client"),
+    ("paxos", {"machine": Counter(), "commands": 2}, "needs a script for each client"),
     ("paxos", {"replicas": 0}, "at least 1"),
 )
 
 
 @pytest.mark.parametrize(("protocol", "bounds", "words"), REFUSED)
-def test_what_cannot_be_checked_is_refused_in_one_line(
+def test_what_cannot_be_checked_is_rejected_in_one_line(
     protocol: Any, bounds: dict[str, Any], words: str
 ) -> None:
     with pytest.raises(BadInput, match=words) as refusal:
