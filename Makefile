@@ -72,7 +72,7 @@ bench: env-dev
 	done; \
 	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
 
-# Many short runs with random faults for each protocol; docs/campaigns.md has the results.
+# Many short runs with random faults for each protocol.
 CAMPAIGN_SEEDS ?= 0:4000
 CAMPAIGN_PROTOCOLS ?= raft multi-paxos viewstamped-replication viewstamped-replication-on-disk \
   mu nopaxos hydra mrtom jit-paxos nezha paxos unreplicated

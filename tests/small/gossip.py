@@ -132,7 +132,11 @@ class Gossip(Protocol):
     name = "gossip"
     summary = "Any replica answers at once; the last writer wins."
     tags = Tags(
-        consistency="eventual", ordering="none", recovers_wiped=False, tolerates=("reordering",)
+        consistency="eventual",
+        ordering="none",
+        crash_tolerant=False,
+        recovers_wiped=False,
+        tolerates=("reordering",),
     )
     replica = Replica
 

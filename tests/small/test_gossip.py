@@ -84,6 +84,21 @@ def test_the_model_checker_uses_the_declared_model():
     assert verify(claims_more, **bounds).property == "linearizability"
 
 
+class NeverConverges(Gossip):
+    replica = Isolated
+
+
+def test_check_protocol_finds_replicas_that_never_converge():
+    with pytest.raises(CheckFailed, match="eventual"):
+        check_protocol(NeverConverges(), effort=0.1)
+
+
+@pytest.mark.parametrize("seeds", [(), ("--faults", "all", "--seeds", "0:6", "--jobs", "1")])
+def test_the_default_workloads_suit_the_declared_model(seeds):
+    done = cli("simulate", "tests.small.gossip:Gossip", "--seconds", "2", *seeds)
+    assert done.exit_code == 0, done.output
+
+
 def test_check_protocol_passes():
     check_protocol(Gossip(), effort=0.1)
 

@@ -192,6 +192,9 @@ class Simulation:
             If an argument, or a parameter of the simulation, is invalid.
         """
         net, specification = self._resolve()
+        if workload is None:
+            plain = needs_registers(self.protocol.tags.consistency)
+            workload = default_workload(specification.name, plain=plain)
         requests = _workload(workload, specification)
         between("seconds", seconds, 0.0, SECONDS_MAX)
         between("warmup_s", warmup_s, 0.0, seconds)
@@ -396,9 +399,7 @@ class Simulation:
         )
 
 
-def _workload(chosen: "str | Workload | None", specification: "Machine[Any, Any]") -> Workload:
-    if chosen is None:
-        return default_workload(specification.name)
+def _workload(chosen: "str | Workload", specification: "Machine[Any, Any]") -> Workload:
     if isinstance(chosen, str):
         return workload(chosen, on=specification)
     return chosen.on(specification)

@@ -17,6 +17,7 @@ from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.episodes import failover_s
+from concur.histories.declared import needs_registers
 from concur.node import Config
 from concur.simulate.case import Case
 from concur.simulate.networks import network
@@ -56,11 +57,14 @@ miss the liveness bound without any bug."""
 
 PAUSES = (0.05, 0.1, 0.1, 0.3, 0.3, 1.0, 8.0)
 """A client's think time, in failovers. With the last the cluster is idle most of the time."""
+PLAIN_WORKLOADS = (
+    "uniform:keys=1,reads=0.7,updates=0.3,",
+    "uniform:keys=2,reads=0.9,updates=0.1,",
+)
 KV_WORKLOADS = (
     "uniform:keys=1,reads=0.4,updates=0.4,modifies=0.2,",
     "mixed:keys=5,",
-    "uniform:keys=1,reads=0.7,updates=0.3,",
-    "uniform:keys=2,reads=0.9,updates=0.1,",
+    *PLAIN_WORKLOADS,
 )
 
 FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
@@ -208,7 +212,7 @@ def _round_trip(where: Any) -> float:
 def _workloads(case: Case) -> tuple[str, ...]:
     """Return the workload specifications for the case's machine, ready for a think time suffix."""
     if case.machine == "kv":
-        return KV_WORKLOADS
+        return PLAIN_WORKLOADS if needs_registers(case.protocol.tags.consistency) else KV_WORKLOADS
     if isinstance(case.machine, str) and ":" not in case.machine:
         return (f"{default_workload(case.machine).name}:",)
     return ()  # a user's machine draws its own commands

@@ -87,8 +87,8 @@ class Walk:
         reach: Reach | None = None,
     ) -> None:
         protocol = as_protocol(protocol)
-        if needs_registers(protocol.tags.consistency):
-            machine_name = "kv"  # its default workload has only reads and writes
+        if plain := needs_registers(protocol.tags.consistency):
+            machine_name = "kv"
         self.machine: Machine[Any, Any] = machine(machine_name)
         self.seed = seed
         self.cluster = Cluster(
@@ -109,7 +109,7 @@ class Walk:
         self.history = History(machine_name)
         self.down: dict[str, bool] = {}
         names = self.cluster.clients
-        load = default_workload(machine_name)
+        load = default_workload(machine_name, plain=plain)
         self._scripts = {c: load.client(i, len(names), seed) for i, c in enumerate(names)}
         self._pending: dict[str, tuple[int, Any, int]] = {}
         self._last_result: dict[str, bytes | None] = {}

@@ -161,7 +161,7 @@ def _parameters(name: str, text: str | None) -> dict[str, Any]:
     return given
 
 
-def default_workload(machine: str | Machine[Any, Any]) -> Workload:
+def default_workload(machine: str | Machine[Any, Any], *, plain: bool = False) -> Workload:
     """Return a closed-loop workload for a state machine, with a think time of 10 ms.
 
     Parameters
@@ -169,6 +169,8 @@ def default_workload(machine: str | Machine[Any, Any]) -> Workload:
     machine : str or Machine
         A built-in machine's name, `package.module:Class`, or an instance. Built-in machines get a
         preset; others get a `Drawn` workload.
+    plain : bool, default False
+        Use only gets and puts on the `kv` machine, as most weak consistency models require.
 
     Raises
     ------
@@ -179,6 +181,8 @@ def default_workload(machine: str | Machine[Any, Any]) -> Workload:
         preset = _DEFAULTS.get(machine)
     else:
         preset = _DEFAULTS.get(machine.name) if machine in all_machines() else None
+    if plain and preset == _DEFAULTS["kv"]:
+        preset = "ycsb-a:keys=5"
     if preset is not None:
         return workload(preset, think_s=DEFAULT_THINK_S)
     if isinstance(machine, str) and ":" not in machine:

@@ -8,6 +8,7 @@ from concur.effects import Effect, Event
 from concur.faults.base import Fault
 from concur.faults.catalogue import Crash, Duplication, Loss, Reordering, Wipe
 from concur.faults.schedule import Schedule
+from concur.histories.declared import needs_registers
 from concur.logs import Log
 from concur.machines import Machine
 from concur.simulate.simulation import Simulation
@@ -75,7 +76,7 @@ def _wipe_and_crash(subject: Subject, seed: int) -> None:
         Wipe(at_s=1.0, for_s=0.5, host=lost),
         Crash(at_s=6.0, for_s=6.0, host=other),
     )
-    run = simulation.run(_workload(machine), faults=Schedule(faults, 12.5), seconds=14.0)
+    run = simulation.run(_workload(subject, machine), faults=Schedule(faults, 12.5), seconds=14.0)
     where = f"{lost} loses its disk at 1 s, {other} is down from 6 to 12 s, seed {seed}"
     _check_run(subject, run, where)
     if not run.coverage_.get("wiped"):
@@ -98,7 +99,7 @@ def states_and_messages_stay_bounded(subject: Subject) -> None:
     subject.needs(subject.protocol.tags.runs_machine, SINGLE)
     (counter,) = subject.machines("counter")
     sizes = _Sizes(GROWTH_S / 2)
-    load = msgspec.structs.replace(default_workload(counter), think_s=0.001)
+    load = msgspec.structs.replace(_workload(subject, counter), think_s=0.001)
     simulation = Simulation(
         subject.protocol,
         replicas=subject.replicas,
@@ -152,8 +153,9 @@ class _Sizes:
 # --- helpers --------------------------------------------------------------------------------------
 
 
-def _workload(machine: "Machine[Any, Any]") -> Workload:
-    return msgspec.structs.replace(default_workload(machine), think_s=THINK_S)
+def _workload(subject: Subject, machine: "Machine[Any, Any]") -> Workload:
+    plain = needs_registers(subject.protocol.tags.consistency)
+    return msgspec.structs.replace(default_workload(machine, plain=plain), think_s=THINK_S)
 
 
 def _simulation(subject: Subject, machine: "Machine[Any, Any]", seed: int) -> Simulation:
@@ -168,10 +170,12 @@ def _simulation(subject: Subject, machine: "Machine[Any, Any]", seed: int) -> Si
 
 
 def _run(subject: Subject, machine: "Machine[Any, Any]", *, seed: int, faults: str) -> None:
-    run = _simulation(subject, machine, seed).run(_workload(machine), faults=faults, seconds=RUN_S)
+    run = _simulation(subject, machine, seed).run(
+        _workload(subject, machine), faults=faults, seconds=RUN_S
+    )
     where = (
         f"Simulation(protocol, replicas={subject.replicas}, clients={CLIENTS}, "
-        f'machine="{machine.name}", seed={seed}).run({default_workload(machine).name} with a '
+        f'machine="{machine.name}", seed={seed}).run({_workload(subject, machine).name} with a '
         f'think time of {THINK_S} s, faults="{faults}", seconds={RUN_S})'
     )
     _check_run(subject, run, where)
@@ -200,7 +204,7 @@ def _tolerates(subject: Subject, what: str, fix: str) -> None:
     for seed in range(subject.times(1)):
         simulation = _simulation(subject, machine, seed)
         schedule = Schedule((fault,), LASTS_S)
-        run = simulation.run(_workload(machine), faults=schedule, seconds=LASTS_S + 2.0)
+        run = simulation.run(_workload(subject, machine), faults=schedule, seconds=LASTS_S + 2.0)
         _check_run(subject, run, f"a network with {what}: {fault}; seed {seed}", fix)
         if run.coverage_.get("operations: ok", 0) < CLIENTS * LASTS_S:
             subject.fail(f"too few commands complete in a network with {what}, seed {seed}", fix)
