@@ -181,7 +181,7 @@ class TwoRinging(Ringing):
 
 
 @pytest.mark.parametrize(
-    ("timeouts", "rung"),
+    ("timeouts", "fired"),
     [
         ("count@s1=1", {(0, 0), (1, 0)}),
         ("count@s1=1,count@s2=0", {(0, 0), (1, 0)}),
