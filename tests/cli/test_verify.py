@@ -369,7 +369,12 @@ def in_terminal(*arguments: str, until: str = "") -> tuple[int, str, str]:
 @pytest.mark.skipif(os.name == "nt", reason="no terminals of this kind there")
 @pytest.mark.parametrize(
     "strategy",
-    cases(["walks", "breadth-first", "depth-first", "deepening"], "depth-first", "deepening"),
+    cases(
+        ["walks", "breadth-first", "depth-first", "deepening"],
+        "breadth-first",
+        "depth-first",
+        "deepening",
+    ),
 )
 def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
     status, out, shown = in_terminal(
@@ -433,7 +438,7 @@ def test_ctrl_c_at_the_start_prints_no_traceback(module: str) -> None:
 def test_without_a_terminal_progress_is_printed_periodically(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    asked = ("verify", "raft", "--budget-s", scaled("1.2", "2"), "--strategy", "breadth-first")
+    asked = ("verify", "raft", "--budget-s", scaled("0.7", "2"), "--strategy", "breadth-first")
     assert concur(*asked).stderr == ""
     monkeypatch.setattr(terminal, "LINE_EVERY_S", 0.0)
     done = concur(*asked, "--json")

@@ -146,7 +146,7 @@ def test_duels_end_where_messages_are_quicker_than_timers() -> None:
 
 @pytest.mark.parametrize(
     "protocol",
-    [Raft(**CALM), pytest.param(Raft(), marks=pytest.mark.long), Unreplicated()],
+    [Unreplicated(), *(pytest.param(p, marks=pytest.mark.long) for p in (Raft(**CALM), Raft()))],
     ids=lambda p: p.label,
 )
 def test_sharing_caches_between_runs_changes_nothing(protocol: Protocol) -> None:
@@ -269,7 +269,8 @@ def test_nothing_to_answer_is_answered() -> None:
 SCRIPT = """
 from tests.scale import scaled
 from tests.verify.test_liveness import SILENT, SMALL, answered
-for name in ("the leader never resends", *scaled((), ("followers never stand",))):
+for name in scaled(["the reply is not repeated"], [
+    "the leader never resends", "followers never stand"]):
     protocol, bounds, _ = SILENT[name]
     answer = answered(protocol, **bounds)
     print(answer.reason, *answer.trace, *answer.after, sep="\\n")

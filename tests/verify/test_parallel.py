@@ -61,7 +61,7 @@ def counts(found: Exploration) -> tuple[Any, ...]:
     )  # fmt: skip
 
 
-@pytest.mark.parametrize("name", cases(RIGHT, *LARGE))
+@pytest.mark.parametrize("name", cases(RIGHT, *LARGE, "Raft, a crash"))
 def test_counts_and_verdict_are_those_of_one_process(name: str) -> None:
     make, symmetry = RIGHT[name]
     assert counts(explore_parallel(make, 2, symmetry=symmetry)) == counts(
@@ -73,8 +73,8 @@ def test_the_number_of_processes_does_not_matter() -> None:
     make = partial(paxos_register, 2, kind=ForgetfulServer)
     alone = explore(make())
     model = make()
-    found = [explore_parallel(make, processes, model=model) for processes in (2, 3)]
-    assert counts(found[0]) == counts(found[1])
+    found = [explore_parallel(make, processes, model=model) for processes in scaled([2], [2, 3])]
+    assert counts(found[0]) == counts(found[-1])
     for each in found:
         assert (each.verdict, each.property) == ("violated", "linearizability")
         assert each.reason == found[0].reason

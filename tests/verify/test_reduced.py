@@ -244,5 +244,5 @@ def test_reductions_are_named_in_the_answer_and_unknown_ones_rejected() -> None:
     assert result.unique_states < plain.unique_states
     with pytest.raises(BadInput, match="reductions: 'magic', expected some of dead messages"):
         explore_reduced(Scenario(protocol=Paxos()).system(), ("magic",))  # type: ignore[arg-type]
-    with pytest.raises(BadInput, match="strategy depth-first has none"):
+    with pytest.raises(BadInput, match="not supported by strategy depth-first"):
         verify(Paxos(), strategy="depth-first", reductions=DEAD)

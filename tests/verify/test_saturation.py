@@ -107,7 +107,7 @@ def test_saturation_reaches_the_violation_of_a_mutant(found: Found) -> None:
 
 
 def test_a_space_that_is_not_small_is_saturated(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(import_module("concur.verify.verify"), "GLANCE_STATES", 100)
+    monkeypatch.setattr(import_module("concur.verify.verify"), "INITIAL_STATES", 100)
     bounds: dict[str, Any] = {"commands": ((Put("x", "a"),), (Put("x", "b"),)), "timeouts_max": 0}
     result = verify(Paxos(), strategy="breadth-first", faults="duplicate=servers", **bounds)
     assert (result.verdict, result.exhausted) == ("holds", True)
@@ -119,7 +119,7 @@ def test_a_space_that_is_not_small_is_saturated(monkeypatch: pytest.MonkeyPatch)
 def test_an_explicit_search_follows_an_inconclusive_saturation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(import_module("concur.verify.verify"), "GLANCE_STATES", 100)
+    monkeypatch.setattr(import_module("concur.verify.verify"), "INITIAL_STATES", 100)
     monkeypatch.setattr(import_module("concur.verify.verify"), "SETS_MAX", 500)
     bounds: dict[str, Any] = {"clients": 1, "commands": 0, "timeouts_max": "election=2"}
     result = verify(R3(**CALM), strategy="breadth-first", budget_s=None, faults="crash=1", **bounds)

@@ -85,7 +85,7 @@ SMALL: dict[str, tuple[Protocol, dict[str, Any], int, int]] = {
 }
 
 
-@pytest.mark.parametrize("name", SMALL)
+@pytest.mark.parametrize("name", cases(SMALL, "Paxos, two proposers"))
 def test_protocols_hold_within_small_bounds_which_are_exhausted(name: str) -> None:
     protocol, bounds, states, transitions = SMALL[name]
     answer = searched(protocol, **bounds)
@@ -158,7 +158,9 @@ MUTANTS: dict[str, tuple[Protocol, dict[str, Any], int]] = {
 """A mutant, the bounds within which it breaks, and a seed whose walks soon find out."""
 
 
-@pytest.mark.parametrize("name", cases(MUTANTS, "P3", "wiped votes", "sends before sync"))
+@pytest.mark.parametrize(
+    "name", cases(MUTANTS, "P3", "wiped votes", "sends before sync", "stale tail")
+)
 def test_walks_find_a_mutant_and_tell_how_it_breaks(name: str) -> None:
     protocol, bounds, seed = MUTANTS[name]
     answer = verify(
