@@ -181,7 +181,6 @@ def test_bars_in_the_table_compare_a_column() -> None:
         assert cell.get("style") == f"--share: {share:.1f}%"
 
 
-@pytest.mark.usefixtures("without_charts")
 def test_many_configurations_of_one_protocol_are_numbered_and_explained() -> None:
     report = html(comparison(configurations(13)))
     assert words(tags(report, "h1")[0]) == "13 configurations on wan-5"

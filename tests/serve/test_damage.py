@@ -54,7 +54,7 @@ def test_one_damaged_disk_after_the_other_loses_nothing(
 ) -> None:
     # In the short suite each protocol gets another kind of damage, and only the first gets two.
     first = scaled(DURABLE.index(kind), 0)
-    names = scaled(("r3",) if first else ("r3", "r2"), ("r1", "r2", "r3", "r1"))
+    names = scaled(("r3",) if first else ("r1", "r2"), ("r1", "r2", "r3", "r1"))
 
     async def main() -> None:
         draws = Stream(3, "damage", kind.name)

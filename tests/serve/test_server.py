@@ -19,7 +19,6 @@ from concur.serve.client import AsyncClient
 from concur.serve.system import fd_limits as files
 from tests.serve.memory import GENEROUS_S
 from tests.serve.servers import nodes
-from tests.serve.sites import until
 
 
 class Listener(Replica):
@@ -70,8 +69,7 @@ def test_the_first_command_of_a_client_needs_no_second_attempt(tmp_path: Path) -
     """The client connects to every node first, so no command waits for `retry_s`."""
 
     async def main() -> None:
-        async with nodes(tmp_path, Raft(retry_s=GENEROUS_S / 2)) as cluster:
-            await until(lambda: all(s.replica_status().leader for s in cluster.servers.values()))
+        async with nodes(tmp_path, Raft(retry_s=GENEROUS_S / 2)):
             for number in range(10):
                 async with await AsyncClient.connect(tmp_path / "cluster") as client:
                     await client.propose(Put("x", number), deadline_s=GENEROUS_S / 4)

@@ -101,7 +101,7 @@ class InstallSnapshot(Message, frozen=True):
     index: int
 
 
-# --- a lost disk (membership.py) ------------------------------------------------------------------
+# --- rejoining after a lost disk ------------------------------------------------------------------
 
 
 class Rejoin(Message, frozen=True):

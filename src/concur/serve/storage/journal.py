@@ -47,8 +47,8 @@ from concur.serve.storage.identity import ADVICE, FORMAT, Identity
 from concur.serve.storage.sectors import BLANK, Broken, checksum_seed, from_format_1, seal, unseal
 
 CHECKPOINT_SHARE = 512
-"""While a checkpoint is being written, each sync carries 1/BASE_SHARE of the segment size of it
-(128 KiB for 64 MiB), or twice the size of the sync's records if that is more, to finish in time.
+"""While a checkpoint is being written, each sync carries 1/CHECKPOINT_SHARE of the segment size of
+it (128 KiB for 64 MiB), or twice the size of the sync's records if that is more, to finish in time.
 """
 SLACK_BYTES = 64 << 10
 """`compact` does nothing unless it would free more than this."""
