@@ -160,15 +160,15 @@ def replay(
     from concur.plot.recorder import DiagramRecorder
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
-    from concur.verify.counterexamples.files import is_story
+    from concur.verify.counterexamples.files import is_counterexample
 
     filters = {"--from": begin, "--to": end, "--nodes": nodes, "--hide": hide}
-    if is_story(trace):
-        from concur.cli.verify.replay import replay_story
+    if is_counterexample(trace):
+        from concur.cli.verify.replay import replay_counterexample
 
         reason = "applies to simulation traces, not to a counterexample"
         _reject_if_given({"--against": against, **filters}, reason)
-        return replay_story(
+        return replay_counterexample(
             trace,
             protocol=_protocol(protocol),
             stop_at=stop_at,

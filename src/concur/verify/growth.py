@@ -21,7 +21,7 @@ import msgspec
 from concur.errors import ConcurError
 from concur.machines.kv import Get, Put
 from concur.verify.budget import Budget
-from concur.verify.nodes.clocks import NEEDS
+from concur.verify.nodes.clocks import CLOCK_NEEDS
 from concur.verify.scenario import Scenario
 from concur.verify.verify import WALKS, SearchStrategy, Verification, verify_scenario
 
@@ -231,7 +231,7 @@ def _scenarios(
 ) -> dict[Step, Scenario]:
     """Return the scenario of each step that applies, merging those that differ only in `fixed`."""
     protocol = base.protocol
-    if "clock" not in fixed and any(need in NEEDS for need in protocol.tags.needs):
+    if "clock" not in fixed and any(need in CLOCK_NEEDS for need in protocol.tags.needs):
         base = msgspec.structs.replace(base, clock_max=1)
     elects = not {"prologue", "timeouts"} & set(fixed) and _can_start_elected(base)
     counts = () if "replicas" in fixed else {step.replicas for step in steps}

@@ -19,7 +19,7 @@ from concur.verify.bounds import BETWEEN_SERVERS, BOUND_MAX, TICK, bounds_of, ti
 from concur.verify.engine.behaviour import Behaviour
 from concur.verify.engine.packing import UNBOUNDED
 from concur.verify.nodes.clients import ClientHost, scripts
-from concur.verify.nodes.clocks import JUMP, NEEDS, TIME, Clocks
+from concur.verify.nodes.clocks import CLOCK_NEEDS, JUMP, TIME, Clocks
 from concur.verify.nodes.counting import CountingMachine
 from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host, Rules, Slots, Topology
@@ -134,7 +134,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     def system(self) -> NodeSystem:
         """Build the model of the protocol within these bounds. Raises BadInput."""
         protocol = self.protocol.validate(self.replicas)
-        _reject_unsupported(protocol, self.replicated, NEEDS if self.clock_max else ())
+        _reject_unsupported(protocol, self.replicated, CLOCK_NEEDS if self.clock_max else ())
         whole("ticks_max", self.ticks_max, 0, BOUND_MAX)
         machine, asked, allowed = self.replicated, self.asked(), self.allowed()
         roles = protocol.roles()
@@ -260,7 +260,7 @@ def _reject_unsupported(
     needs = [need for need in protocol.tags.needs if need not in (*ALWAYS_MET, *offered)]
     if needs:
         how = "the model checker does not support"
-        if set(needs) <= set(NEEDS):
+        if set(needs) <= set(CLOCK_NEEDS):
             how = "requires a bound: set clock_max (--clock) to at least 1"
         raise BadInput(f"{what} needs {', '.join(needs)}, which {how}")
     if getattr(protocol, "reads", "") == "lease":

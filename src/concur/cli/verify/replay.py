@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from concur.verify.counterexamples.manual_replay import ReplayCluster
 
 
-def replay_story(
+def replay_counterexample(
     path: Path,
     *,
     protocol: "Protocol | None",

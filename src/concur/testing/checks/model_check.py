@@ -11,7 +11,7 @@ from concur.testing.checks.subject import Inapplicable, Subject
 from concur.verify import Budget, Scenario, Verification, verify_scenario
 from concur.verify.engine.answers import Impure
 from concur.verify.engine.interning import TooMany
-from concur.verify.nodes.clocks import NEEDS
+from concur.verify.nodes.clocks import CLOCK_NEEDS
 
 STATES = 10_000
 """The budget of states for each entry of BOUNDS, at effort 1."""
@@ -57,7 +57,7 @@ def every_order_within_small_bounds_is_safe(subject: Subject) -> None:
 def _bounds(subject: Subject) -> tuple[dict[str, Any], ...]:
     """Return BOUNDS, adapted to the clocks, lost disks and duplication in the protocol's tags."""
     tags = subject.protocol.tags
-    if any(need in NEEDS for need in tags.needs):
+    if any(need in CLOCK_NEEDS for need in tags.needs):
         # Each clock reading is a branch, so that ties and skew are explored. The budget then
         # suffices for an exhaustive search only if there are no commands.
         idle = {"clients": 1, "commands": 0, "timeouts_max": 0}

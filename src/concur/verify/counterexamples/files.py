@@ -61,7 +61,7 @@ class Saved(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     events: list[str]
 
 
-def is_story(path: str | Path) -> bool:
+def is_counterexample(path: str | Path) -> bool:
     """Return whether a file declares the counterexample format."""
     try:
         with Path(path).open("rb") as file:

@@ -44,7 +44,7 @@ from concur.verify.explore import explore
 from concur.verify.liveness.stable_run import ResponseTime, Schedule, StableRunner
 from concur.verify.liveness.stable_steps import Failure, StepCache
 from concur.verify.model import Model
-from concur.verify.nodes.clocks import NEEDS
+from concur.verify.nodes.clocks import CLOCK_NEEDS
 from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host, HostState
 from concur.verify.nodes.node_system import NodeSystem
@@ -155,7 +155,7 @@ def responds(
     >>> responds(Scenario(protocol="paxos", clients=1, commands=1, timeouts_max=0)).verdict
     'holds'
     """
-    if set(scenario.protocol.tags.needs) & set(NEEDS):
+    if set(scenario.protocol.tags.needs) & set(CLOCK_NEEDS):
         raise BadInput(
             f"liveness: {scenario.protocol.label} reads wall clocks, which are not modelled once "
             "faults stop; use concur simulate --faults all, which checks liveness in every run"

@@ -29,7 +29,7 @@ TIME, JUMP = "time", "jump"
 TRUE_TIME_PREFIX = "true time is "
 READING_PREFIX = "its clock says "
 """The prefix of each clock reading in the label of a step."""
-NEEDS = ("synchronized_clock", "bounded_clock")
+CLOCK_NEEDS = ("synchronized_clock", "bounded_clock")
 """The `Tags.needs` of protocols that read clocks. The second relies on `interval()`."""
 
 
