@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 _UNSET: Any = object()
 
 ORDERINGS = ("total", "partial", "none", "single")
+_WEAK_READS = ("sequential", "causal", "eventual")
 
 
 class Parameter(msgspec.Struct, frozen=True):
@@ -108,10 +109,16 @@ def parameter(
 
 
 class Tags(msgspec.Struct, frozen=True):
-    """What a protocol needs and guarantees. Drivers and checks read these, never its name."""
+    """What a protocol needs and guarantees. Drivers and checks read these, never its name.
 
-    log: bool = True
-    """Orders all commands in one log. Derived from `ordering`; False alone means "single"."""
+    `log`, `reads`, `consistency` and `ordering` are derived from each other on construction. To
+    change one of the last three, construct new tags rather than use `msgspec.structs.replace`.
+    """
+
+    log: bool = _UNSET
+    """Orders all commands in one log. Derived from `ordering`; if given, it decides between
+    "total" and "single".
+    """
     leader: bool = False
     """Has a leader, which it announces with `observe("leader", ballot)`."""
     durable: bool = True
@@ -144,14 +151,11 @@ class Tags(msgspec.Struct, frozen=True):
         if self.ordering not in ORDERINGS:
             raise BadInput(f"ordering: {self.ordering!r}, expected one of {', '.join(ORDERINGS)}")
         # `reads` and `log` are the older spellings of `consistency` and `ordering`.
-        if self.consistency == "linearizable" and self.reads in (
-            "sequential",
-            "causal",
-            "eventual",
-        ):
+        if self.consistency == "linearizable" and self.reads in _WEAK_READS:
             force_setattr(self, "consistency", self.reads)
-        if self.ordering == "total" and not self.log:
-            force_setattr(self, "ordering", "none" if self.consistency == "eventual" else "single")
+        if self.log is not _UNSET and self.ordering in ("total", "single"):
+            unordered = "none" if self.consistency == "eventual" else "single"
+            force_setattr(self, "ordering", "total" if self.log else unordered)
         force_setattr(self, "log", self.ordering == "total")
 
     @property

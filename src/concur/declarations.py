@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import msgspec
 
+from concur._internal.moved import link_renamed
 from concur._internal.slots import SLOTS
 from concur.effects import (
     Complete,
@@ -100,6 +101,7 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
                 base._declared = declared  # type: ignore[attr-defined]
         fields |= base.__dict__.get("_declared", {})
     lasting = [name for name, is_durable in fields.items() if is_durable]
+    link_renamed(cls)
     for name, method in list(vars(cls).items()):
         if isinstance(method, FunctionType) and hasattr(method, "__isabstractmethod__"):
             setattr(cls, name, _missing_hook(method))

@@ -7,8 +7,14 @@ import pkgutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from concur._internal.moved import MOVED
+from concur import Paxos, Raft, Simulation
+from concur._internal.moved import MOVED, RENAMED
+from concur.machines.kv import Put
+from concur.node import Config
+from concur.protocols.raft import RaftClient
+from concur.protocols.raft.replica import Replica
 from tests.cli.helpers import concur
 
 API = json.loads(Path(__file__).with_name("api.json").read_text())
@@ -52,3 +58,41 @@ def test_released_options_are_accepted(command):
     for options in API["commands"][command]:
         done = concur(*command.split(), *options.split(), "--help")
         assert done.exit_code == 0, done.output
+
+
+def test_every_renamed_member_has_both_names():
+    for name, pairs in RENAMED.items():
+        cls = pkgutil.resolve_name(f"concur.{name}")
+        for pair in pairs.split():
+            assert all(hasattr(cls, member) for member in pair.split("=")), pair
+
+
+def test_an_override_of_a_released_method_is_called_once_for_each_reply():
+    replies = []
+
+    class OldClient(RaftClient):
+        def take_answer(self, source, m):
+            replies.append(m)
+            super().take_answer(source, m)
+
+    class OldRaft(Raft):
+        def roles(self):
+            replica, client, *others = super().roles()
+            return (replica, replace(client, node=OldClient), *others)
+
+    cluster = Simulation(OldRaft(), clients=1)
+    cluster.propose(Put("x", 1))
+    before = len(replies)
+    cluster.propose(Put("x", 2))
+    assert len(replies) == before + 1
+
+
+def test_a_released_field_can_be_read_and_written():
+    replica = Replica("r1", Raft(), Config.of(Raft().roles(), 3, 1))
+    replica.under_way_bytes += 5
+    assert (replica.in_flight_bytes, replica.under_way_bytes) == (5, 5)
+
+
+def test_replacing_the_log_tag_still_takes_effect():
+    assert replace(Paxos.tags, log=True).log
+    assert not replace(Raft.tags, log=False).runs_machine

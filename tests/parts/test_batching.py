@@ -10,9 +10,10 @@ from concur.machines.kv import Put
 from concur.messages import Command, encode
 from concur.parts import batching
 from concur.parts.client import Overloaded, Read, Reply, Request
-from concur.protocols.multi_paxos import MultiPaxos, acceptor, learner
-from concur.protocols.multi_paxos.messages import Learn, Promise
-from concur.protocols.raft import Raft, replication
+from concur.protocols.multi_paxos import MultiPaxos
+from concur.protocols.multi_paxos import replica as multi_paxos
+from concur.protocols.multi_paxos.messages import Learn, LearnRequest, Prepare, Promise
+from concur.protocols.raft import Raft, log
 from concur.protocols.viewstamped_replication import ViewstampedReplication, state
 from tests.protocols.harness import KV, Table, apart
 
@@ -24,7 +25,7 @@ COMMAND, BATCH, MESSAGE = 3000, 2000, 1500
 def _small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batching, "COMMAND_BYTES_MAX", COMMAND)
     monkeypatch.setattr(batching, "BATCH_BYTES_MAX", BATCH)
-    for module in (acceptor, learner, replication, state):
+    for module in (multi_paxos, log, state):
         monkeypatch.setattr(module, "MESSAGE_BYTES_MAX", MESSAGE)
 
 
@@ -89,14 +90,14 @@ def test_a_promise_of_long_votes_comes_in_parts() -> None:
         table.settle()
     table.fire("r1", "heartbeat")
     node = table.nodes["r2"]
-    source = acceptor.Prepare((99, "r3"), 1, table.nodes["r3"].reborn)
+    source = Prepare((99, "r3"), 1, table.nodes["r3"].reborn)
     sent = node.step(Deliver("r3", source), table.inputs)
     (promise,) = [e.message for e in sent if isinstance(e, Send) and type(e.message) is Promise]
     assert promise.next
     assert 0 < len(promise.votes) <= 4
     (learn,) = [
         e.message
-        for e in node.step(Deliver("r3", learner.LearnRequest(1)), table.inputs)
+        for e in node.step(Deliver("r3", LearnRequest(1)), table.inputs)
         if isinstance(e, Send) and type(e.message) is Learn
     ]
     assert 0 < len(learn.values) <= 4

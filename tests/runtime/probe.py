@@ -109,11 +109,6 @@ class Probe(Protocol):
         return replicas
 
 
-class DisklessRecorder(Recorder):
-    writes: int = 0
-
-
 class DisklessProbe(Probe):
     name = "diskless-probe"
     tags = Tags(ordering="none", durable=False)
-    replica = DisklessRecorder

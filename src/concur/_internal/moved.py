@@ -1,4 +1,4 @@
-"""Keep the released paths of moved modules importable.
+"""Keep the released paths of moved modules, and the released names of nodes' members, working.
 
 Importing an old path yields the module at the new path, not a copy of it.
 """
@@ -6,7 +6,9 @@ Importing an old path yields the module at the new path, not a copy of it.
 import importlib
 import sys
 from importlib.machinery import ModuleSpec
-from types import ModuleType
+from operator import attrgetter
+from types import FunctionType, ModuleType
+from typing import Any
 
 MOVED = {
     "card": "_internal.card",
@@ -145,6 +147,51 @@ MOVED = {
     "wording": "_internal.plural",
 }
 """The new path for each old path, both relative to `concur`."""
+
+
+RENAMED = {
+    "parts.batching.Batching": (
+        "under_way_bytes=in_flight_bytes has_space=reserve_space batch_waited=on_batch_timeout "
+        "send_elsewhere=redirect_queued"
+    ),
+    "parts.client.Client": (
+        "take_answer=handle_reply follow_hint=handle_not_leader hold_back=handle_overloaded"
+    ),
+    "parts.membership.Operator": (
+        "turn=last_chosen hinted=redirected refusal=rejection give_order=submit "
+        "ask_again=on_retry_timeout be_told=handle_done take_refusal=handle_refused"
+    ),
+    "parts.memory.Memory": "read_several=read_many",
+    "parts.ordered.Receiver": (
+        "receive=handle_stamped take=process_stamped count=mark_delivered keep=buffer_message "
+        "turn=distance misses=has_gap following=next_buffered lacking=no_ops_for_gap "
+        "hear=note_sessions"
+    ),
+    "parts.transfer.Snapshots": (
+        "is_time=snapshot_due kept=entries_to_keep take_snapshot_now=handle_take_snapshot "
+        "transfer_stalled=on_transfer_timeout take_chunk=handle_snapshot_chunk"
+    ),
+    "protocols.raft.replica.Replica": "first=term_start count_pre_vote=handle_pre_vote",
+}
+"""The renamed fields and methods of node classes, as `old=new`."""
+
+
+def link_renamed(cls: type) -> None:
+    """Make the old and the new name of a member equivalent, for callers and for overrides."""
+    body = dict(vars(cls))
+    for base in cls.__mro__:
+        name = f"{base.__module__}.{base.__qualname__}".removeprefix("concur.")
+        for old, new in (pair.split("=") for pair in RENAMED.get(name, "").split()):
+            if old not in body and new in body:
+                setattr(cls, old, _alias(body[new], new))
+            elif new not in body and isinstance(body.get(old), FunctionType):
+                setattr(cls, new, _alias(body[old], old))
+
+
+def _alias(member: Any, name: str) -> Any:
+    if isinstance(member, FunctionType):  # a new function, so that it has no `@on` triggers
+        return lambda *args, **kwargs: member(*args, **kwargs)
+    return property(attrgetter(name), lambda node, value: setattr(node, name, value))
 
 
 class Importer:

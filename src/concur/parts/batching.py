@@ -168,8 +168,6 @@ class Batching(Node[B]):
         self.queue = ()
         self.in_flight_bytes = 0  # the protocol redirects the clients of proposed commands
 
-    send_elsewhere = redirect_queued  # the released name
-
     @invariant
     def queues_stay_under_their_limits(self) -> bool:
         within = len(self.queue) <= self.params.queue_max

@@ -318,10 +318,6 @@ class Client(Node[C]):
                 self.session = ""
             self._finish(operation, Indefinite("the session expired"))
 
-    def take_answer(self, source: str, m: Reply) -> None:
-        """Call `handle_reply`; this is its released name."""
-        self.handle_reply(source, m)
-
     def _session_opened(self, operation: Operation, result: bytes | None) -> None:
         try:
             name = decode(result or b"", str)
@@ -376,3 +372,6 @@ class Client(Node[C]):
     @invariant
     def outstanding_commands_stay_under_their_limit(self) -> bool:
         return len(self.operations) <= IN_FLIGHT_MAX + 1  # plus the one that opens a session
+
+
+told_apart = asymmetric_replicas  # the released name

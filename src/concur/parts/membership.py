@@ -226,3 +226,6 @@ def from_operators(handler: Callable[[N, str, O], None]) -> Callable[[N, str, O]
             replica.send(source, Refused(order.number, "", f"{source} is no operator"))
 
     return guarded
+
+
+Pledge, Pledges = PendingOrder, OrderReplies  # the released names

@@ -157,8 +157,6 @@ class Receiver(Node[P]):
         if m.session == self.joined[at] and m.number > self.delivered[at]:
             self.delivered = (*self.delivered[:at], m.number, *self.delivered[at + 1 :])
 
-    count = mark_delivered  # the released name
-
     def buffer_message(self, m: Stamped) -> None:
         """Buffer `m`. If the buffer is full and `m` is the next message of its sequencer, on which
         all others wait, evict the messages that are furthest from delivery.

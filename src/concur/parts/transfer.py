@@ -225,8 +225,6 @@ class Snapshots(Node[L]):
             count += 1
         return count
 
-    is_time, kept = snapshot_due, entries_to_keep  # the released names
-
     @on(TakeSnapshot)
     def handle_take_snapshot(self, source: str, m: TakeSnapshot) -> None:
         """Take a snapshot on request.

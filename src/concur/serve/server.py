@@ -163,7 +163,7 @@ class Server:
     def open_store(self) -> Store:
         """Open the storage. If it is damaged or missing, start as wiped if the protocol can."""
         try:
-            return Store.open(*self._storage)
+            return Store.open(*self._storage, durable=self.protocol.tags.durable)
         except Damaged as error:
             if not self.protocol.tags.recovers_wiped:
                 raise

@@ -1468,12 +1468,3 @@ class Replica(
     @invariant
     def a_leader_begins_with_an_entry_of_its_own(self) -> bool:
         return self.role != LEADER or 0 < self.term_start <= self.log.last_index
-
-    # --- earlier names, for existing subclasses ---------------------------------------------------
-
-    @property
-    def first(self) -> int:
-        return self.term_start
-
-    def count_pre_vote(self, source: str, m: PreVote) -> None:
-        self.handle_pre_vote(source, m)

@@ -139,6 +139,7 @@ class Store:
         wiped: bool = False,
         segment_bytes_max: int = SEGMENT_BYTES_MAX,
         wall_s: Callable[[], int] = _wall_s,
+        durable: bool | None = None,
     ) -> "Store":
         """Open and recover the storage in `directory`, and lock it until `close`.
 
@@ -161,6 +162,9 @@ class Store:
             The size at which the journal starts a new segment.
         wall_s : callable, optional
             Returns the Unix time in seconds, which is a lower bound for the incarnation.
+        durable : bool, optional
+            The protocol's `Tags.durable`, which decides the start kind after a crash. By default,
+            whether any of `kinds` has a durable field.
 
         Returns
         -------
@@ -184,6 +188,8 @@ class Store:
             raise BadInput("`initialise` and `wiped` are mutually exclusive")
         disk = directory if isinstance(directory, Disk) else Disk(Path(directory))
         store = cls(disk, identity, Fields(kinds), machine, segment_bytes_max)
+        if durable is not None:
+            store._fields.durable = durable
         prepare = store._initialise if initialise else store._wipe if wiped else store._restart
         store._open(prepare, wall_s(), create=initialise or wiped, wiped=wiped)
         return store

@@ -80,7 +80,8 @@ def save(example: "Counterexample", path: str | Path) -> None:
     scenario = example.scenario
     machine = scenario.replicated
     for known in scenario.properties:
-        if type(_storable(scenario.protocol).get(known.name)) is not type(known):
+        own = _storable(scenario.protocol).get(known.name)
+        if type(own) is not type(known) or vars(own) != vars(known):
             raise BadInput(
                 f"counterexample {path}: property {known.name!r} cannot be saved, expected "
                 f"some of {', '.join(PROPERTIES)}"
