@@ -156,7 +156,7 @@ class ReplayCluster(Cluster):
         host, after = self.hosts_[action.place], current.parts.locals[action.place]
         self.choices = [choice - 1 for choice in _numbers(action.step.label, CHOSE)]
         self.readings = _numbers(action.step.label, READING_PREFIX)
-        for (id, _), slot in zip(host.slots, after.seats, strict=True):
+        for (id, _), slot in zip(host.slots, after.slots, strict=True):
             replayed = self.slots[id]
             assert isinstance(replayed, ReplaySlot)
             replayed.clock = slot.uptime
@@ -232,7 +232,7 @@ class ReplayCluster(Cluster):
 
     def _move_at_slot(self, host: Host, name: str, before: HostState, after: HostState) -> None:
         for at, (id, _) in enumerate(host.slots):
-            slot, was, now = self.slots[id], before.seats[at], after.seats[at]
+            slot, was, now = self.slots[id], before.slots[at], after.slots[at]
             for key in slot.timers:
                 if name == f"{id} timer {timer_label(key)}":
                     self.command = f"timer {id} {self.renderer.timer(*key)}"
@@ -270,7 +270,7 @@ class ReplayCluster(Cluster):
         """Restart a host like `Cluster.restart`, but with the start kinds of the model."""
         for id, _ in host.slots:
             self.slots[id].create(after.incarnation)
-        for (id, _), state in zip(host.slots, after.seats, strict=True):
+        for (id, _), state in zip(host.slots, after.slots, strict=True):
             slot = self.slots[id]
             self.step(slot, Start(state.began, after.incarnation, slot.saved.get("")))
 
@@ -280,7 +280,7 @@ class ReplayCluster(Cluster):
         """Return the differences between this cluster and a state of the model checker."""
         found: list[str] = []
         for host, state in zip(self.hosts_, current.parts.locals, strict=True):
-            for (id, _), slot in zip(host.slots, state.seats, strict=True):
+            for (id, _), slot in zip(host.slots, state.slots, strict=True):
                 found += _differences(self.slots[id], slot)
             here = [(slot.id, event) for slot, event in self._local if slot.host == host.name]
             waiting = [(host.slots[at][0], event) for at, event in state.inbox]

@@ -110,7 +110,7 @@ class StepCache:
     def _begin(self, place: int, state: HostState, overdue: bool) -> int:
         timed = self.hosts[place].tells_time
         uptimes, timers, slots = [], [], []
-        for at, slot in enumerate(state.seats):
+        for at, slot in enumerate(state.slots):
             last = max([slot.uptime, *(due for _, due in slot.timers)]) if overdue else slot.uptime
             uptimes.append(last if timed[at] else 0)
             for key, due in slot.timers:
@@ -226,7 +226,7 @@ def internal_action(host: Host, state: HostState) -> InternalAction | None:
         return None
     if state.inbox:
         return "hears its neighbour", 0
-    for at, slot in enumerate(state.seats):
+    for at, slot in enumerate(state.slots):
         if slot.turn:
             return "turn ends", at
         if slot.saving:
@@ -258,7 +258,7 @@ class StableContext(StepContext):
         self.reads_time = self.draws = False
         self.changed: dict[ArmedTimer, int | None] = {}
         self.slots: list[NodeSlot] = [
-            StableSlot(self, at, slot) for at, slot in enumerate(state.seats)
+            StableSlot(self, at, slot) for at, slot in enumerate(state.slots)
         ]
 
 

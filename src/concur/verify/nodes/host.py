@@ -125,6 +125,11 @@ class HostState(msgspec.Struct, frozen=True, array_like=True):
     sent: Map[str, int] = Map()
     heard: Map[str, int] = Map()
 
+    @property
+    def slots(self) -> tuple[SlotState, ...]:
+        """The state of each node slot. The field keeps its released name."""
+        return self.seats
+
 
 class Rules(msgspec.Struct, frozen=True, kw_only=True):
     """The events that may happen at a host, and the bounds that they count against.
@@ -291,7 +296,7 @@ class Host(Behaviour):
             return
         if state.inbox:
             yield from self._labelled("hears its neighbour", state, StepContext.deliver_local)
-        for at, slot in enumerate(state.seats):
+        for at, slot in enumerate(state.slots):
             yield from self._timeouts(state, at, slot)
             if slot.turn:
                 yield from self._labelled("turn ends", state, _at(StepContext.end_turn, at))
@@ -340,14 +345,14 @@ class Host(Behaviour):
     def _start_nodes(self, state: HostState) -> Iterator[Step]:
         """Start the nodes of a host that is down, from their disks."""
         kind = state.down
-        kinds = [self._restart_kind(slot) if kind == "restart" else kind for slot in state.seats]
+        kinds = [self._restart_kind(slot) if kind == "restart" else kind for slot in state.slots]
         up = msgspec.structs.replace(state, down="", incarnation=state.incarnation + 1)
 
         def begin(context: StepContext) -> None:
             for slot, how in zip(context.slots, kinds, strict=True):
                 slot.create(how)
             for at, how in enumerate(kinds):
-                saved = dict(up.seats[at].saved).get("")
+                saved = dict(up.slots[at].saved).get("")
                 context.step(at, Start(how, up.incarnation, saved))
 
         return self._outcomes(up, begin)
@@ -374,7 +379,7 @@ class Host(Behaviour):
     def _ticks(self, state: HostState) -> Iterator[tuple[str, Step]]:
         """Advance this host's uptime to the deadline of its last timer, or beyond."""
         moved = state
-        for at, slot in enumerate(state.seats):
+        for at, slot in enumerate(state.slots):
             if self.tells_time[at]:
                 last = max([due for _, due in slot.timers], default=0)
                 moved = _with(moved, at, uptime=max(last, slot.uptime + TICK_NS_MIN))
@@ -390,9 +395,9 @@ class Host(Behaviour):
 
     def _crashed(self, state: HostState, *, wiped: bool = False) -> tuple[HostState, NodeEvents]:
         """Return the state after a crash, and the events to report to the observer."""
-        slots = tuple(SlotState(None, began=slot.began) for slot in state.seats)
+        slots = tuple(SlotState(None, began=slot.began) for slot in state.slots)
         if not wiped:
-            slots = tuple(SlotState(None, s.image, s.saved, began=s.began) for s in state.seats)
+            slots = tuple(SlotState(None, s.image, s.saved, began=s.began) for s in state.slots)
         down = "wiped" if wiped else "restart"
         if all(self._restart_kind(slot) == "wiped" for slot in slots):
             down = "wiped"
@@ -414,7 +419,7 @@ class Host(Behaviour):
         Only mutants send that early (`concur.testing.unsafe`). This loses the record of one step,
         whereas a real driver may lose those of several.
         """
-        pairs = zip(state.seats, step.state.seats, strict=True)
+        pairs = zip(state.slots, step.state.slots, strict=True)
         wrote = any(before.image != after.image for before, after in pairs)
         if self.hasty and wrote and "crash" in self.topology.rules.faults:
             after, lost = self._crashed(state)
@@ -436,7 +441,7 @@ class Host(Behaviour):
         if state.down:
             return f"down (next: {state.down})"
         lines = []
-        for (id, role), slot in zip(self.slots, state.seats, strict=True):
+        for (id, role), slot in zip(self.slots, state.slots, strict=True):
             assert slot.node is not None
             fields = zip(role.node.fields_, slot.node[0], strict=False)
             changed = [
@@ -461,8 +466,8 @@ def _at(act: Callable[[StepContext, int], None], at: int) -> Callable[[StepConte
 
 def _with(state: HostState, at: int, **changes: Any) -> HostState:
     """Return `state` with some fields of slot `at` replaced."""
-    slot = msgspec.structs.replace(state.seats[at], **changes)
-    slots = (*state.seats[:at], slot, *state.seats[at + 1 :])
+    slot = msgspec.structs.replace(state.slots[at], **changes)
+    slots = (*state.slots[:at], slot, *state.slots[at + 1 :])
     return msgspec.structs.replace(state, seats=slots)
 
 

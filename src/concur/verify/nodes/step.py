@@ -99,7 +99,7 @@ class StepContext:
         self.sent = state.sent
         self.events: list[NodeEvent | Violation] = []
         self.inbox = list(state.inbox)
-        self.slots = [NodeSlot(self, at, slot_state) for at, slot_state in enumerate(state.seats)]
+        self.slots = [NodeSlot(self, at, slot_state) for at, slot_state in enumerate(state.slots)]
         self.in_flight = [state.asked] if state.waits else []
         self.wall = state.wall
         self.time: int | None = None  # the true time, once a clock reading has fixed it
@@ -154,7 +154,7 @@ class StepContext:
             waits=self.state.asked in self.in_flight,
             wall=self.wall,
         )
-        if all(map(is_, slots, self.state.seats)) and after == self.state:
+        if all(map(is_, slots, self.state.slots)) and after == self.state:
             after = self.state
         return Step(after, tuple(self.sends), tuple(self.events), notes, costs)
 

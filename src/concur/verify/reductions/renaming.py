@@ -160,7 +160,7 @@ class Renaming:
 
     def host(self, state: HostState, nodes: Iterable[type[Any]]) -> HostState:
         """Rename the state of a host, given the classes of its nodes."""
-        after = tuple(self._slot(slot, node) for slot, node in zip(state.seats, nodes, strict=True))
+        after = tuple(self._slot(slot, node) for slot, node in zip(state.slots, nodes, strict=True))
         fields = {
             field: self.value(getattr(state, field))
             for field in HostState.__struct_fields__
@@ -284,7 +284,7 @@ def _items(value: Any) -> tuple[Any, ...]:
 def difference_of_hosts(one: HostState, other: HostState, nodes: Iterable[type[Any]]) -> str:
     """Return the `difference` between two host states, using the nodes' field names."""
     for at, node in enumerate(nodes):
-        mine, theirs = one.seats[at].node, other.seats[at].node
+        mine, theirs = one.slots[at].node, other.slots[at].node
         if mine is not None and theirs is not None:
             for field, (a, b) in zip(
                 node.fields_, zip(mine[0], theirs[0], strict=True), strict=True

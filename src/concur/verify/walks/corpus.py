@@ -137,11 +137,11 @@ class Corpus:
         key = actor, state >> self.system.packing.shifts[actor] & LOCAL_MASK
         if key not in self._sketches:
             host: HostState = self.system.local(state, actor)
-            fields = [value for slot in host.seats if slot.node for value in slot.node[0]]
+            fields = [value for slot in host.slots if slot.node for value in slot.node[0]]
             logs = tuple([tuple(value) for value in fields if type(value) is Log])
             flags = [value for value in fields if type(value) is bool]
             words = [v for v in fields if type(v) is str and v and v not in self._names]
-            disks = [slot.image for slot in host.seats]
+            disks = [slot.image for slot in host.slots]
             outline = self._number((host.down, host.incarnation, logs, *disks, *flags, *words))
             gist = self._number((actor, outline, *map(_abstract, fields)))
             self._sketches[key] = Sketch(outline, gist, logs)
