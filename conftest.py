@@ -1,5 +1,7 @@
 """Enable golden transcripts and pytester, group tests for xdist, and define shared fixtures."""
 
+import gc
+
 import pytest
 
 pytest_plugins = ["concur.testing.plugin", "pytester"]
@@ -13,6 +15,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if item.path.name == "test_every_protocol.py":
             item.add_marker(pytest.mark.xdist_group(item.callspec.params["protocol"].name))
     items.sort(key=lambda item: any(mark.args == ("processes",) for mark in _groups(item)))
+
+
+def pytest_collection_finish() -> None:
+    """Exempt the imported modules and the collected tests from every later garbage collection."""
+    gc.freeze()
 
 
 @pytest.fixture

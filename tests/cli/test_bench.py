@@ -35,7 +35,7 @@ def test_bench_is_readable_for_people() -> None:
     assert done.exit_code == 0, done.output
     assert "fake at redis://127.0.0.1" in done.stdout
     assert "p99 ms" in done.stdout
-    assert "valid: an order of all operations" in done.stdout
+    assert "valid: the history is linearizable" in done.stdout
     assert max(map(len, done.stdout.splitlines())) <= 80
 
 

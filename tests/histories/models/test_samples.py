@@ -73,6 +73,6 @@ def test_an_assertion_takes_them_too() -> None:
     assert assert_consistent(made, initial=1).valid is True
     with pytest.raises(AssertionError, match="is not linearizable"):
         assert_consistent(made, initial=1, failed_cas="evidence")
-    with pytest.raises(BadInput, match="expected with a name only"):
+    with pytest.raises(BadInput, match="need a model given by name"):
         assert_consistent(made, model("kv"), initial=1)
     assert check(made, model("register", initial=1)).valid is True
