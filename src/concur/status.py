@@ -1,6 +1,6 @@
 """What a replica reports to its driver: a typed status, and the standard observations."""
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -48,3 +48,14 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def follows(self) -> bool:
         """Whether the protocol has a leader, and this replica is not it."""
         return self.leader is not None and not self.leads
+
+
+def status_problem(replica: Any) -> str:
+    """Return what is wrong with a replica's `replica_status`, or "" if it works."""
+    try:
+        status = replica.replica_status()
+    except Exception as error:
+        return f"replica_status() raises {type(error).__name__}: {error}"
+    if not isinstance(status, ReplicaStatus):
+        return f"replica_status() returns a {type(status).__name__}, expected a ReplicaStatus"
+    return ""

@@ -5,6 +5,7 @@ import pytest
 import concur
 from concur import BadInput, Simulation, Tags
 from concur.machines.kv import Get, Put
+from concur.serve.config import runs_on_tcp
 from concur.testing import CheckFailed, check_protocol
 from concur.verify import Counterexample, Scenario, verify, verify_scenario
 from tests.cli.helpers import concur as cli
@@ -29,6 +30,16 @@ class Isolated(Replica):
         return False
 
 
+class NeverApplies(Replica):
+    def apply(self, body):
+        return self.machine.run(self.machine_state, body)[1]
+
+
+class Untyped(Replica):
+    def replica_status(self):
+        return {}
+
+
 class Regresses(Gossip):
     replica = Forgetful
 
@@ -48,6 +59,7 @@ def test_the_simulator_accepts_stale_reads_and_checks_convergence(faults):
 def test_replicas_that_never_converge_are_reported():
     verdict = simulate(variant(replica=Isolated)).verdict_
     assert (verdict.valid, verdict.consistency) == (False, "eventual")
+    assert "k0000000" in verdict.reason, "it names the key"
 
 
 @pytest.mark.parametrize("model", ["linearizable", "sequential", "bounded-staleness=10ms"])
@@ -55,6 +67,21 @@ def test_a_stronger_claim_is_refuted(model):
     tags = Tags(consistency=model, ordering="none", recovers_wiped=False)
     verdict = simulate(variant(tags=tags)).verdict_
     assert (verdict.valid, verdict.consistency) == (False, model)
+
+
+def test_preloaded_records_do_not_excuse_a_lost_write():
+    tags = Tags(consistency="read-your-writes", ordering="none", recovers_wiped=False)
+    assert simulate(variant(tags=tags, replica=NeverApplies)).verdict_.valid is False
+    assert simulate(variant(tags=tags, replica=Isolated)).verdict_.valid is True
+
+
+@pytest.mark.parametrize(
+    ("declared", "message"),
+    [({"tags": Tags(consistency="eventaul")}, "eventaul"), ({"replica": Untyped}, "ReplicaStatus")],
+)
+def test_a_cluster_rejects_a_wrong_declaration(declared, message):
+    with pytest.raises(BadInput, match=message):
+        runs_on_tcp(variant(**declared))
 
 
 def test_an_unknown_model_is_rejected_before_the_run():

@@ -191,6 +191,15 @@ class SendsUnhandled(Replica):
         self.send(source, Unexpected())
 
 
+class ReturnsADict(Replica):
+    def replica_status(self):
+        return {"leader": ""}
+
+
+class UntypedStatus(With):
+    replica = ReturnsADict
+
+
 class Unhandled(With):
     replica = SendsUnhandled
 
@@ -373,6 +382,7 @@ BAD: dict[str, Protocol] = {
     "runs_are_the_same_under_two_hash_seeds": HashOrder(),
     "messages_survive_the_codec": WrongType(),
     "every_message_is_handled": Unhandled(),
+    "replicas_report_their_status": UntypedStatus(),
     "messages_of_other_versions_are_understood": CannotGrow(),
     "malformed_messages_are_refused": FailsToDecode(),
     "strange_messages_stop_no_node": StoppedByUnknownSenders(),

@@ -72,7 +72,7 @@ Settings = Annotated[
     list[str] | None,
     typer.Option(
         "--param", "--set", "-p",
-        help="A parameter of the protocol, as in batch_max=16; repeatable. In a comparison it "
+        help="A parameter of the protocol, as in batch_max=16; repeatable. In concur compare it "
         "applies to every protocol that has it; PROTOCOL.NAME=VALUE, as in raft.batch_max=16, "
         "applies to one.",
         rich_help_panel=WORLD,

@@ -132,7 +132,7 @@ def run(task: Task) -> Run:
         limited_by_clients=bool(samples.queued)
         and (sum(samples.latencies) - samples.queued_ns) / requests <= unloaded_ns,
         seconds=span_ns / 1e9,
-        preloaded=sum(1 for _ in given.workload.preload()),
+        preloaded=sum(1 for _ in given.workload.preload()) if done.preloaded_ else 0,
     )
 
 

@@ -48,8 +48,10 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.node import Config
 from concur.protocols import protocol as protocol_named
+from concur.runtime.addresses import placement
 from concur.serve.net.addresses import split_address
 from concur.serve.system.paths import expand
+from concur.status import status_problem
 
 FILE_BYTES_MAX = 1 << 20
 NODES_MAX = 100
@@ -178,6 +180,14 @@ def runs_on_tcp(protocol: Protocol) -> None:
             f"protocol {protocol.label}: needs {', '.join(missing)}, which a cluster on TCP does "
             "not have; it can be simulated"
         )
+    if protocol.tags.consistency != "linearizable":
+        from concur.histories.weaker import parse  # slow to import, and seldom needed
+
+        parse(protocol.tags.consistency)
+    config = Config.of(protocol.roles(), 3, 1)
+    for id, role, _ in placement(config, protocol.roles()):
+        if role.place == "replica" and (problem := status_problem(role.node(id, protocol, config))):
+            raise BadInput(f"protocol {protocol.label}: {problem}")
 
 
 def universe(protocol: Protocol, nodes: int, members: int | None = None) -> Config:

@@ -64,5 +64,8 @@ def check_convergence(
                 number = final.invoke(process, f, key, None, sent_ns)
                 final.complete(number, "ok", value, world.now)
         verdict = check_consistency(final, machine, "eventual")
-        if verdict.valid is not False or world.now >= deadline_ns:
+        if verdict.valid is not False:
             return verdict
+        if world.now >= deadline_ns:
+            evidence = " ".join(" ".join(verdict.anomaly).split())
+            return replace(verdict, reason=f"the final reads do not converge. {evidence}")

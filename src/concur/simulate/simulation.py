@@ -185,6 +185,7 @@ class Simulation:
             Whether to check the history. If False, `verdict_.valid` is "unknown".
         preload : bool, default True
             Whether replicas start with the workload's records (YCSB's load phase).
+            A protocol that declares less than linearizability always starts empty.
 
         Raises
         ------
@@ -204,6 +205,8 @@ class Simulation:
         spares = spares_for(faults, self.protocol.tags) if self.spares is None else self.spares
         if regions := requests.client_regions(self.clients):  # a trace places its clients
             net = structs.replace(net, client_regions=tuple(map(net.region, regions)))
+        # A weaker model may order the load phase's writes last, which would excuse stale reads.
+        preload = preload and self.protocol.tags.consistency == "linearizable"
         replicated = preloaded(specification, requests, history) if preload else specification
         self.preloaded_ = replicated is not specification
         world = self.world_ = self._world(net, replicated, recorder, spares)

@@ -44,6 +44,7 @@ STEP_CHECKS: tuple[Check, ...] = (
     walks.records_add_up_to_the_durable_fields,
     walks.messages_survive_the_codec,
     walks.every_message_is_handled,
+    walks.replicas_report_their_status,
     wire.messages_of_other_versions_are_understood,
     wire.malformed_messages_are_refused,
     wire.strange_messages_stop_no_node,

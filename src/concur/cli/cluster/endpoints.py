@@ -24,7 +24,7 @@ NODES = "Nodes"
 Addresses = Annotated[
     list[str] | None,
     typer.Argument(
-        metavar="[ADDRESS]...",
+        metavar="ADDRESS",
         help="Admin endpoints, such as 127.0.0.1:8001 or https://db1:8001.",
         show_default=False,
     ),
@@ -33,6 +33,7 @@ Directory = Annotated[
     Path | None,
     typer.Option(
         "--dir",
+        metavar="DIR",
         help="Read addresses and tokens from the directory of concur up or of one node, "
         "or from a node's configuration file.",
         rich_help_panel=NODES,

@@ -25,7 +25,7 @@ concur up multi-paxos --replicas 5 --port 6400 --dir ./data
 
 redis-cli -p 6400 set greeting hello"""
 
-CLUSTER = "Cluster"
+CLUSTER = "Nodes"
 PORT_MAX = 65_000
 
 
@@ -57,6 +57,7 @@ def up(
         Path | None,
         typer.Option(
             "--dir",
+            metavar="DIR",
             help="Directory for data and logs; an existing cluster there is restarted. Default: a "
             "temporary directory, removed on exit.",
             rich_help_panel=CLUSTER,

@@ -190,7 +190,7 @@ def _check_run(subject: Subject, run: Simulation, where: str, fix: str = "") -> 
         )
     if run.verdict_.valid is False:
         subject.fail(
-            f"the history is not {run.verdict_.consistency}: {run.verdict_.reason}\n  in {where}",
+            f"the {run.verdict_.consistency} check fails: {run.verdict_.reason}\n  in {where}",
             fix or "look at run.verdict_.anomaly",
         )
 

@@ -14,6 +14,7 @@ from concur.logs import Log
 from concur.manual.cluster import Cluster, NodeSlot
 from concur.messages import Codec, Message, check_value, encode
 from concur.node import Config, Node
+from concur.status import status_problem
 from concur.values import Map, Set
 
 MESSAGE_BYTES_MAX = 64 << 20
@@ -57,6 +58,9 @@ class StepChecker:
         self._check_journal(slot, node, where)
         self._check_determinism(slot, node, event, effects, before, where)
         self._check_immutability(slot, node, where)
+        if slot.role.place == "replica" and (problem := status_problem(node)):
+            fix = "return `msgspec.structs.replace(super().replica_status(), ...)`"
+            self.report("replicas_report_their_status", f"{where}: {problem}", fix)
 
     # --- values in fields (rules 2, 3) ------------------------------------------------------------
 

@@ -54,6 +54,11 @@ def messages_survive_the_codec(subject: Subject) -> None:
     subject.finding("messages_survive_the_codec")
 
 
+def replicas_report_their_status(subject: Subject) -> None:
+    """`replica_status` returns a `ReplicaStatus` after every step."""
+    subject.finding("replicas_report_their_status")
+
+
 def every_message_is_handled(subject: Subject) -> None:
     """No node receives a message for which it has no handler."""
     subject.finding("every_message_is_handled")
