@@ -69,6 +69,12 @@ def test_a_stronger_claim_is_refuted(model):
     assert (verdict.valid, verdict.consistency) == (False, model)
 
 
+def test_the_verdict_admits_that_one_client_cannot_show_convergence():
+    run = Simulation(variant(replica=Isolated), clients=1).run(WORKLOAD, seconds=1)
+    assert "only 1 of 3 replicas" in run.verdict_.reason
+    assert "replicas" not in simulate(Gossip()).verdict_.reason
+
+
 def test_preloaded_records_do_not_excuse_a_lost_write():
     tags = Tags(consistency="read-your-writes", ordering="none", recovers_wiped=False)
     assert simulate(variant(tags=tags, replica=NeverApplies)).verdict_.valid is False

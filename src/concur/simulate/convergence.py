@@ -24,14 +24,14 @@ FIRST_OP = 1 << 40
 
 
 def check_convergence(
-    world: World, machine: "Machine[Any, Any]", history: History, since_ns: int, bound_ns: int
+    world: World, machine: "Machine[Any, Any]", history: History, bound_ns: int
 ) -> Verdict:
     """Return the verdict on the first round that converges, or on the last one within `bound_ns`.
 
-    Only keys written after `since_ns` are read; earlier writes are the preloaded records.
+    With fewer clients than replicas some replicas may go unread, and a valid verdict says so.
     """
     writes = [op for op in history.operations() if op.f in READ_FOR]
-    recent = dict.fromkeys((READ_FOR[op.f], op.key) for op in writes[::-1] if op.call_ns > since_ns)
+    recent = dict.fromkeys((READ_FOR[op.f], op.key) for op in writes[::-1])
     reads = list(recent)[:KEYS_MAX]
     writes = [op for op in writes if (READ_FOR[op.f], op.key) in reads]
     first_process = 1 + max((op.process for op in writes), default=0)
@@ -64,6 +64,9 @@ def check_convergence(
                 number = final.invoke(process, f, key, None, sent_ns)
                 final.complete(number, "ok", value, world.now)
         verdict = check_consistency(final, machine, "eventual")
+        if verdict.valid is True and len(clients) < (replicas := len(world.config.members)):
+            caveat = f"only {len(clients)} of {replicas} replicas may have been read"
+            return replace(verdict, reason=f"{verdict.reason} ({caveat}; use more clients)")
         if verdict.valid is not False:
             return verdict
         if world.now >= deadline_ns:

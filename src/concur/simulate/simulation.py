@@ -243,7 +243,7 @@ class Simulation:
         converged = None
         if self.protocol.tags.consistency == "eventual" and self.record and not world.violations:
             wait_ns = bound_ns or round(LIVENESS_S * SECOND)
-            converged = check_convergence(world, specification, self.history_, origin_ns, wait_ns)
+            converged = check_convergence(world, specification, self.history_, wait_ns)
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
         self.verdict_ = self._check(specification, check)
         if converged is not None and self.verdict_.valid is True:
