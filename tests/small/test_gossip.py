@@ -6,7 +6,7 @@ import concur
 from concur import BadInput, Simulation, Tags
 from concur.machines.kv import Get, Put
 from concur.serve.config import runs_on_tcp
-from concur.testing import CheckFailed, check_protocol
+from concur.testing import CheckFailed, Subject, check_protocol
 from concur.verify import Counterexample, Scenario, verify, verify_scenario
 from tests.cli.helpers import concur as cli
 from tests.small.gossip import Gossip, Replica
@@ -130,6 +130,12 @@ def test_check_protocol_finds_replicas_that_never_converge():
 def test_the_default_workloads_suit_the_declared_model(seeds):
     done = cli("simulate", "tests.small.gossip:Gossip", "--seconds", "2", *seeds)
     assert done.exit_code == 0, done.output
+
+
+def test_a_check_warns_of_an_undecided_history():
+    verdict = Simulation(Gossip(), clients=3).run("mixed", seconds=0.2).verdict_
+    with pytest.warns(UserWarning, match="unchecked: not applicable"):
+        assert not Subject(Gossip()).is_violated(verdict)
 
 
 def test_check_protocol_passes():

@@ -78,7 +78,7 @@ def crashes_after_every_record_keep_the_properties(subject: Subject) -> None:
             _run(walk, crash)
             walk.finish()
             verdict = walk.judge() if tags.runs_machine else None
-            if verdict is not None and verdict.valid is False:
+            if verdict is not None and subject.is_violated(verdict):
                 raise Violated("histories_are_linearizable", verdict.reason, crash.host)
         except Violated as broken:
             subject.fail(

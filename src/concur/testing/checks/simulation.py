@@ -188,7 +188,7 @@ def _check_run(subject: Subject, run: Simulation, where: str, fix: str = "") -> 
             f"{broken.time_ns / 1e9:.3f} s)\n  in {where}",
             fix or "concur.simulate.trace.FileRecorder records every step of that run",
         )
-    if run.verdict_.valid is False:
+    if subject.is_violated(run.verdict_):
         subject.fail(
             f"the {run.verdict_.consistency} check fails: {run.verdict_.reason}\n  in {where}",
             fix or "look at run.verdict_.anomaly",

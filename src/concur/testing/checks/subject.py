@@ -1,12 +1,14 @@
 """The argument of every check: the protocol under test, the effort, and shared random walks."""
 
 import unittest
+import warnings
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, NoReturn
 
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.histories import Verdict
 from concur.histories.declared import needs_registers
 from concur.machines import Machine, all_machines, machine
 from concur.manual.cluster import Violated
@@ -115,6 +117,12 @@ class Subject:
             return [machine("kv")]
         return [machine(preferred)] if preferred else list(all_machines())
 
+    def is_violated(self, verdict: Verdict) -> bool:
+        """Return whether a history is invalid. Warn if it is undecided, which proves nothing."""
+        if verdict.valid == "unknown":
+            warnings.warn(f"{self.name}: a history went unchecked: {verdict.reason}", stacklevel=2)
+        return verdict.valid is False
+
     def times(self, count: int) -> int:
         """Return `count` scaled by the effort, and at least 1."""
         return max(1, round(count * self.effort))
@@ -196,7 +204,7 @@ class Subject:
                 walk.finish(refusals=tight)
                 if self.protocol.tags.runs_machine:
                     verdict = walk.judge()
-                    if verdict.valid is False:
+                    if self.is_violated(verdict):
                         self._record_violation(
                             "histories_are_linearizable", verdict.reason, walk, tight
                         )
