@@ -6,7 +6,7 @@ import concur
 from concur import BadInput, Simulation, Tags
 from concur.machines.kv import Get, Put
 from concur.serve.config import runs_on_tcp
-from concur.testing import CheckFailed, Subject, check_protocol
+from concur.testing import CheckFailed, Subject, Walk, check_protocol
 from concur.verify import Counterexample, Scenario, verify, verify_scenario
 from tests.cli.helpers import concur as cli
 from tests.small.gossip import Gossip, Replica
@@ -136,6 +136,11 @@ def test_a_check_warns_of_an_undecided_history():
     verdict = Simulation(Gossip(), clients=3).run("mixed", seconds=0.2).verdict_
     with pytest.warns(UserWarning, match="unchecked: not applicable"):
         assert not Subject(Gossip()).is_violated(verdict)
+
+
+def test_a_walk_rejects_a_machine_that_the_model_does_not_cover():
+    with pytest.raises(BadInput, match="'counter': eventual needs the kv machine"):
+        Walk(Gossip(), 0, machine_name="counter")
 
 
 def test_check_protocol_passes():

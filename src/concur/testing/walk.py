@@ -13,6 +13,7 @@ from typing import Any
 from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.effects import Decide, Definite, Deliver, Effect, Indefinite, Ok, Outcome
+from concur.errors import BadInput
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, machine
@@ -88,7 +89,10 @@ class Walk:
     ) -> None:
         protocol = as_protocol(protocol)
         if plain := needs_registers(protocol.tags.consistency):
-            machine_name = "kv"
+            if machine_name not in ("register", "kv"):
+                model = protocol.tags.consistency
+                raise BadInput(f"machine {machine_name!r}: {model} needs the kv machine")
+            machine_name = "kv"  # the register's workload has compare-and-set
         self.machine: Machine[Any, Any] = machine(machine_name)
         self.seed = seed
         self.cluster = Cluster(
