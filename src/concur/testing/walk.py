@@ -56,7 +56,7 @@ class Walk:
         The numbers of initial members and of clients.
     machine_name : str
         The state machine, whose default workload the clients run. A consistency model that is
-        defined only for reads and writes always gets "kv".
+        defined only for reads and writes gets "kv" in place of "register", and rejects others.
     watchers, reach
         As for `Cluster`.
 
