@@ -62,6 +62,7 @@ from concur.effects import (
     Value,
     patch,
 )
+from concur.features import LATEST
 from concur.logs import Leadership, Log
 from concur.messages import Command, Message, check_value
 from concur.sessions import Sessions
@@ -92,10 +93,14 @@ def seconds(duration_s: float) -> int:
 
 
 class Config(msgspec.Struct, frozen=True):
-    """The node ids of a cluster, by role. `members` are the replicas that vote at the start."""
+    """The node ids of a cluster, by role. `members` are the replicas that vote at the start.
+
+    `feature_level` is the lowest level among the cluster's members (`concur.features`).
+    """
 
     members: tuple[str, ...]
     roles: tuple[tuple[str, tuple[str, ...]], ...]
+    feature_level: int = LATEST
 
     def role(self, name: str) -> tuple[str, ...]:
         """Return the ids of the role called `name`, or () if there is no such role."""
@@ -127,6 +132,7 @@ class Config(msgspec.Struct, frozen=True):
         return Config(
             tuple(f"{m}/{path}" for m in self.members),
             tuple((role, tuple(f"{i}/{path}" for i in ids)) for role, ids in self.roles),
+            self.feature_level,
         )
 
 
@@ -480,6 +486,14 @@ class Node(Slotted, Generic[P]):
             self._pending.append((self._parent, self.id.rpartition("/")[2], effect))
 
     # --- inputs -------------------------------------------------------------------------------
+
+    @property
+    def feature_level(self) -> int:
+        """The highest level (`concur.features`) whose messages all members understand.
+
+        It can change between any two steps, and is not the same on all nodes at once.
+        """
+        return self._root.config.feature_level
 
     @property
     def now(self) -> int:
