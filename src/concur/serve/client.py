@@ -18,7 +18,6 @@ have taken effect, may do so later, or may never do so.
 """
 
 import asyncio
-import secrets
 import threading
 from collections.abc import Coroutine
 from functools import partial
@@ -54,7 +53,7 @@ from concur.serve.net.transport import Transport
 from concur.serve.redis.ticks import is_timed, tick
 from concur.serve.rejections import rejection_message
 from concur.serve.submission import batch_submitter, node_machine
-from concur.serve.system.uptime import uptime_ns
+from concur.serve.system.environment import env
 from concur.serve.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.sessions import IN_FLIGHT_MAX
 
@@ -148,7 +147,7 @@ class AsyncClient:
         self._batch = Batch(self.machine)
         self._loop = asyncio.get_running_loop()
         self._codec = Codec(self.protocol.messages())
-        self._id = f"{name}:{secrets.token_hex(8)}"  # unique across clients and restarts
+        self._id = f"{name}:{env.token(8)}"  # unique across clients and restarts
         soon, later = self._loop.call_soon, self._loop.call_later
         self._writes: Lane[Request] = Lane(self._send_writes, soon, later, WRITES_MAX)
         self._reads: Lane[Request] = Lane(self._send_reads, soon, later, READS_MAX)
@@ -427,7 +426,8 @@ class AsyncClient:
         began = self._loop.time()
         try:
             async with asyncio.timeout(timeout_s), self._clock_lock:
-                if (clock := self.local.clock) is None or uptime_ns() - clock[0] > CLOCK_AGE_NS_MAX:
+                clock = self.local.clock
+                if clock is None or env.uptime_ns() - clock[0] > CLOCK_AGE_NS_MAX:
                     await self._read_local(DbSize(), "", timeout_s)
         except TimeoutError:
             raise DefiniteError(
@@ -438,7 +438,7 @@ class AsyncClient:
     def _now_ms(self) -> int:
         assert self.local.clock is not None
         at_ns, now_ms = self.local.clock
-        return now_ms + (uptime_ns() - at_ns) // 1_000_000
+        return now_ms + (env.uptime_ns() - at_ns) // 1_000_000
 
     def _on_deadline(self, request: Request, timeout_s: float) -> None:
         if not request.future.done():

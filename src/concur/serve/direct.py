@@ -7,7 +7,6 @@ are built on it.
 
 import asyncio
 import itertools
-import time
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, get_args
 
@@ -18,7 +17,7 @@ from concur.machines import Batch
 from concur.messages import Codec, Message
 from concur.node import Node
 from concur.serve.config import NODES_MAX
-from concur.serve.system.uptime import uptime_ns
+from concur.serve.system.environment import env
 
 DIRECT_SUFFIX = "/local"
 """Suffix of the group name on frames that bypass the protocol."""
@@ -132,7 +131,7 @@ class ReadServer:
             raise BadInput("local read: the command is not read-only")
         result = self._query(request.body)
         if isinstance(request, LocalRead):
-            self._reply(client, LocalResult(request.number, result, time.time_ns() // 1_000_000))
+            self._reply(client, LocalResult(request.number, result, env.wall_ns() // 1_000_000))
         elif result != NO_RESULT:
             self._answer(client, request, result)
         elif len(self._held) < HELD_MAX:
@@ -202,11 +201,11 @@ class ReadClient:
         loop, turns = asyncio.get_running_loop(), itertools.cycle(replicas)
         until_s = loop.time() + timeout_s
         while (left_s := until_s - loop.time()) > 0:
-            sent_ns = uptime_ns()
+            sent_ns = env.uptime_ns()
             request = LocalRead(next(self._numbers), Batch.join([body]))
             reply = await self._exchange(next(turns), request, min(left_s, self._retry_s))
             if type(reply) is LocalResult:
-                self.clock = (sent_ns + uptime_ns()) // 2, reply.now_ms
+                self.clock = (sent_ns + env.uptime_ns()) // 2, reply.now_ms
                 (result,) = Batch.split(reply.result)
                 return result
         raise DefiniteError("no node answered in time")

@@ -21,7 +21,6 @@ more (rules 1 and 5). `Host.failed` then holds the exception.
 import asyncio
 import logging
 import math
-import secrets
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
@@ -59,7 +58,7 @@ from concur.runtime.addresses import recipients
 from concur.runtime.durable import restored
 from concur.serve.ops.profiler import framed
 from concur.serve.ops.watchdog import Watchdog
-from concur.serve.system.uptime import uptime_ns
+from concur.serve.system.environment import env
 from concur.serve.thrifty import ThriftySender
 from concur.status import OVERLOADED
 
@@ -142,13 +141,13 @@ class NodeSlot:
     # --- inputs of steps (concur.effects.Inputs) ------------------------------------------------
 
     def now(self) -> int:
-        return time.time_ns()
+        return env.wall_ns()
 
     def uptime(self) -> int:
-        return uptime_ns() - self.host.started_ns
+        return env.uptime_ns() - self.host.started_ns
 
     def interval(self) -> tuple[int, int]:
-        now, error = time.time_ns(), self.host.clock_error_ns
+        now, error = env.wall_ns(), self.host.clock_error_ns
         return now - error, now + error
 
     def jitter(self, low_ns: int, high_ns: int) -> int:
@@ -186,7 +185,7 @@ class Host:
         self.disk = disk
         self.group = group
         self.slots: dict[str, NodeSlot] = {}
-        self.started_ns = uptime_ns()
+        self.started_ns = env.uptime_ns()
         self.clock_error_ns = clock_error_ns
         self.counters: Counter[str] = Counter()
         self.sent = 0
@@ -195,7 +194,7 @@ class Host:
         self.failed: asyncio.Future[None] = self.loop.create_future()
         self._observe = observe
         self._thrifty_s = thrifty_s
-        self._seed = secrets.randbits(62) if seed is None else seed
+        self._seed = int.from_bytes(env.random_bytes(8)) >> 2 if seed is None else seed
         self._inbox: deque[tuple[NodeSlot, str, Any, Any]] = deque()
         self._held: list[tuple[NodeSlot, Effect]] = []
         self._waking = False
@@ -233,7 +232,7 @@ class Host:
                     self._thrifty_s,
                     lambda send: self._send(slot, send.to, send),
                     self.network.flush,
-                    time.monotonic,
+                    env.monotonic,
                     self.loop.call_later,
                 )
         node.bind(slot)
@@ -414,11 +413,11 @@ class Host:
     def _save(self, slot: NodeSlot, save: SaveSnapshot) -> None:
         self.counters["snapshots"] += 1
         saved = SnapshotSaved(save.snapshot.index, save.path)
-        start_s = time.monotonic()
+        start_s = env.monotonic()
 
         def done() -> None:
             self.counters["snapshots saved"] += 1
-            took_s = time.monotonic() - start_s
+            took_s = env.monotonic() - start_s
             log.info("%s: snapshot of %d commands saved in %.2f s", slot.id, saved.index, took_s)
             self._enqueue(slot, "", saved, None)
 

@@ -19,7 +19,6 @@ without IDs announce nothing and are admitted. The check is per group, because g
 
 import logging
 import re
-import secrets
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -28,7 +27,9 @@ from concur.messages import Codec, encode
 from concur.parts.client import Request
 from concur.serve import cluster_id
 from concur.serve.cluster_id import Announcement, Record, conflict
+from concur.serve.service import Service
 from concur.serve.storage.disk import Mismatch, SyncFailed
+from concur.serve.system.environment import env
 from concur.serve.topology import processes
 from concur.sessions import Sessions, opening
 
@@ -64,11 +65,13 @@ def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
     return None if first is None else (first[1], first[2] == "founded")
 
 
-class Peers:
+class Peers(Service):
     """One group's view of its peers: what they announced, and whose messages are dropped."""
 
+    route = ROUTE
+
     def __init__(self, server: "Server") -> None:
-        self.server = server
+        super().__init__(server)
         self.record = Record("legacy")
         self.announced: dict[str, Announcement] = {}
         self.conflicts: dict[str, str] = {}
@@ -271,12 +274,12 @@ class Peers:
             now_s = server.host.loop.time()
             if server.replica_status().leader in (None, self._node) and now_s >= self._propose_at_s:
                 self._propose_at_s = now_s + PROPOSE_AGAIN_S
-                name = f"cluster/{secrets.token_hex(16)}/{'founded' if founded else 'upgraded'}"
+                name = f"cluster/{env.token()}/{'founded' if founded else 'upgraded'}"
                 server.host.receive(server.client, self._node, "", Request(opening(name, 1)))
         elif self._node == server.topology.members[0] and self.record.origin != "wiped":
             agreeing = {self._node, *self.announced} - self.conflicts.keys()
             if _is_majority(agreeing, server.topology.members):
-                self._adopt(secrets.token_hex(16), founded)
+                self._adopt(env.token(), founded)
 
 
 def _is_majority(nodes: set[str], members: tuple[str, ...]) -> bool:

@@ -3,12 +3,13 @@
 import asyncio
 import logging
 import ssl
-import time
 from collections.abc import Coroutine, Iterator
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from concur.base import Protocol, Role
 from concur.effects import LinkDown, LinkUp, Outcome, Start
@@ -29,6 +30,7 @@ from concur.serve.direct import (
     ReadServer,
     WhoIsThere,
 )
+from concur.serve.divergence import Divergence
 from concur.serve.host import Host
 from concur.serve.maintenance import OwnNode
 from concur.serve.members import book, bootstrap
@@ -38,8 +40,9 @@ from concur.serve.net.addresses import CannotListen
 from concur.serve.net.tls import check_exposure, client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops import profiler
-from concur.serve.peers import ROUTE, Peers
+from concur.serve.peers import Peers
 from concur.serve.preferred_leader import keep_leadership
+from concur.serve.service import Service
 from concur.serve.storage import snapshots
 from concur.serve.storage.disk import Disk, Mismatch
 from concur.serve.storage.identity import ADVICE
@@ -47,6 +50,7 @@ from concur.serve.storage.layout import IDENTITY, NODES
 from concur.serve.storage.store import SET_ASIDE, Damaged, Identity, Missing, Store
 from concur.serve.submission import node_machine
 from concur.serve.switching import chain_status
+from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import gateway_share, peers_share
 from concur.serve.topology import (
     as_seen_by_clients,
@@ -55,6 +59,7 @@ from concur.serve.topology import (
     replicas_among,
     topology_of,
 )
+from concur.serve.upgrades import Upgrades
 from concur.status import ReplicaStatus
 
 if TYPE_CHECKING:
@@ -144,6 +149,9 @@ class Server:
         self.transport: Transport
         self.host: Host
         self.peers = Peers(self)
+        self.upgrades = Upgrades(self)
+        self.divergence = Divergence(self)
+        self.services: tuple[Service, ...] = (self.peers, self.upgrades, self.divergence)
         self.reads = ReadServer(
             lambda: self.replica, self._batch, self.machine is self._batch, self._reply_direct
         )
@@ -156,6 +164,11 @@ class Server:
         for other in self.others:
             other.directory = self.directory
         self.groups = {server.config.group: server for server in (self, *self.others)}
+        self._routes = {
+            name + service.route: service
+            for name, server in self.groups.items()
+            for service in server.services
+        }
 
     def _lay_out(self) -> None:
         """Derive the protocol's ids from the address book. Raises BadInput."""
@@ -170,12 +183,13 @@ class Server:
         self.identity = identity_of(self.config, len(founders))
 
     def _config_for(self, role: Role) -> Config:
-        if role.place != "client" or not self.protocol.tags.membership:
-            return self.topology
-        return as_seen_by_clients(self.protocol, self.topology.members, self.nodes)
+        config = self.topology
+        if role.place == "client" and self.protocol.tags.membership:
+            config = as_seen_by_clients(self.protocol, config.members, self.nodes)
+        return replace(config, feature_level=self.upgrades.level)
 
     def reconfigure(self) -> None:
-        """Tell the running protocol nodes which nodes the address book has now."""
+        """Tell the running protocol nodes the current nodes and feature level."""
         replicas = replicas_among(self.nodes, self.protocol)
         self.topology = topology_of(self.protocol, self.topology.members, replicas)
         for slot in self.host.slots.values():
@@ -296,12 +310,13 @@ class Server:
             self.seed = await seed.obtain(self, Disk(self._storage[0]), wiped)
             if wiped or not (self._storage[0] / IDENTITY).exists():
                 # Its incarnation will be the time in seconds, which the lost disk may have used.
-                await asyncio.sleep(1.01 - time.time() % 1)
+                await asyncio.sleep(1.01 - env.wall_s() % 1)
         self.waiting = ""
         for server in servers:
             server.store = server.open_store(wiped and server is self)
             self._opened.callback(server.store.close)
-            server.peers.load()
+            for service in server.services:
+                service.load()
         self.directory.save()
         hosted = tuple(dict.fromkeys(id for server in servers for id, _ in server.roles))
         transport = self.make_transport(
@@ -388,8 +403,9 @@ class Server:
                 slot.node.machine_state = self.seed.state(self.machine)  # `Start` is still queued
         store.images.clear()  # the nodes own this state now
         store.snapshots.clear()
-        self.peers.start()
-        opened.callback(self.peers.stop)
+        for service in self.services:
+            service.start()
+            opened.callback(service.stop)
         # These two need the `serve` extra, which a node without them does not.
         maintenance = self._batch.inner.maintenance
         if maintenance is not None and config.node in self.topology.universe:
@@ -456,8 +472,8 @@ class Server:
     def _on_link(self, id: str, up: bool) -> None:
         self.directory.on_link(id, up)
         for server in self.groups.values():
-            if up:
-                server.peers.link_up(id)
+            for service in server.services if up else ():
+                service.link_up(id)
             server.host.notify_link(LinkUp(id) if up else LinkDown(id))
 
     def _admit(
@@ -472,9 +488,10 @@ class Server:
             self.transport.counters["dropped: other cluster"] += 1
             return
         if server is None:
-            server = self.groups.get(group.removesuffix(ROUTE))
-            if server is not None:
-                server.peers.receive(source, bytes(message))
+            if service := self._routes.get(group):
+                peers = service.server.peers
+                if service is peers or source not in peers.blocked:
+                    service.receive(source, bytes(message))
                 return
         elif server.peers.blocked and source.partition("/")[0] in server.peers.blocked:
             self.transport.counters["dropped: other cluster"] += 1
@@ -642,5 +659,8 @@ class Server:
             "counters": dict(sorted(self.host.counters.items())),
             "cpu_s": dict(sorted(profiler.cpu_s.items())),
             "failed": self.host.failed.done(),
+            "warnings": [line for service in self.services for line in service.warnings()],
+            "alarms": [line for service in self.services for line in service.alarms()],
+            **{key: value for each in self.services for key, value in each.status().items()},
             **chain_status(self),
         }

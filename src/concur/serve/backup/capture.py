@@ -5,7 +5,6 @@ forked child then encodes the state, as it does for a snapshot.
 """
 
 import asyncio
-import secrets
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -18,6 +17,7 @@ from concur.serve.backup.seed import check_protocol
 from concur.serve.ops.readiness import Readiness
 from concur.serve.storage import layout
 from concur.serve.storage.snapshots import Job, Saver
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -43,7 +43,8 @@ async def write_backup(server: "Server", path: Path, *, overwrite: bool = False)
         with source:
             return files.save(files.pieces_of(source), path, overwrite)
 
-    return await asyncio.to_thread(copy)
+    backup: Backup = await env.in_thread(copy)
+    return backup
 
 
 async def open_backup(server: "Server") -> BinaryIO:
@@ -67,7 +68,7 @@ async def open_backup(server: "Server") -> BinaryIO:
         protocol=config.protocol, machine=config.machine, executed=server.replica.executed,
         other_groups=tuple(config.groups),
     )  # fmt: skip
-    disk, name = server.store.disk, layout.OUTGOING + secrets.token_hex(4)
+    disk, name = server.store.disk, layout.OUTGOING + env.token(4)
     encode = partial(files.encode, header, server.machine, server.replica.machine_state)
     saver = Saver(disk)
     try:

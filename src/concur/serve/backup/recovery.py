@@ -4,7 +4,6 @@ Recovery turns the most advanced survivor into a backup, and restores that. The 
 into `set-aside-*` directories, and the new cluster has a new ID (`concur.serve.backup.seed`).
 """
 
-import time
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from concur.serve.backup.replay import Replayed, replay
 from concur.serve.backup.stopped import Storage
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Disk
+from concur.serve.system.environment import env
 
 
 class Recovery:
@@ -110,7 +110,7 @@ def _replace(directory: Path, names: list[str], backup: Backup) -> Path:
     With the seed first, no interruption leaves a directory that founds a cluster from an empty
     state or an earlier seed.
     """
-    disk, number = Disk(directory), int(time.time())
+    disk, number = Disk(directory), int(env.wall_s())
     while (directory / f"{layout.SET_ASIDE}{number}").exists():
         number += 1
     folder = f"{layout.SET_ASIDE}{number}"

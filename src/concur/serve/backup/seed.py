@@ -16,9 +16,7 @@ nodes.
 
 import asyncio
 import logging
-import secrets
 import tempfile
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -35,6 +33,7 @@ from concur.serve.net.query import ANSWER_BYTES_MAX, NoAnswer, query
 from concur.serve.net.tls import client_context
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, Mismatch, make_directories
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -69,8 +68,8 @@ class Seed(NamedTuple):
 def new_id(digest: str) -> str:
     """Return the ID for a new cluster. `digest` is that of its seed, or ""."""
     if not digest:
-        return secrets.token_hex(16)
-    return f"{time.time_ns() // 1_000_000:0{_TIME_DIGITS}x}{secrets.token_hex(10)}-{digest}"
+        return env.token()
+    return f"{env.wall_ns() // 1_000_000:0{_TIME_DIGITS}x}{env.token(10)}-{digest}"
 
 
 def check_protocol(protocol: Protocol, action: str) -> None:

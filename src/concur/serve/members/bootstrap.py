@@ -18,7 +18,6 @@ crash at any point therefore leaves either an empty node with its token, or a me
 
 import asyncio
 import logging
-import secrets
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -36,6 +35,7 @@ from concur.serve.net.query import NoAnswer
 from concur.serve.peers import Removed
 from concur.serve.storage import identity, layout
 from concur.serve.storage.disk import Damaged, Disk, Missing
+from concur.serve.system.environment import env
 from concur.serve.topology import in_order
 
 if TYPE_CHECKING:
@@ -118,7 +118,7 @@ async def prepare(server: "Server") -> tuple[Stored, bool]:
         lost = empty or config.join or layout.NODES in disk.names()  # else it predates the book
         if stored is not None or not (asks and lost):
             return stored or Stored(Book.of(config)), False
-        token = identity.token(disk, server.identity) if empty else secrets.token_hex(16)
+        token = identity.token(disk, server.identity) if empty else env.token()
         backup = seed.find(disk.directory) if empty else None
         if backup is not None:
             seed.check_fits(backup, server.protocol, config.machine, bool(config.groups))

@@ -118,7 +118,8 @@ class Directory:
         if news:
             self._send(source)
         for group in server.groups.values():
-            group.peers.link_up(source)
+            for service in group.services:
+                service.link_up(source)
 
     def _on_other_founders(self, source: str, theirs: Book) -> None:
         """Ignore a peer that computes other quorums, and stop if most peers do."""

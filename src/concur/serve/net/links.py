@@ -15,7 +15,6 @@ an unsolicited Pong after a round in which it received data but no Ping.
 
 import asyncio
 import socket
-import time
 from collections import deque
 from typing import TYPE_CHECKING, Any, cast
 
@@ -45,6 +44,7 @@ from concur.serve.net.frames import (
 from concur.serve.net.handshake import format_ids, rejection_reason
 from concur.serve.net.sockets import SECONDS_MAX, Option, keep_alive, set_options
 from concur.serve.net.tls import certificate_names
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.net.transport import Transport
@@ -266,7 +266,7 @@ class Link(asyncio.Protocol):
             self._send_pong(Pong(message.at))
         elif isinstance(message, Pong):
             if self._ping_at and message.at == self._ping_at:
-                self.rtt_s = (time.monotonic_ns() - self._ping_at) * 1e-9
+                self.rtt_s = (env.uptime_ns() - self._ping_at) * 1e-9
                 self._ping_at = 0
         elif isinstance(message, Bye):
             self._close(GOODBYE)
@@ -335,7 +335,7 @@ class Link(asyncio.Protocol):
             self.drop(f"no data for {limits.silent_pings_max} ping intervals")
         elif self.dialled:
             if not self._paused:
-                self._ping_at = time.monotonic_ns()
+                self._ping_at = env.uptime_ns()
                 self._write(control(Ping(self._ping_at)))
         elif self._silent_rounds == 1 and not self._pinged:
             self._send_pong(Pong(0))

@@ -18,7 +18,6 @@ implements one connection.
 
 import asyncio
 import logging
-import secrets
 import socket
 import ssl
 from collections import Counter
@@ -34,6 +33,7 @@ from concur.serve.net.dialler import Dialler
 from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
 from concur.serve.net.tls import check_exposure, is_mutual
+from concur.serve.system.environment import env
 
 __all__ = ["Limits", "LinkStatus", "Peer", "Transport"]
 
@@ -135,7 +135,7 @@ class Transport:
         answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None,
         restored: str | None = None,
     ) -> None:
-        self.identity = Identity(cluster, hosted, secrets.token_bytes(16), restored)
+        self.identity = Identity(cluster, hosted, env.random_bytes(16), restored)
         self.receive = receive
         self.answer = answer
         self.limits = limits

@@ -29,7 +29,6 @@ import hmac
 import logging
 import os
 import secrets
-import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -50,7 +49,7 @@ from concur.serve.ops.http import HttpServer, Limits, Request, Response
 from concur.serve.ops.readiness import Readiness
 from concur.serve.storage import layout
 from concur.serve.switching import checked_order
-from concur.serve.system.uptime import uptime_ns
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -173,7 +172,7 @@ class Admin:
         quantiles = {50: times.quantile_s(0.5), 99: times.quantile_s(0.99)}
         extra = {
             "is_leader": status.leads,
-            "uptime_s": round((uptime_ns() - host.started_ns) * 1e-9, 3),
+            "uptime_s": round((env.uptime_ns() - host.started_ns) * 1e-9, 3),
             "snapshot": status.snapshot_index,
             "snapshot_error": server.store.snapshot_error,
             "syncs": host.counters["syncs"],
@@ -203,8 +202,8 @@ class Admin:
         if store.snapshot_error:
             store.retry_snapshot()
         host.receive(id, id, "", TakeSnapshot())
-        until = time.monotonic() + SNAPSHOT_S_MAX
-        while time.monotonic() < until:
+        until = env.monotonic() + SNAPSHOT_S_MAX
+        while env.monotonic() < until:
             saved = node.replica_status().snapshot_index
             if wanted <= saved:
                 return Response.json(200, {"outcome": "ok", "snapshot": saved})

@@ -19,6 +19,7 @@ import h11
 import msgspec
 
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.system.environment import env
 
 log = logging.getLogger("concur.serve.admin")
 
@@ -249,7 +250,7 @@ class Connection(asyncio.Protocol):
 
     async def _stream(self, response: Response, file: BinaryIO) -> None:
         self._send_head(response, os.fstat(file.fileno()).st_size)
-        while piece := await asyncio.to_thread(file.read, PIECE_BYTES):
+        while piece := await env.in_thread(file.read, PIECE_BYTES):
             self._send(h11.Data(data=piece))
             self._set_deadline(self.server.limits.response_s)
             await self._writable.wait()

@@ -16,12 +16,12 @@ value.
 """
 
 import asyncio
-import time
 from typing import TYPE_CHECKING
 
 from concur.effects import Ok, Outcome
 from concur.serve.batch_pacer import Done
 from concur.serve.members.book import State
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -105,14 +105,14 @@ class Readiness:
     async def _await_cluster_id(self) -> None:
         """Give a new cluster a moment to store its ID. A node is ready without one, too."""
         peers = self.server.peers
-        until_s = time.monotonic() + PROBE_S_MAX
-        while peers.expects_id() and time.monotonic() < until_s:
+        until_s = env.monotonic() + PROBE_S_MAX
+        while peers.expects_id() and env.monotonic() < until_s:
             await asyncio.sleep(POLL_S)
 
     async def _catch_up(self) -> str:
         """Probe the log. Return why the replica has not caught up, or "" if it has."""
         server, probe = self.server, self._probe
-        if probe is None or (probe.done() and time.monotonic() > self._sent_s + PROBE_AGAIN_S):
+        if probe is None or (probe.done() and env.monotonic() > self._sent_s + PROBE_AGAIN_S):
             probe = self._probe = self.send_probe()
         if not probe.done():
             await asyncio.wait([probe], timeout=PROBE_S_MAX)
@@ -124,7 +124,7 @@ class Readiness:
             return f"its probe command failed: {outcome.error}"  # type: ignore[union-attr]
         session = getattr(server.host.slots[server.client].node, "session", "")
         while session and session not in server.replica.sessions.table:
-            if time.monotonic() > self._sent_s + PROBE_S_MAX:
+            if env.monotonic() > self._sent_s + PROBE_S_MAX:
                 return "it is still catching up with the log"
             await asyncio.sleep(POLL_S)  # a follower learns of the commit with the next heartbeat
         self.caught_up = True
@@ -132,7 +132,7 @@ class Readiness:
 
     def send_probe(self) -> "asyncio.Future[Outcome]":
         """Submit the probe command through the node's client."""
-        self._sent_s = time.monotonic()
+        self._sent_s = env.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         on_outcome: Done = done.set_result
         if self.server.redis is not None:  # the probe shares the gateway's session and its window

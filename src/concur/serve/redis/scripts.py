@@ -9,9 +9,7 @@ what the script read.
 """
 
 import asyncio
-import os
 import re
-import time
 from collections import deque
 from collections.abc import Sequence
 from copy import copy
@@ -43,6 +41,7 @@ from concur.serve.redis.lua import Interpreter, ScriptAborted
 from concur.serve.redis.replies import error_reply
 from concur.serve.redis.resp import NIL_ARRAY, OK, array, bulk, error, integer
 from concur.serve.redis.transactions import Part, Script, Transaction, part_replies
+from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
@@ -229,7 +228,7 @@ class ScriptRunner:
     def __init__(self, gateway: "Gateway") -> None:
         self.lua = Interpreter(gateway.limits)
         self._gateway = gateway
-        self._owner = os.urandom(8)
+        self._owner = env.random_bytes(8)
         self._waiting: deque[Job] = deque()
         self._task: asyncio.Task[None] | None = None
         self._fresh: Sequence[bytes] = ()  # the values that the last commit returned
@@ -252,12 +251,12 @@ class ScriptRunner:
     async def _run_rounds(self) -> None:
         try:
             while self._waiting:
-                began = time.monotonic()
+                began = env.monotonic()
                 state = advance(self._gateway.state(), max(self._gateway.clock_ms(), 0))
                 attempts = await self._evaluate(refresh(state, self._fresh), began)
-                self._round_s = max(time.monotonic() - began, self._round_s)
+                self._round_s = max(env.monotonic() - began, self._round_s)
                 self._fresh = await self._commit(attempts, state.now_ms) if attempts else ()
-                self._round_s = max(time.monotonic() - began, 0.95 * self._round_s)
+                self._round_s = max(env.monotonic() - began, 0.95 * self._round_s)
                 if self._waiting and all(job.blocked for job in self._waiting):
                     await asyncio.sleep(BLOCKED_S)
         finally:
@@ -267,7 +266,7 @@ class ScriptRunner:
         attempts: list[Attempt] = []
         size, used, limit_s = 0, 0.0, max(ROUND_S, 2 * self._commit_s)
         while self._waiting and size < ROUND_BYTES and used < ROUND_BUDGET:
-            job, start = self._waiting.popleft(), time.monotonic()
+            job, start = self._waiting.popleft(), env.monotonic()
             attempt, job.blocked = job.blocked, None
             if job.connection.job is not job:  # the client has disconnected
                 continue
@@ -278,10 +277,10 @@ class ScriptRunner:
                 except Refused as exc:
                     job.connection.finish_job(error(f"ERR {exc}"))
                     continue
-                state, attempt.slow = attempt.state, time.monotonic() - start > limit_s
+                state, attempt.slow = attempt.state, env.monotonic() - start > limit_s
             attempts.append(attempt)
             size, used = size + attempt.size, used + attempt.budget.used
-            if time.monotonic() - began > limit_s:
+            if env.monotonic() - began > limit_s:
                 break
         return attempts
 
@@ -298,9 +297,9 @@ class ScriptRunner:
         command = m.Commit(calls, now_ms, self._owner, int(claim_s * 1000))
         done: asyncio.Future[tuple[bool, bytes]] = asyncio.get_running_loop().create_future()
         self._gateway.execute(encode(command), writes, partial(_resolve, done))
-        sent = time.monotonic()
+        sent = env.monotonic()
         executed, data = await done
-        self._commit_s = time.monotonic() - sent
+        self._commit_s = env.monotonic() - sent
         result = _MACHINE.decode_result(data) if executed else None
         if result is None or type(result) is MachineError:
             for attempt in attempts:
@@ -326,10 +325,10 @@ def _settle(attempt: Attempt, outcome: Any) -> bool:
     if outcome is None:
         reply = NIL_ARRAY[job.connection.protocol]
     elif type(outcome) is bool:
-        job.deadline = job.deadline or time.monotonic() + RETRY_S_MAX
+        job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
         job.losses += not (outcome or attempt.waited)
         attempt.waited = True
-        if time.monotonic() < job.deadline + (WAIT_S_MAX if job.losses < LOSSES_MAX else 0):
+        if env.monotonic() < job.deadline + (WAIT_S_MAX if job.losses < LOSSES_MAX else 0):
             job.blocked = attempt if outcome else None
             return True
         why = "other nodes have claimed its keys" if outcome else "the keys it reads keep changing"

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import ssl
-import time
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import TYPE_CHECKING
@@ -18,6 +17,7 @@ from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.server import RedisServer
 from concur.serve.submission import batch_submitter
+from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import files_max
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ async def serve_redis(
             "protocol": server.protocol.label,
             "leader": server.leader,
         },
-        clock_ms=lambda: time.time_ns() // 1_000_000,
+        clock_ms=lambda: env.wall_ns() // 1_000_000,
         password=config.secret(config.security.password_file) or None,
         limits=limits,
         due=TickPolicy(server).due,

@@ -23,7 +23,6 @@ its disk waits for the next second, and therefore does not reuse an incarnation 
 clock has been set back or it had just been restarted more than once a second.
 """
 
-import secrets
 from typing import TypeVar
 from zlib import crc32
 
@@ -33,6 +32,7 @@ from concur._internal.inputs import BYTES_MAX, parse_json
 from concur.errors import BadInput
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Damaged, Disk, Mismatch, replace
+from concur.serve.system.environment import env
 
 T = TypeVar("T")
 
@@ -150,7 +150,7 @@ def token(disk: Disk, identity: Identity) -> str:
     record = read_versioned(disk, FILE, Record, FORMAT)
     if record is not None and _is_waiting(record):
         return record.began
-    fresh = _TOKEN + secrets.token_hex(16)
+    fresh = _TOKEN + env.token()
     write(disk, identity, state=INITIALISING, began=fresh, handed=False, incarnation=0)
     return fresh
 

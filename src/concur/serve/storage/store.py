@@ -30,7 +30,6 @@ previous contents after reporting them durable.
 
 import errno
 import logging
-import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -50,6 +49,7 @@ from concur.serve.storage.fields import Fields, Image
 from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
 from concur.serve.storage.snapshot_reader import SnapshotReader
+from concur.serve.system.environment import env
 
 SEGMENT_BYTES_MAX = 64 << 20
 SET_ASIDE = layout.SET_ASIDE
@@ -65,7 +65,7 @@ def _wall_s() -> int:
 
     Seconds keep incarnations small: protocols combine an incarnation with a 32-bit counter.
     """
-    return time.time_ns() // 1_000_000_000
+    return env.wall_ns() // 1_000_000_000
 
 
 class Store:

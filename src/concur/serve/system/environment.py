@@ -1,0 +1,37 @@
+"""The server's clocks, randomness and threads, in one replaceable object.
+
+Server code gets timers and sockets from the running event loop, files from `Disk`, and the rest of
+the outside world from `env`. A simulation that replaces these runs the real server
+deterministically, on virtual time.
+"""
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any
+
+from concur.serve.system.uptime import uptime_ns
+
+
+@dataclass(slots=True)
+class Environment:
+    """The operating system, as far as the server uses it directly."""
+
+    wall_ns: Callable[[], int] = time.time_ns
+    monotonic: Callable[[], float] = time.monotonic
+    uptime_ns: Callable[[], int] = uptime_ns
+    random_bytes: Callable[[int], bytes] = os.urandom
+    in_thread: Callable[..., Awaitable[Any]] = asyncio.to_thread
+
+    def wall_s(self) -> float:
+        """Return the Unix time in seconds."""
+        return self.wall_ns() / 1e9
+
+    def token(self, size: int = 16) -> str:
+        """Return `size` random bytes in hexadecimal."""
+        return self.random_bytes(size).hex()
+
+
+env = Environment()
