@@ -18,6 +18,7 @@ hooks that a protocol must implement. A replica lists the parts that it needs as
 | `membership` | `Operator` | submitting admin commands | |
 | | `OrderReplies` | a leader's replies to them | `QuorumReads` |
 | `rejoin` | `Rejoining` | asking to rejoin after a lost disk | |
+| `recovery` | `Recoverable` | the log that `concur recover` reads | |
 | `incarnations` | `Incarnations` | crash vectors | |
 | `ordered` | `Sequencer`, `Receiver` | ordered unreliable multicast | |
 | `memory` | `Memory` | one-sided memory with permissions | |

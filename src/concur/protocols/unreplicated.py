@@ -24,12 +24,13 @@ from concur.messages import Command
 from concur.node import durable, invariant, on
 from concur.parts.client import Client, Read, Reply, Request
 from concur.parts.parameters import LogProtocol
+from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.transfer import Snapshots
 
 EMPTY, READY, LOST = "", "ready", "lost"
 
 
-class Server(Snapshots["Unreplicated"]):
+class Server(Snapshots["Unreplicated"], Recoverable["Unreplicated"]):
     """Log, execute and reply. Replies wait until the log is synced (docs/contract.md, rule 5)."""
 
     disk: str = durable(EMPTY)
@@ -72,6 +73,9 @@ class Server(Snapshots["Unreplicated"]):
         """Reply from the current state. The driver holds the reply until that state is synced."""
         if self.disk != LOST:
             self.send(source, Reply(m.session, m.seq, self.query(m.body)))
+
+    def stored_log(self) -> StoredLog:
+        return StoredLog()  # a restart executes the whole log
 
     def executed_mark(self) -> Mark | None:
         return None if self.disk == LOST else (0, "")

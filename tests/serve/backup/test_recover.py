@@ -10,11 +10,16 @@ import pytest
 
 from concur.cli import app
 from concur.errors import BadInput
+from concur.logs import Log
 from concur.machines.kv import Get, KeyValue, Put
+from concur.messages import Command
+from concur.node import Node, durable
 from concur.parts.client import Request
 from concur.parts.switching import SwitchOrder
 from concur.parts.transfer import TakeSnapshot
+from concur.protocols.raft import Raft
 from concur.serve.backup.file import verify
+from concur.serve.backup.replay import replay
 from concur.sessions import opening
 from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
@@ -23,6 +28,7 @@ from tests.serve.named import Named
 
 PROTOCOLS = ["raft", "multi-paxos", "epaxos", "virtual-log"]
 MORE = ["zab", "chain-replication", "craq", "pig-paxos", "fast-paxos"]
+MORE += ["viewstamped-replication-on-disk"]
 
 
 def recover(tmp_path, *survivors):
@@ -204,6 +210,19 @@ def test_survivors_of_different_clusters_and_protocols_without_a_stored_log_are_
     play(scenario)
     assert "different clusters" in refused(*recover(tmp_path, "a", "b"), "--yes")
     assert "does not store the log" in refused(*recover(tmp_path, "c"), "--yes")
+
+
+def test_a_protocol_without_the_hook_is_refused_whatever_its_fields_are_called():
+    class Lookalike(Node):
+        log: Log[Command] = durable(Log())
+        committed: int = 0
+
+    storage = SimpleNamespace(
+        protocol=Raft(), owner=SimpleNamespace(node="a"), snapshots={}, image={}, disk="there",
+        roles={"a": SimpleNamespace(node=Lookalike)}, topology=None, machine=None,
+    )  # fmt: skip
+    with pytest.raises(BadInput, match=r"there: .* does not implement .*Recoverable"):
+        replay(storage)
 
 
 @pytest.mark.parametrize("protocol", scaled(PROTOCOLS[:1], PROTOCOLS + MORE[:1]))

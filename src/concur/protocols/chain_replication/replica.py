@@ -17,6 +17,7 @@ from concur.parts.client import NotLeader, Read, Reply
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.reads import READ_ROUNDS_MAX, PendingRead, QuorumReads
+from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.parts.reorder import ReorderBuffer
 from concur.protocols.chain_replication.messages import (
@@ -69,6 +70,7 @@ class Replica(
     SlicedExecution["ChainReplication"],
     QuorumReads["ChainReplication"],
     Incarnations["ChainReplication"],
+    Recoverable["ChainReplication"],
 ):
     """A replica. The base classes supply batching, execution, snapshots and heartbeat rounds.
 
@@ -514,6 +516,11 @@ class Replica(
 
     # The log changes only once a fetched snapshot is durable. Until then it may not hold `applied`,
     # and the replica is neither active nor accepts updates.
+
+    def stored_log(self) -> StoredLog:
+        entries = stored_after(self.log, self.committed)
+        epoch = entries[-1].epoch if entries else self.applied[0]
+        return StoredLog(epoch[:1], tuple([entry.batch for entry in entries]))
 
     def executed_mark(self) -> Mark | None:
         (round, master), index = self.applied

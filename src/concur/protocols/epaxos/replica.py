@@ -26,6 +26,7 @@ from concur.parts.client import Reply, Request
 from concur.parts.conflicts import commute, execute_unordered, footprint_of
 from concur.parts.execution import SLICE_BYTES
 from concur.parts.incarnations import Incarnations
+from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.protocols.epaxos.graph import components
@@ -124,7 +125,13 @@ class Peer(msgspec.Struct, frozen=True, array_like=True):
     silent: int = 0
 
 
-class Replica(Snapshots["EPaxos"], Batching["EPaxos"], Rejoining["EPaxos"], Incarnations["EPaxos"]):
+class Replica(
+    Snapshots["EPaxos"],
+    Batching["EPaxos"],
+    Rejoining["EPaxos"],
+    Incarnations["EPaxos"],
+    Recoverable["EPaxos"],
+):
     """An EPaxos* replica.
 
     The base classes supply mechanics (`concur.parts`), and call these methods:
@@ -932,6 +939,9 @@ class Replica(Snapshots["EPaxos"], Batching["EPaxos"], Rejoining["EPaxos"], Inca
     def handle_take_snapshot(self, source: str, m: TakeSnapshot) -> None:
         if source == self.id and self.unsaved_commands:
             self.propose_checkpoint()
+
+    def stored_log(self) -> StoredLog:
+        return StoredLog()  # commits are durable, and an uncommitted instance has no order yet
 
     def executed_mark(self) -> Mark:
         text = msgspec.json.encode((self.checkpoint, self.done.lanes.items())).decode()

@@ -22,6 +22,7 @@ from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.leader_liveness import LeaderLiveness
 from concur.parts.membership import ClaimLeadership
+from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.protocols.multi_paxos.messages import (
     NO_BALLOT,
@@ -90,6 +91,7 @@ class Replica(
     LeaderLiveness["MultiPaxos"],
     Rejoining["MultiPaxos"],
     Incarnations["MultiPaxos"],
+    Recoverable["MultiPaxos"],
 ):
     """A Multi-Paxos replica.
 
@@ -729,6 +731,13 @@ class Replica(
         self.recover_if_caught_up()
 
     # --- snapshots (PML 5.4) ----------------------------------------------------------------------
+
+    def stored_log(self) -> StoredLog:
+        ballot, values = self.promised, list[Value]()
+        while (vote := self.votes.get(self.committed + len(values) + 1)) is not None:
+            ballot = self.promised if vote.chosen else vote.ballot  # a learned value has no ballot
+            values.append(vote.value)
+        return StoredLog(ballot[:1], tuple(values))
 
     def executed_mark(self) -> Mark | None:
         return self.committed, ""

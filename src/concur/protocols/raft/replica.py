@@ -33,6 +33,7 @@ from concur.parts.membership import (
     TransferLeadership,
     from_operators,
 )
+from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.parts.reorder import ReorderBuffer
 from concur.protocols.raft.configuration import (
@@ -103,7 +104,11 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Replica(
-    SlicedExecution["Raft"], LeaderLiveness["Raft"], OrderReplies["Raft"], Rejoining["Raft"]
+    SlicedExecution["Raft"],
+    LeaderLiveness["Raft"],
+    OrderReplies["Raft"],
+    Rejoining["Raft"],
+    Recoverable["Raft"],
 ):
     """A Raft server.
 
@@ -982,6 +987,10 @@ class Replica(
         self.lease_rounds, self.leased_until = (), 0
 
     # --- snapshots (section 7) --------------------------------------------------------------------
+
+    def stored_log(self) -> StoredLog:
+        batches = tuple([entry.commands for entry in stored_after(self.log, self.committed)])
+        return StoredLog((self.term_at(self.log.last_index),), batches)
 
     def executed_mark(self) -> Mark | None:
         # While a fetched snapshot is being saved, the log does not reach the executed state.

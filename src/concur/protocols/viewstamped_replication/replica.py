@@ -30,6 +30,7 @@ from concur.parts.membership import (
     TransferLeadership,
     from_operators,
 )
+from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.parts.reorder import ReorderBuffer
 from concur.protocols.viewstamped_replication.messages import (
@@ -93,6 +94,7 @@ class BaseReplica(
     SlicedExecution["ViewstampedReplication"],
     LeaderLiveness["ViewstampedReplication"],
     Incarnations["ViewstampedReplication"],
+    Recoverable["ViewstampedReplication"],
 ):
     """A replica of a group with fixed membership."""
 
@@ -953,6 +955,10 @@ class BaseReplica(
         decode(encode(found), Configuration)
         if found.start > snapshot.mark[0] or not found.members or snapshot.mark[1]:
             raise BadInput(f"snapshot at {snapshot.mark}: invalid mark or configuration {found}")
+
+    def stored_log(self) -> StoredLog:
+        batches = tuple([entry.commands for entry in stored_after(self.log, self.committed)])
+        return StoredLog((self.configuration.epoch, self.last_normal_view), batches)
 
     def executed_mark(self) -> Mark | None:
         # A snapshot must record the configuration of the epoch in which its state was executed.

@@ -30,6 +30,7 @@ from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
 from concur.parts.membership import ChangeMembers, ClaimLeadership, TransferLeadership
 from concur.parts.parameters import HeartbeatProtocol
 from concur.parts.reads import QuorumReads
+from concur.parts.recovery import Recoverable
 from concur.parts.transfer import Snapshots, TakeSnapshot
 from concur.protocols.epaxos.messages import Ping, Pong
 from concur.sessions import Session, Sessions
@@ -84,7 +85,7 @@ def memo_in(sessions: Sessions) -> bytes:
     return b"" if entry is None else entry.results[0][1] or b""
 
 
-class Loglet(Snapshots[Any], Batching[Any]):
+class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
     """The base class of loglets. List it before the protocol's replica among the bases."""
 
     protocol: ClassVar[type[HeartbeatProtocol]]

@@ -28,6 +28,7 @@ from concur.parts import parameters as shared
 from concur.parts.batching import BATCH_BYTES_MAX
 from concur.parts.execution import SlicedExecution
 from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.recovery import StoredLog, stored_after
 from concur.parts.reorder import ReorderBuffer
 from concur.parts.transfer import FetchSnapshot, SnapshotChunk
 from concur.protocols.virtual_log.loglet import BARRIER, Loglet, envelope_for
@@ -346,6 +347,11 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
             self.announce_seal()
         else:
             self.send(self.leader, Appended(self.log.last_index))
+
+    def stored_log(self) -> StoredLog:
+        last = self.log.last_index if self.stop < 0 else self.stop
+        commands = stored_after(self.log, self.committed)[: last - self.committed]
+        return StoredLog((), (commands,))
 
     def executed_mark(self) -> Mark | None:
         return self.committed, ""

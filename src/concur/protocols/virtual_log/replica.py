@@ -21,6 +21,7 @@ from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Read, Request
 from concur.parts.membership import ChangeMembers, Done, Refused, TransferLeadership, from_operators
 from concur.parts.reads import QuorumReads
+from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import has_lost_state
 from concur.parts.switching import Rejected, Switch
 from concur.parts.transfer import Snapshots, TakeSnapshot
@@ -94,7 +95,7 @@ class Pending(msgspec.Struct, frozen=True, array_like=True):
     leader: str
 
 
-class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"]):
+class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["VirtualLog"]):
     """A replica of the virtual log.
 
     `latest` is the last segment known to be chosen, and `current` the one that this replica has
@@ -430,6 +431,15 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"]):
         loglet = self.serving
         if loglet is not None and self.executed > self.current.start:
             loglet.handle_take_snapshot(source, m)
+
+    def stored_log(self) -> StoredLog:
+        """Return the log of the current segment. Executing its barrier may open the next one."""
+        ballot, batches = StoredLog() if self.loglet is None else self.loglet.stored_log()
+        return StoredLog((self.current.number, *ballot), batches)
+
+    def execute(self, command: Command) -> bytes | None:
+        """Execute a command of `stored_log`. Otherwise the loglets execute by themselves."""
+        return None if self.loglet is None else self.loglet.execute(command)
 
     def executed_mark(self) -> Mark | None:
         loglet = self.loglet

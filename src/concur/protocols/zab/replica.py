@@ -20,6 +20,7 @@ from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.membership import ClaimLeadership
+from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.protocols.zab.messages import (
     Ack,
@@ -56,7 +57,7 @@ def snapshot_zxid(mark: Mark) -> Zxid | None:
     return (int(epoch), index) if epoch.isdecimal() and len(epoch) < 16 else None
 
 
-class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"]):
+class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Recoverable["Zab"]):
     """A Zab replica.
 
     The base classes queue and batch commands, serve reads, send heartbeats, execute the log and
@@ -574,6 +575,10 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"]):
         return len(replicas) >= self.majority
 
     # --- snapshots --------------------------------------------------------------------------------
+
+    def stored_log(self) -> StoredLog:
+        batches = tuple([entry.commands for entry in stored_after(self.log, self.committed)])
+        return StoredLog((self.current_epoch, self.epoch_at(self.log.last_index)), batches)
 
     def executed_mark(self) -> Mark | None:
         return None if self.installing else (self.committed, str(self.epoch_at(self.committed)))
