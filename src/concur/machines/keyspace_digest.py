@@ -1,0 +1,72 @@
+"""The logical contents of the Redis machine, for `Machine.digest_items`.
+
+A page is one item, so that the work does not grow with the number of short strings. Two things
+depend on a replica's history and not only on its contents: which short strings are loose, and which
+expired keys have been swept. A page that holds either is first put into canonical form, with every
+short string packed and every expired key removed.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from concur.machines.digest import entries
+from concur.machines.key_table import PACKED_BYTES_MAX, page_of
+from concur.machines.keyspace import EXPIRY_SHARDS, EXPIRY_SHIFT, Keyspace
+from concur.machines.pages import LOOSE, Expiring, exchange, find, keys_of
+from concur.machines.redis_values import Hash, List
+
+VERSION = 1
+"""Increase it whenever equal contents would give other items than in the last release."""
+
+
+def contents(state: Keyspace) -> Iterator[Any]:
+    """Yield the items of all databases, and of the state that they share."""
+    shared, channels = state.shared, state.shared.channels
+    yield "redis", VERSION, state.now_ms, shared.watches, shared.claims, channels.end, channels.size
+    for message in entries(channels.messages):
+        yield "message", message
+    for database, space in ((0, state), *state.databases.items()):
+        for stamp in entries(space.watched) if space.watched else ():
+            yield "watched", database, stamp
+        yield from _keys(database, space)
+
+
+def _keys(database: int, space: Keyspace) -> Iterator[Any]:
+    table, live = space.values, len(space.values)
+    loose: dict[int, tuple[bytes, ...]] = {}
+    for key, _ in entries(table.loose):
+        number = page_of(key)
+        loose[number] = (*loose.get(number, ()), key)
+        yield None
+    unswept: set[int] = set()
+    for bucket, numbers in entries(space.by_expiry):
+        if bucket // EXPIRY_SHARDS <= space.now_ms >> EXPIRY_SHIFT:
+            unswept.update(memoryview(numbers).cast("I"))
+        yield None
+    for number, page in entries(table.pages):
+        for key in keys_of(page) if number in unswept else loose.get(number, ()):
+            stored = find(page, key)
+            if stored is LOOSE:
+                stored = table.loose.get(key)
+            value, at_ms = (
+                (stored.value, stored.at_ms) if type(stored) is Expiring else (stored, None)
+            )
+            if at_ms is not None and at_ms <= space.now_ms:
+                page, live = exchange(page, key, None)[0], live - 1
+            elif type(value) is bytes and len(value) <= PACKED_BYTES_MAX:
+                page = exchange(page, key, stored)[0]
+            else:
+                yield from _large((database, key, at_ms), value)
+        yield ("page", database, number, page) if page else None
+    yield ("keys", database, live) if live else None
+
+
+def _large(name: Any, value: Any) -> Iterator[Any]:
+    if type(value) is Hash:
+        for field in entries(value.fields):
+            yield "field", name, field
+    elif type(value) is List:
+        for index, element in entries(value.items):
+            yield "element", name, index - value.first, element
+    else:
+        yield "string", name, value
