@@ -22,7 +22,7 @@ exception's type name and message. That result is as deterministic as the code t
 
 import re
 import threading
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeAlias, TypeVar, Union, get_type_hints
 
@@ -358,6 +358,16 @@ class Machine(Generic[S, C]):
         A member then refuses a joining server that creates its machine by name. The default is "".
         """
         return ""
+
+    def digest_items(self, state: S) -> Iterable[Any] | None:
+        """Return the logical contents of `state` in small pieces, or None (the default) to opt out.
+
+        The replicas of a real cluster compare a digest of these items (docs/divergence.md). An item
+        is any value that a node may hold. Their order is ignored, and so is an item that is None.
+        States that no command can tell apart must give the same items, also after `restore`. A
+        replica handles other events between two items, so yield those of a large state one by one.
+        """
+        return None
 
     def capture(self, state: S) -> Any:
         """Return the value that a protocol stores in its snapshot; by default `state` itself."""

@@ -14,7 +14,7 @@ writes to answer retries, and a leader sends nothing while it copies the results
 """
 
 from collections import deque
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -234,6 +234,9 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     def after_restore(self, state: S, now_ms: int) -> S:
         return self.inner.after_restore(state, now_ms)
+
+    def digest_items(self, state: S) -> Iterable[Any] | None:
+        return self.inner.digest_items(state)
 
     def capture(self, state: S) -> Any:
         return self.inner.capture(state)

@@ -14,7 +14,7 @@ history of those operations can be checked against either machine.
 """
 
 import re
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from operator import attrgetter
 from typing import Any
 
@@ -44,6 +44,7 @@ from concur.machines.keyspace import (
     with_database,
     with_shared,
 )
+from concur.machines.keyspace_digest import contents
 from concur.machines.keyspace_snapshot import from_snapshot, from_snapshot_steps, to_snapshot
 from concur.machines.redis_collections import APPLY as COLLECTIONS
 from concur.machines.redis_collections import TOO_COSTLY, bounded
@@ -363,6 +364,9 @@ class Redis(Machine[Keyspace, Any]):
         if type(self).restore is not Redis.restore:
             return super().restore_steps(read, size)
         return from_snapshot_steps(read, size)
+
+    def digest_items(self, state: Keyspace) -> Iterable[Any]:
+        return contents(state)
 
     def capture(self, state: Keyspace) -> Keyspace:
         settle(state)
