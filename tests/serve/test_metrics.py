@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -162,7 +163,9 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     made = Clock()
-    monkeypatch.setattr(watchdog, "time", made)
+    monkeypatch.setattr(
+        watchdog, "env", SimpleNamespace(wall_s=made.time, monotonic=made.monotonic)
+    )
     return made
 
 

@@ -101,6 +101,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     ) -> Iterator[http.client.HTTPResponse]:
         """Send a request, and yield the response with its body unread. Raises as `request` does."""
         from concur.serve.net.tls import verifying_context
+        from concur.serve.system.environment import env
 
         connection: http.client.HTTPConnection
         if self.https:
@@ -112,6 +113,8 @@ class Endpoint(msgspec.Struct, frozen=True):
             connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout_s)
         headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         try:
+            if not self.https:
+                connection.sock = env.connect((self.host, self.port), timeout_s)
             connection.request(method, target, headers=headers)
             yield connection.getresponse()
         except http.client.RemoteDisconnected:  # a Redis port does this, for example

@@ -22,6 +22,7 @@ from concur._internal.steps import finish
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.serve.storage.disk import PIECE_BYTES, Disk
+from concur.serve.system.environment import env
 
 FORMAT = 1
 HEADER_BYTES_MAX = 64 << 10
@@ -77,7 +78,7 @@ def encode(header: Header, machine: Machine[Any, Any], state: Any) -> bytes:
     """Return the contents of a backup of `state`, after checking that it can be restored."""
     data = machine.snapshot(state)
     machine.restore(data)
-    created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    created = datetime.fromtimestamp(env.wall_s(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     header = msgspec.structs.replace(header, created=created, state_bytes=len(data))
     head = b"concur backup %d\n%b\n" % (FORMAT, msgspec.json.encode(header))
     checksum = sha256(head)

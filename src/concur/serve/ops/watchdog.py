@@ -2,10 +2,10 @@
 
 import logging
 import math
-import time
 from collections import Counter
 
 from concur.serve.ops.histogram import DurationHistogram
+from concur.serve.system.environment import env
 
 SLOW_SYNC_NS = 100_000_000
 """Syncs this slow are logged: a leader with such a disk is close to losing its leadership."""
@@ -24,13 +24,13 @@ class Watchdog:
         self._counters = counters
         self._slow = 0
         self._slow_logged_s = -math.inf
-        self._wall_s, self._uptime_s = time.time(), time.monotonic()
+        self._wall_s, self._uptime_s = env.wall_s(), env.monotonic()
 
     def record_sync(self, took_ns: int) -> None:
         self._counters["syncs"] += 1
         self.sync_times.record(took_ns)
         if took_ns >= SLOW_SYNC_NS:
-            self._slow_sync(took_ns * 1e-6, time.monotonic())
+            self._slow_sync(took_ns * 1e-6, env.monotonic())
 
     def _slow_sync(self, took_ms: float, now_s: float) -> None:
         self._slow += 1
@@ -44,7 +44,7 @@ class Watchdog:
 
     def compare_clocks(self, expected_s: float) -> None:
         """Detect clock jumps and stalls. Call this every `expected_s` of event-loop time."""
-        wall_s, uptime_s = time.time(), time.monotonic()
+        wall_s, uptime_s = env.wall_s(), env.monotonic()
         passed_s = uptime_s - self._uptime_s
         jump_s = wall_s - self._wall_s - passed_s
         self._wall_s, self._uptime_s = wall_s, uptime_s

@@ -27,6 +27,7 @@ from typing import Any
 
 from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
+from concur.serve.system.environment import env
 
 SECTOR_BYTES = 512
 """The unit that even old disks write atomically."""
@@ -220,7 +221,9 @@ class Disk:
         Freeing a large file takes long enough to stall the event loop.
         """
         pending = tuple(names)
-        if pending:
+        if not env.concurrent:
+            self._discard(pending)
+        elif pending:
             self._removing = [t for t in self._removing if t.is_alive()]
             self._removing.append(threading.Thread(target=self._discard, args=(pending,)))
             self._removing[-1].start()

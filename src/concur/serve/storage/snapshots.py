@@ -16,7 +16,7 @@ once the file is durable.
 
 If the child dies or the disk is full, the failure is logged and the save is retried after RETRY_S.
 The previous snapshot is kept until a newer one is durable. Without `os.fork`, a thread does the
-work. On a disk that is not `concurrent`, snapshots are saved synchronously.
+work. If the disk or `env` is not `concurrent`, snapshots are saved synchronously.
 """
 
 import contextlib
@@ -28,7 +28,6 @@ import signal
 import struct
 import sys
 import threading
-import time
 import warnings
 from collections import deque
 from collections.abc import Callable
@@ -46,6 +45,7 @@ from concur.parts.snapshot_decoder import decode_steps, running_digest
 from concur.parts.transfer import decode_snapshot, encode_snapshot
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.serve.storage.identity import ADVICE
+from concur.serve.system.environment import env
 
 NICE = 5
 """The child's niceness. The event loop has priority, but the child still gets a quarter of a busy
@@ -160,9 +160,9 @@ class Saver:
     Not thread-safe. When `fd` becomes readable, call `completed` to collect the finished jobs.
     """
 
-    def __init__(self, disk: Disk, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, disk: Disk, clock: Callable[[], float] | None = None) -> None:
         self.disk = disk
-        self.clock = clock
+        self.clock = clock or env.monotonic
         self.fd, self._wake_fd = os.pipe()
         os.set_blocking(self.fd, False)
         self._queue: deque[Job] = deque()
@@ -194,7 +194,7 @@ class Saver:
         except OSError as error:
             self._finish(str(error))
             return
-        if not self.disk.concurrent:
+        if not (self.disk.concurrent and env.concurrent):
             self._finish(_write_snapshot(self.disk, job, file))
             self.disk.close(file)
         elif hasattr(os, "fork"):
@@ -264,7 +264,7 @@ class Saver:
 
     def _finish(self, error: str) -> None:
         self._results.append(error)
-        os.write(self._wake_fd, b"\0")
+        env.write_pipe(self._wake_fd, b"\0")
 
     def _start_thread(self, target: Callable[..., None], *arguments: Any) -> None:
         self._waiter = threading.Thread(target=target, args=arguments, daemon=True)

@@ -1,4 +1,4 @@
-"""The server's clocks, randomness and threads, in one replaceable object.
+"""The server's clocks, randomness, threads and child processes, in one replaceable object.
 
 Server code gets timers and sockets from the running event loop, files from `Disk`, and the rest of
 the outside world from `env`. A simulation that replaces these runs the real server
@@ -7,6 +7,7 @@ deterministically, on virtual time.
 
 import asyncio
 import os
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -22,8 +23,15 @@ class Environment:
     wall_ns: Callable[[], int] = time.time_ns
     monotonic: Callable[[], float] = time.monotonic
     uptime_ns: Callable[[], int] = uptime_ns
+    thread_time: Callable[[], float] = time.thread_time
     random_bytes: Callable[[int], bytes] = os.urandom
     in_thread: Callable[..., Awaitable[Any]] = asyncio.to_thread
+    concurrent: bool = True
+    """Whether storage may work in a thread or a forked child. If not, it does that work at once."""
+    write_pipe: Callable[[int, bytes], int] = os.write
+    """Writes to a pipe whose other end the event loop may be watching."""
+    connect: Callable[[tuple[str, int], float], socket.socket] = socket.create_connection
+    """Opens a blocking connection with a timeout in seconds, for the command line."""
 
     def wall_s(self) -> float:
         """Return the Unix time in seconds."""
