@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from concur.machines import Adaptor, Machine, MachineCommand, Refused
+from concur.machines.digest import entries
 from concur.values import Map, Set
 
 
@@ -46,6 +47,32 @@ class Good(Machine[Any, Any_]):
 
     def read_only(self, command: Any_) -> bool:
         return isinstance(command, Look)
+
+
+class Digested(Good):
+    def digest_items(self, state: Any) -> Any:
+        return entries(state)
+
+
+class DigestInHashOrder(Good):
+    def digest_items(self, state: Any) -> Any:
+        yield tuple(set(state))
+        yield state
+
+
+class DigestOfAnAddress(Good):
+    def digest_items(self, state: Any) -> Any:
+        yield id(state), state
+
+
+class DigestOfNothing(Good):
+    def digest_items(self, state: Any) -> Any:
+        return ["the same"]
+
+
+class DigestDoesNotEncode(Good):
+    def digest_items(self, state: Any) -> Any:
+        return [object()]
 
 
 class ReadsTheClock(Good):

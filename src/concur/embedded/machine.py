@@ -1,7 +1,7 @@
 """`Embedded`: the machine of an embedded cluster. It adds the user's objects to `Coordination`."""
 
 import asyncio
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from io import BytesIO
 from itertools import chain
 from typing import Any
@@ -105,6 +105,10 @@ class Embedded(Machine[EmbeddedState, Any]):
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
         return self._store.event(command)  # it describes any command by its encoding
+
+    def digest_items(self, state: EmbeddedState) -> Iterator[Any]:
+        yield from self._store.digest_items(state.store)
+        yield from self._executor.digest_items(state.objects)
 
     def snapshot(self, state: EmbeddedState) -> bytes:
         parts = store_snapshot.to_frames(state.store), objects_snapshot.to_frames(state.objects)

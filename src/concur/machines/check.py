@@ -20,7 +20,7 @@ from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.machines.load import load
-from concur.machines.probe import Report, show
+from concur.machines.probe import DIGEST_HINT, Report, show
 from concur.machines.sampling import Sampler
 
 SEQUENCE_COMMANDS = 150
@@ -50,6 +50,8 @@ def check_machine(
     * states hold only immutable values, results can be encoded, and commands and snapshots survive
       a round trip;
     * a replica restored from a snapshot halfway through behaves like the others;
+    * `digest_items`, if the machine has it, gives the same digest in both processes and after a
+      restore, and notices each type of command that changes a result;
     * `read_only` commands change nothing, and `command` is the inverse of `event`;
     * `conflicts` is symmetric, and commands that `conflicts` or `key` declares independent commute
       (on sampled pairs).
@@ -121,6 +123,11 @@ def _compare(
                 f"were equal. Either the states differ, or snapshot() has no canonical order. "
                 f"{cause}"
             )
+    if left.digests != right.digests:
+        raise CheckFailed(
+            f"{where}: the digest differs between two processes with different PYTHONHASHSEED, "
+            f"although the snapshots were equal. {DIGEST_HINT}"
+        )
 
 
 def _sequences(

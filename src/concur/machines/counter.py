@@ -2,6 +2,7 @@
 commute.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
 from concur.errors import BadInput
@@ -73,6 +74,9 @@ class Counter(Machine[int, CounterCommand]):
 
     def conflicts(self, a: CounterCommand, b: CounterCommand) -> bool:
         return type(a) is not type(b) or type(a) is FetchAdd
+
+    def digest_items(self, state: int) -> Iterable[Any]:
+        return (state,)
 
     def event(self, command: CounterCommand) -> tuple[str, Any, Any]:
         if isinstance(command, Read):

@@ -8,6 +8,8 @@ from collections.abc import Callable, Generator, Iterable
 from hashlib import blake2b
 from typing import Any, TypeVar
 
+from concur._internal.steps import finish
+from concur.machines.base import Machine
 from concur.messages import encode
 from concur.values import Map
 
@@ -42,3 +44,16 @@ def digest_steps(items: Iterable[Any], pause: Callable[[], bool]) -> Generator[N
         if pause():
             yield
     return (total % (1 << 8 * DIGEST_BYTES)).to_bytes(DIGEST_BYTES)
+
+
+def digest_of(machine: Machine[Any, Any], state: Any) -> bytes | None:
+    """Return the digest of `state`, or None if `machine` has none.
+
+    Examples
+    --------
+    >>> from concur.machines import KeyValue
+    >>> digest_of(KeyValue(), Map({"a": 1})) == digest_of(KeyValue(), Map({"a": True}))
+    False
+    """
+    items = machine.digest_items(state)
+    return None if items is None else finish(digest_steps(items, lambda: False))

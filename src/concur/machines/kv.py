@@ -6,6 +6,7 @@ None stands for an absent key. Reading an absent key returns None and putting No
 
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Iterable
 from typing import Any
 
 from concur.errors import BadInput
@@ -19,6 +20,7 @@ from concur.machines.base import (
     same,
     scalar_error,
 )
+from concur.machines.digest import entries
 from concur.values import Map
 
 KEY_LENGTH_MAX = 1024
@@ -162,6 +164,9 @@ class KeyValue(Machine[KvState, KvCommand]):
 
     def key(self, command: KvCommand) -> str | None:
         return None if isinstance(command, Scan) else command.key
+
+    def digest_items(self, state: KvState) -> Iterable[Any]:
+        return entries(state)
 
     def event(self, command: KvCommand) -> tuple[str, Any, Any]:
         kind = type(command)

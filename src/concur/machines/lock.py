@@ -5,6 +5,7 @@ resume. Each grant therefore carries a token larger than all earlier ones, and t
 reject any token smaller than the largest that it has seen.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -85,6 +86,9 @@ class Lock(Machine[LockState, LockCommand]):
 
     def read_only(self, command: LockCommand) -> bool:
         return type(command) is Holder
+
+    def digest_items(self, state: LockState) -> Iterable[Any]:
+        return (state,)
 
     def event(self, command: LockCommand) -> tuple[str, Any, Any]:
         if isinstance(command, Acquire):

@@ -19,6 +19,7 @@ from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines.base import Machine, MachineError, result_error
+from concur.machines.digest import digest_of
 from concur.machines.load import load
 from concur.values import Map, Set
 
@@ -30,10 +31,11 @@ BUG_ERRORS = (NameError, AttributeError, TypeError, ImportError)
 
 
 class Trace(msgspec.Struct):
-    """The encoded results and snapshots of one command sequence, for the parent to compare."""
+    """The results, snapshots and digests of one command sequence, for the parent to compare."""
 
     results: list[bytes] = []
     snapshots: list[bytes] = []
+    digests: list[bytes | None] = []
 
 
 class Report(msgspec.Struct):
@@ -82,6 +84,8 @@ class Probe:
         self.machine = machine
         self.raised: dict[str, list[BaseException | None]] = {}
         self.deferred: str | None = None
+        self.digested: set[str] = set()  # the kinds of command that have changed the digest
+        self.missed: dict[str, str] = {}  # by kind, a visible change that left the digest alone
 
     def sequence(self, bodies: list[bytes]) -> Trace:
         """Apply one sequence of encoded commands, running every check, and return its trace."""
@@ -91,6 +95,7 @@ class Probe:
         for command in commands:
             self.check_event(command)
         state = self.start()
+        digest = self.digest(state)
         half: Any = None
         past: list[tuple[Any, Any, str]] = []  # (state, its frozen copy, the command applied)
         for number, command in enumerate(commands):
@@ -119,7 +124,13 @@ class Probe:
                         f"read_only({show(command)}) is True, but applying it changed the state "
                         f"to {show(after)}. Return False for it, or leave the state alone in apply."
                     )
+            previous, digest = digest, self.digest(after)
+            if digest != previous:
+                self.digested.add(kind_of(command))
+            elif digest is not None and machine.pure and freeze(after) != before:
+                self.note_missed(command, state, after, commands)
             state = after
+            trace.digests.append(digest)
             trace.results.append(machine.encode_result(result))
             if number % 10 == 9 or number == len(bodies) - 1:
                 trace.snapshots.append(self.check_snapshot(state, what))
@@ -179,7 +190,12 @@ class Probe:
         return pair
 
     def finish(self) -> None:
-        """Fail if some command type always raised an exception that indicates a bug."""
+        """Fail if a command type always raised what indicates a bug, or is never in the digest."""
+        for kind in sorted(self.missed.keys() - self.digested):
+            raise Failure(
+                f"digest_items() misses a part of the state: {self.missed[kind]}, but no {kind} "
+                "changed the digest. Yield everything that a result can depend on."
+            )
         for kind, outcomes in sorted(self.raised.items()):
             if len(outcomes) >= 5 and all(isinstance(error, BUG_ERRORS) for error in outcomes):
                 error = outcomes[0]
@@ -253,6 +269,23 @@ class Probe:
                 state = after
             raise Failure(f"the state {what} holds {problem}")
 
+    def digest(self, state: Any) -> bytes | None:
+        try:
+            return digest_of(self.machine, state)
+        except Exception as error:
+            raise Failure(
+                f"digest_items({show(state)}) raised {type(error).__name__}: {error}. It must "
+                "accept every state, and yield only values that a node may hold."
+            ) from None
+
+    def note_missed(self, command: Any, before: Any, after: Any, commands: list[Any]) -> None:
+        """Record whether one of `commands` tells apart two states that have the same digest."""
+        if (kind := kind_of(command)) not in self.missed and kind not in self.digested:
+            for other in commands:
+                if freeze(self.apply(before, other)[1]) != freeze(self.apply(after, other)[1]):
+                    self.missed[kind] = f"{show(command)} changed the result of {show(other)}"
+                    return
+
     def check_snapshot(self, state: Any, what: str) -> bytes:
         """Return the snapshot of `state`, after checking that it survives a round trip."""
         machine = self.machine
@@ -280,6 +313,8 @@ class Probe:
                 f"{show(back)}, snapshots {show(data)} and {show(again)}. Put all of the state "
                 "into the snapshot, and restore all of it."
             )
+        if self.digest(back) != self.digest(state):
+            raise Failure(f"restore(snapshot()) {what} has another digest. {DIGEST_HINT}")
         return data
 
     def check_resume(self, half: bytes, commands: list[Any], trace: Trace) -> None:
@@ -299,6 +334,10 @@ class Probe:
                 "a replica restored from a snapshot in the middle ended with another snapshot "
                 "than one that applied everything. Put all of the state into the snapshot, in a "
                 "canonical order."
+            )
+        if self.digest(state) != trace.digests[-1]:
+            raise Failure(
+                f"a replica restored in the middle ended with another digest. {DIGEST_HINT}"
             )
 
     def check_pairs(self, commands: list[Any], past: list[tuple[Any, Any, str]]) -> None:
@@ -348,6 +387,10 @@ class Probe:
 HIDDEN_INPUT_HINT = (
     "The machine uses a hidden input, such as its own attribute, a global, a clock or randomness. "
     "Keep everything in the state, and let the client put times and random numbers in the command."
+)
+DIGEST_HINT = (
+    "Replicas would report a divergence. Make digest_items() depend only on the logical contents, "
+    "and not on their layout, on the order of a set or a map within one item, or on hash()."
 )
 MUTATION_HINT = (
     "Build a new state instead: Map.put and Set.add return new collections, frozen Structs have "

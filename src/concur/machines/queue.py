@@ -4,6 +4,7 @@ Every name denotes a queue, which is initially empty. Dequeuing from an empty qu
 None cannot be enqueued.
 """
 
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -18,6 +19,7 @@ from concur.machines.base import (
     length_error,
     scalar_error,
 )
+from concur.machines.digest import entries
 from concur.values import Map
 
 NAME_LENGTH_MAX = 1024
@@ -129,6 +131,11 @@ class Queue(Machine[QueueState, QueueCommand]):
 
     def key(self, command: QueueCommand) -> str:
         return command.queue
+
+    def digest_items(self, state: QueueState) -> Iterator[Any]:
+        for name, items in entries(state):
+            for index, value in entries(items.values):
+                yield name, index - items.first, value
 
     def event(self, command: QueueCommand) -> tuple[str, Any, Any]:
         if isinstance(command, Enqueue):

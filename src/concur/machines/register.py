@@ -1,5 +1,6 @@
 """A single-register state machine: read, write and compare-and-set."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from concur.errors import BadInput
@@ -62,6 +63,9 @@ class Register(Machine[Scalar, RegisterCommand]):
 
     def read_only(self, command: RegisterCommand) -> bool:
         return type(command) is Read
+
+    def digest_items(self, state: Scalar) -> Iterable[Any]:
+        return (state,)
 
     def event(self, command: RegisterCommand) -> tuple[str, Any, Any]:
         if isinstance(command, Cas):

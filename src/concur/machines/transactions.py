@@ -5,10 +5,12 @@ values that it read. The four command types let a protocol declare which kinds i
 history, each is one `txn` operation of Elle's rw-register model.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
 from concur.errors import BadInput
 from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, scalar_error
+from concur.machines.digest import entries
 from concur.machines.kv import KEY_LENGTH_MAX
 from concur.values import Map
 
@@ -114,6 +116,9 @@ class Transactions(Machine[Map[str, Scalar], Transaction]):
         (read_a, wrote_a), (read_b, wrote_b) = accesses(a), accesses(b)
         written_a, written_b = dict(wrote_a).keys(), dict(wrote_b).keys()
         return bool(written_a & {*read_b, *written_b} or written_b & set(read_a))
+
+    def digest_items(self, state: Map[str, Scalar]) -> Iterable[Any]:
+        return entries(state)
 
     def event(self, command: Transaction) -> tuple[str, Any, Any]:
         return "txn", None, _steps(command, (None,) * len(accesses(command)[0]))

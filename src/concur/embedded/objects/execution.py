@@ -10,7 +10,7 @@ start cannot lock the others out. It is upgraded when all members have announced
 import re
 import sys
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import PurePath
 from typing import Annotated, Any
 
@@ -32,6 +32,9 @@ MESSAGE_LENGTH_MAX = 2000
 
 FRAMES_MAX = 8
 """The most frames of an exception's traceback that reach the caller."""
+
+DIGEST_VERSION = 1
+"""Increase it whenever equal contents would give other `digest_items` than in the last release."""
 
 OK, RAISED, MISMATCH, PENDING = "ok", "raised", "mismatch", "pending"
 """A result is one of these and an encoded value: the method's result, its error, or a message."""
@@ -156,6 +159,18 @@ class Executor:
             code = None if old is None else self._code(old.release)
             return state, (RAISED, _encode_error(error, code))
         return replace(state, instances=state.instances.put(name, new)), (OK, result)
+
+    def digest_items(self, state: ObjectsState) -> Iterator[Any]:
+        """Yield the logical contents of `state`. Raises MissingCode.
+
+        Whether a field that has its default value is stored depends on the identity of containers,
+        which a snapshot does not keep. Every field is therefore listed.
+        """
+        yield "objects", DIGEST_VERSION, state.replicas
+        for name, instance in state.instances.items():
+            yield "object", instance.release
+            for field, default in self._code(instance.release).defaults.items():
+                yield from stored.contents((name, field), instance.fields.get(field, default))
 
     def _code(self, release: Release) -> Code:
         code = self.versions.get(release.name, {}).get(release.version)

@@ -142,6 +142,28 @@ def unchanged(new: Any, old: Any) -> bool:
     return kind is not StoredDict and kind is not StoredList and bool(new == old)
 
 
+def contents(path: tuple[Any, ...], value: Any) -> Iterator[Any]:
+    """Yield the items of a stored value for `Machine.digest_items`, each with its place.
+
+    The order of a dict or a set is left out: a method may have taken it from a built-in set.
+    """
+    kind = type(value)
+    label: Any
+    parts: Iterable[tuple[Any, Any]]
+    if kind is StoredDict:
+        label = "set" if value.is_set else "dict"
+        parts = ((encode(each.key), each.value) for each in value.walk())
+    elif kind is Record:
+        label, parts = value.kind, value.fields
+    elif kind is tuple or kind is StoredList:
+        label, parts = kind.__name__, enumerate(value)
+    else:  # the bits of a NaN depend on the processor
+        label, parts = ["float", repr(value)] if kind is float else [to_arrays(value)], ()
+    yield path, label
+    for place, part in parts:
+        yield from contents((*path, place), part)
+
+
 def to_arrays(value: Any) -> Any:
     """Convert a stored value to scalars and nested lists."""
     kind = type(value)

@@ -1,6 +1,6 @@
 """`Coordination`: the state machine beneath the embedded store and its recipes."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from io import BytesIO
 from typing import Any, get_args
 
@@ -14,6 +14,7 @@ from concur.machines.coordination import history, leases, tree
 from concur.machines.coordination.operations import Transaction, put_all
 from concur.machines.coordination.snapshot import from_frames, to_frames
 from concur.machines.coordination.state import State
+from concur.machines.digest import entries
 from concur.machines.frames import FrameReader, join_frames
 
 EXPIRED_MAX = 1000
@@ -23,6 +24,9 @@ RESTORE_GAP = 10**9
 """The least that a restore adds to the revision, whatever the clock says. Replicas apply it again
 at each start until they have a snapshot, so it is part of the storage format.
 """
+
+DIGEST_VERSION = 1
+"""Increase it whenever equal contents would give other `digest_items` than in the last release."""
 
 _REVISION_BYTES_MAX = 9
 _encode = msgspec.msgpack.Encoder().encode
@@ -74,6 +78,20 @@ class Coordination(Machine[State, c.Command]):
 
     def read_only(self, command: c.Command) -> bool:
         return c.read_only(command)
+
+    def digest_items(self, state: State) -> Iterator[Any]:
+        past, table = state.history, state.leases
+        yield DIGEST_VERSION, state.revision, len(state.items), state.size, state.limits
+        yield "marks", past.compacted, table.clock_ms, table.last_id
+        for key in tree.walk(state.keys):
+            yield key, state.items.get(key)
+        for id, lease in entries(table.table):
+            yield "lease", id, lease.ttl_ms, lease.deadline_ms
+            for key in tree.walk(lease.keys):
+                yield "leased", id, key
+        for events in history.since(past, past.compacted):
+            for event in events:  # each names its revision
+                yield "event", event
 
     def event(self, command: c.Command) -> tuple[str, Any, Any]:
         f, *fields = self.decode_result(_encode(command))  # nested commands become tuples
