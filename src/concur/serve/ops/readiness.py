@@ -130,8 +130,8 @@ class Readiness:
         self.caught_up = True
         return ""
 
-    def send_probe(self) -> "asyncio.Future[Outcome]":
-        """Submit the probe command through the node's client."""
+    def send_probe(self, body: bytes = PROBE) -> "asyncio.Future[Outcome]":
+        """Submit the probe, or another `body` that changes nothing, through the node's client."""
         self._sent_s = env.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         on_outcome: Done = done.set_result
@@ -140,5 +140,5 @@ class Readiness:
             on_outcome = pacer.track(on_outcome)
             pacer.request_batch()  # waiting writes are not sent with the probe
             done.add_done_callback(lambda _: pacer.request_batch())
-        self.server.host.invoke(self.server.client, PROBE, on_outcome)
+        self.server.host.invoke(self.server.client, body, on_outcome)
         return done
