@@ -305,6 +305,15 @@ class Protocol(_Described):
         """
         return (count - 1) // 2 if self.tags.crash_tolerant else 0
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        """Return the lasting faults, such as "deaf", with which a few sick servers can stop it.
+
+        Campaigns inject every other lasting fault (docs/faults.md) on as many servers as may crash,
+        and require reads and writes to complete. None, the default, declares nothing, and campaigns
+        then inject none. `replicas` is the size of the cluster.
+        """
+        return None
+
     def allows_thrifty(self, replicas: int) -> bool:
         """Return whether a driver may delay a proposal to the followers beyond a majority.
 

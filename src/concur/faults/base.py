@@ -26,6 +26,8 @@ class FaultTarget(typing.Protocol):
     """The host that was last observed to become leader, or "" if there has been none."""
     replica_hosts: tuple[str, ...]
     """All hosts except those of clients, in order."""
+    lost: set[str]
+    """The servers that have lost their state and not yet recovered it."""
     now: int
     """Virtual time in ns."""
     on_observe: Callable[[Any, Any, int], None] | None

@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Literal
 import msgspec
 
 from concur.effects import Observe
+from concur.errors import BadInput
 from concur.faults.base import Fault, FaultTarget, resolve
 from concur.node import seconds
 from concur.parts.membership import Order
@@ -584,6 +585,98 @@ class _Trigger:
             effect.end(self.cluster, state)
 
 
+# --- faults that never heal -----------------------------------------------------------------------
+
+Ailment = Literal[
+    "deaf", "mute", "cut-link", "flapping", "lasting-slow-disk",
+    "slow-cpu", "paused", "crash-looping", "wiped",
+]  # fmt: skip
+
+FOREVER_S = 1e9
+RECOVERY_POLL_S = 0.01
+
+
+class Lasting(Fault, frozen=True):
+    """A server is sick from `at_s` to the end of the run, whenever the schedule heals.
+
+    The fault recurs: it holds for `for_s` and then relents for `gap_s`. With a `for_s` of 0 it
+    never relents. `peer` is the other end of a cut link, `factor` is the slowdown of a disk or CPU,
+    and `clients` is whether a deaf, mute or flapping server's links to the clients fail too.
+
+    It waits while another server recovers lost state, which may need this one.
+    """
+
+    host: str
+    kind: Ailment
+    gap_s: float = 0.0
+    peer: str = ""
+    factor: int = 1
+    clients: bool = False
+
+    def __post_init__(self) -> None:
+        for field, kinds, given in (
+            ("peer", ("cut-link",), bool(self.peer)),
+            ("factor", ("lasting-slow-disk", "slow-cpu"), self.factor != 1),
+        ):
+            if given != (self.kind in kinds):
+                raise BadInput(f"{self.kind} {'takes no' if given else 'needs a'} {field}")
+        recurs = self.for_s or self.gap_s or self.kind in ("flapping", "crash-looping", "wiped")
+        if recurs and not min(self.for_s, self.gap_s) >= 0.001:
+            raise BadInput(f"a recurring {self.kind} fault needs for_s and gap_s of at least 0.001")
+
+    def begin(self, cluster: FaultTarget) -> object:
+        host = resolve(cluster, self.host)
+        if not host:
+            return None
+        bout = self._bout(cluster, host)
+
+        def start(_: object) -> None:
+            if cluster.lost - {host}:
+                cluster.at(cluster.now + seconds(RECOVERY_POLL_S), start)
+            else:
+                strike(None)
+
+        def strike(_: object) -> None:
+            state = bout.begin(cluster)
+            if self.for_s:
+                cluster.at(cluster.now + seconds(self.for_s), relent, state)
+
+        def relent(state: object) -> None:
+            if state is not None:
+                bout.end(cluster, state)
+            cluster.at(cluster.now + seconds(self.gap_s), strike)
+
+        cluster.at(cluster.now, start)  # after the faults of this instant have resolved their hosts
+        return host
+
+    def _bout(self, cluster: FaultTarget, host: str) -> Fault:
+        """Return the passing fault that this one repeats."""
+        others = cluster.all_hosts() if self.clients else cluster.replica_hosts
+        peer = resolve(cluster, self.peer)
+        bouts: dict[Ailment, Fault] = {
+            "deaf": OneWayPartition(at_s=0, sources=others, targets=(host,)),
+            "mute": OneWayPartition(at_s=0, sources=(host,), targets=others),
+            "cut-link": Partition(at_s=0, groups=((host,), (peer,))),
+            "flapping": Isolation(at_s=0, host=host, clients=self.clients),
+            "lasting-slow-disk": SlowDisk(at_s=0, host=host, factor=self.factor),
+            "slow-cpu": SlowNode(at_s=0, host=host, factor=self.factor),
+            "paused": Pause(at_s=0, for_s=self.for_s or FOREVER_S, host=host),
+            "crash-looping": Crash(at_s=0, host=host),
+            "wiped": Wipe(at_s=0, host=host),
+        }
+        return bouts[self.kind]
+
+    def __str__(self) -> str:
+        details = (
+            f"{_display(self.host)} {self.kind}",
+            f"to {self.peer}" if self.peer else "",
+            f"{self.factor} times slower" if self.factor > 1 else "",
+            "with clients too" if self.clients else "",
+            f"{self.for_s:g} s in every {self.for_s + self.gap_s:g} s" if self.for_s else "",
+        )
+        return ", ".join(filter(None, details))
+
+
 AnyFault = (
     Crash
     | TornWrite
@@ -609,6 +702,7 @@ AnyFault = (
     | LeadershipTransfer
     | ProtocolSwitch
     | Triggered
+    | Lasting
 )
 """The fault types that a schedule file may contain."""
 
@@ -619,6 +713,8 @@ def hosts_of(fault: Fault) -> tuple[str, ...]:
         return ()
     if isinstance(fault, Triggered):
         return fault.beside
+    if isinstance(fault, Lasting):
+        return (fault.host, fault.peer) if fault.peer else (fault.host,)
     found: list[str] = []
     for field in fault.__struct_fields__:
         value = getattr(fault, field)

@@ -6,7 +6,8 @@ A schedule specification is one of the following (docs/faults.md):
 * `all`, a random schedule;
 * `steered` or `steered:EPISODE`, a random schedule that aims at rare conditions
   (`concur.faults.episodes`);
-* `kind[=count],...`, the named faults spread over the middle of the run;
+* `kind[=count],...`, the named faults spread over the middle of the run, and then the lasting ones
+  (`concur.faults.lasting`);
 * the path of a `.json` schedule file.
 
 **Bound on data loss.** Any number of replicas may crash at once: their disks survive, so no promise
@@ -50,6 +51,7 @@ from concur.errors import BadInput
 from concur.faults.base import LEADER, Fault, followers
 from concur.faults.catalogue import (
     AnyFault,
+    Lasting,
     MembershipChange,
     Partition,
     ProtocolSwitch,
@@ -59,7 +61,8 @@ from concur.faults.catalogue import (
 )
 from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
 from concur.faults.kinds import KINDS, REGION_DOWN, Kind, Topology, Window, kind_named
-from concur.runtime.tolerance import Tier, tiers_of
+from concur.faults.lasting import LASTING, lasting_obstacle, named_faults
+from concur.runtime.tolerance import Tier, is_tolerated, tiers_of
 
 RANDOM = ("all", "steered", *(f"steered:{name}" for name in EPISODES))
 """The specifications that draw from every fault kind that applies to the protocol."""
@@ -94,6 +97,11 @@ class Schedule(msgspec.Struct, frozen=True):
     core: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
 
+    @property
+    def lasting(self) -> tuple[Lasting, ...]:
+        """The faults that are never healed."""
+        return tuple(fault for fault in self.faults if isinstance(fault, Lasting))
+
     def tolerance(self, protocol: Protocol, members: int) -> int:
         """Return how many replicas may be without state at once, given the initial `members`."""
         sizes = [len(f.members) for f in self.faults if isinstance(f, MembershipChange)]
@@ -111,8 +119,9 @@ class Schedule(msgspec.Struct, frozen=True):
         text = []
         for fault in sorted(self.faults, key=lambda fault: fault.at_s):
             lasts = f", for {fault.for_s:g} s" if fault.for_s else ", until healed"
+            lasts = ", for good" if isinstance(fault, Lasting) else lasts
             text.append(f"{fault.at_s:9.3f} s  {fault}{'' if fault.momentary else lasts}")
-        if self.faults:
+        if len(self.faults) > len(self.lasting):
             rest = f", only {' '.join(self.core)} stay up from now on" if self.core else ""
             text.append(f"{self.heal_at_s:9.3f} s  healed{rest}")
         return text
@@ -186,7 +195,15 @@ def _schedule(
     counts = parse(text)
     if CHANGE in counts:
         topology = reconfigured
-    return spread_schedule(counts, seed, topology, seconds)
+    if counts.keys().isdisjoint(LASTING):
+        return spread_schedule(counts, seed, topology, seconds)
+    # Lasting faults begin when the others, which get half of the run, are healed.
+    passing = {name: count for name, count in counts.items() if name not in LASTING}
+    found = spread_schedule(passing, seed, topology, seconds / 2) if passing else Schedule()
+    heal, refused = found.heal_at_s or _ms(FIRST * seconds, 0.001), obstacles(text, topology)
+    names = [name for name in LASTING if name not in refused for _ in range(counts.get(name, 0))]
+    faults = found.faults + named_faults(names, seed, topology, world.protocol, heal)
+    return Schedule(faults, heal, (), tuple(f"{name}: {why}" for name, why in refused.items()))
 
 
 def topology_of(world: Deployment, tags: Tags) -> Topology:
@@ -241,10 +258,10 @@ def parse(spec: str) -> dict[str, int]:
             raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(RANDOM[1:])}")
         if name.rstrip(": ") == REGION_DOWN:
             raise BadInput(f"faults {spec!r}: no region is named, expected {REGION_DOWN}:REGION")
-        if name not in KINDS and not name.startswith(f"{REGION_DOWN}:"):
+        if name not in (*KINDS, *LASTING) and not name.startswith(f"{REGION_DOWN}:"):
             raise BadInput(
                 f"faults {spec!r}: unknown kind {name!r}, expected {_EXPECTED}, with kinds among "
-                f"{', '.join(KINDS)}, {REGION_DOWN}:REGION"
+                f"{', '.join((*KINDS, *LASTING))}, {REGION_DOWN}:REGION"
             )
         if name in counts:
             raise BadInput(f"faults {spec!r}: {name} is named twice, expected {name}=COUNT")
@@ -271,7 +288,11 @@ def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
         return {focus: why}
     if text in ("none", *RANDOM) or text.startswith("@") or text.endswith(".json"):
         return {}
-    return {name: why for name in parse(text) if (why := kind_named(name).obstacle(topology))}
+    reasons = {
+        n: lasting_obstacle(n, topology) if n in LASTING else kind_named(n).obstacle(topology)
+        for n in parse(text)
+    }
+    return {name: why for name, why in reasons.items() if why}
 
 
 def read_schedule(path: str | os.PathLike[str]) -> Schedule:
@@ -313,6 +334,13 @@ def _validate(found: Schedule, topology: Topology, where: str) -> Schedule:
                 f"{where}: the core leaves {', '.join(down)} down permanently, expected at most "
                 f"{tier.tolerance} of {of}, to keep a quorum"
             )
+    sick = {fault.host for fault in found.lasting}
+    failed = sick.union(host for host in topology.servers if found.core and host not in found.core)
+    if sick and not is_tolerated(failed, topology.tolerance, topology.tiers):
+        raise BadInput(
+            f"{where}: lasting faults leave no quorum without {', '.join(sorted(failed))}, "
+            f"expected them on at most {topology.tolerance} of {len(topology.members)} members"
+        )
     return found
 
 

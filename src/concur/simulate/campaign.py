@@ -19,6 +19,7 @@ from concur.backends import workers
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.faults.kinds import KINDS, Topology, kind_named
+from concur.faults.lasting import LASTING
 from concur.faults.schedule import RANDOM, Schedule, parse, read_schedule, spares_for
 from concur.protocols import as_protocol, split_settings
 from concur.simulate.case import Case, FileReader, failures
@@ -347,7 +348,7 @@ def _kinds(faults: "str | Schedule") -> tuple[str, ...]:
         return ()
     if text in ("none", *RANDOM):  # steered schedules have too few of each kind to require it
         return tuple(KINDS) if text == "all" else ()
-    return tuple(parse(text))
+    return tuple(kind for kind in parse(text) if kind not in LASTING)
 
 
 # --- running --------------------------------------------------------------------------------------

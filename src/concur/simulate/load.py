@@ -20,6 +20,8 @@ from concur.workloads import ClientScript, Workload
 
 CLIENT_QUEUE_MAX = 100_000
 """The most requests that may wait in one client's queue."""
+PROBE_DRAWS_MAX = 200
+"""How far `probe` looks ahead in a script, which may have only reads or only writes."""
 
 _InFlight = tuple[Any, Any, int, int, int, int]
 """(command, key, process, number in the history, due ns, sent ns)"""
@@ -251,6 +253,17 @@ class Load:
             self._drain(client)
         else:
             self._next(client, now, None)
+
+    def probe(self, *, read: bool) -> None:
+        """Have an idle client send the next read, or the next write, that its script has."""
+        now = self.world.now
+        idle = [c for c in self._clients.values() if not c.outstanding and self._has_room(c)]
+        for client in idle[:1] * PROBE_DRAWS_MAX:
+            due = client.script.next_command(now - self.origin_ns, None)
+            if due is not None and self.machine.read_only(due[1]) == read:
+                self.pending += 1
+                self._on_due((client, due[1], client.epoch))
+                return
 
     def busy(self) -> bool:
         """Return whether a request is scheduled, queued or in flight."""

@@ -11,7 +11,9 @@ from msgspec import structs
 from concur.base import REPLICAS_MAX, Protocol, checked_properties
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput, ConcurError, between, whole
-from concur.faults.schedule import Schedule, schedule, spares_for
+from concur.faults.episodes import failover_s
+from concur.faults.lasting import liveness_phase
+from concur.faults.schedule import RANDOM, Schedule, schedule, spares_for, topology_of
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
 from concur.machines import Machine, MachineError, machine
@@ -40,6 +42,8 @@ SECONDS = 10.0
 CLIENTS_MAX = 100_000
 SECONDS_MAX = 1_000_000.0
 LIVENESS_S = 15.0
+SETTLE_FAILOVERS = 5
+"""How long lasting faults are in force, at least, before a last write and a last read are sent."""
 OUTAGE_ROUND_TRIPS = 2.25
 """The shortest outage, in the longest round trips. A write without faults may take two."""
 
@@ -235,6 +239,8 @@ class Simulation:
             tags=self.protocol.tags,
             region=net.region,
         )
+        if isinstance(faults, str) and faults.strip() in RANDOM and not self.schedule_.core:
+            self.schedule_ = self._with_liveness_phase(self.schedule_, world)
         if recorder is not None:
             recorder.begin(self, requests, self.schedule_, seconds, warmup_s)
         world.crashes = bool(self.schedule_.faults or self.schedule_.core)
@@ -271,6 +277,13 @@ class Simulation:
             recorder.end(self)
         return self
 
+    def _with_liveness_phase(self, drawn: Schedule, world: World) -> Schedule:
+        topology = topology_of(world, self.protocol.tags)
+        tolerance = drawn.tolerance(self.protocol, len(topology.members))
+        topology = structs.replace(topology, tolerance=tolerance)
+        phase = liveness_phase(self.seed, topology, self.protocol, drawn.heal_at_s)
+        return structs.replace(drawn, faults=drawn.faults + phase)
+
     def _start(self, world: World) -> None:
         """Start the nodes. The load and the fault schedule begin when this returns."""
         world.start()
@@ -286,6 +299,18 @@ class Simulation:
     def _drive(self, world: World, load: Load, end_ns: int) -> None:
         """Run until the load is over and answered, then check liveness."""
         world.run(end_ns)
+        self._await_answers(world, load, end_ns)
+        if self.schedule_.lasting and load.bound_ns and not world.violations:
+            # A sick server may need a few timeouts to do harm, and the load may have ended sooner.
+            sick_s = max(fault.at_s for fault in self.schedule_.lasting)
+            settled_s = sick_s + SETTLE_FAILOVERS * failover_s(self.protocol)
+            world.run(max(world.now, load.origin_ns + seconds(settled_s)))
+            for read in (False, True):
+                if not world.violations:
+                    load.probe(read=read)
+                    self._await_answers(world, load, world.now)
+
+    def _await_answers(self, world: World, load: Load, end_ns: int) -> None:
         # Twice the bound: a request sent before healing may fail late. Its client then sends one
         # more, which has to be answered in time.
         deadline = max(end_ns, load.liveness.healed_ns) + 2 * load.bound_ns

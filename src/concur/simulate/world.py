@@ -34,6 +34,7 @@ from concur.effects import (
 )
 from concur.errors import BadInput
 from concur.faults.base import Fault
+from concur.faults.catalogue import Lasting
 from concur.faults.schedule import Schedule
 from concur.messages import encode
 from concur.node import SECOND, Config, seconds
@@ -47,7 +48,7 @@ from concur.simulate.cores import SharedCores
 from concur.simulate.costs import Costs
 from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
-from concur.simulate.hosts import Host, NodeSlot
+from concur.simulate.hosts import NEVER, Host, NodeSlot
 from concur.simulate.links import Link
 from concur.simulate.networks import Network
 from concur.status import LEADER, OVERLOADED, RECOVERED
@@ -544,12 +545,12 @@ class World:
         return longest + self.costs.disk.sync_ns
 
     def apply(self, schedule: "Schedule") -> None:
-        """Schedule the start and end of every fault. All faults end before `heal_at_s`."""
+        """Schedule the start and end of every fault. All but the lasting end by `heal_at_s`."""
         heal = seconds(schedule.heal_at_s)
         self.tolerance = schedule.tolerance(self.protocol, len(self.config.members))
         for fault in schedule.faults:
             begin = seconds(fault.at_s)
-            if begin >= heal:
+            if begin >= heal or isinstance(fault, Lasting):
                 continue
             end = begin + seconds(fault.for_s)
             if not fault.for_s or end >= heal:
@@ -557,6 +558,8 @@ class World:
                 fault = structs.replace(fault, for_s=(end - begin) / SECOND)
             self.at(begin, self._begin, (fault, end))
         self.at(heal, self._heal, schedule.core)
+        for fault in schedule.lasting:
+            self.at(seconds(fault.at_s), self._begin, (fault, NEVER))
 
     def _begin(self, argument: "tuple[Fault, int]") -> None:
         fault, end = argument
