@@ -1,7 +1,7 @@
 """A hand-driven cluster for the virtual log, and a subclass that switches at random."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, ClassVar
 
 from concur.effects import Ok, Outcome, Start, Timer
 from concur.machines import KeyValue
@@ -24,6 +24,8 @@ VARIANTS = (*LOGLETS, "raft:reads=lease", "multi-paxos:reads=log", "zab:reads=lo
 class RestlessReplica(Replica):
     """Every member requests switches, so reconfigurations race. The memo counts the notes."""
 
+    variants: ClassVar[tuple[str, ...]] = VARIANTS
+
     opened: int = 0
 
     def start(self, event: Start) -> None:
@@ -37,8 +39,8 @@ class RestlessReplica(Replica):
     def act_on_a_whim(self) -> None:
         self.wait()
         self.propose_note(b"x")
-        loglet = self.choose(VARIANTS)
-        leader = "" if loglet == "epaxos" else self.choose(self.latest.members)
+        loglet = self.choose(self.variants)
+        leader = "" if loglet.startswith("epaxos") else self.choose(self.latest.members)
         self.request_switch(loglet, leader=leader, reason="a whim")
 
     def apply_note(self, memo: bytes, note: bytes) -> bytes:
@@ -51,6 +53,30 @@ class RestlessReplica(Replica):
 class Restless(VirtualLog):
     name = "restless-log"
     replica = RestlessReplica
+
+
+class Unguarded(VirtualLog):
+    """Switches to any parameters."""
+
+    name = "unguarded-log"
+
+    def check_switch(self, loglet: Any) -> None:
+        pass
+
+
+class RecklessReplica(RestlessReplica):
+    variants = (
+        *(f"{name}:election_timeout_s=[3000,3600]" for name in LOGLETS),
+        "multi-paxos:phase1_quorum=1",
+        "raft:reads=lease,election_timeout_s=[1,2],heartbeat_s=0.3",
+    )
+
+
+class Reckless(Unguarded):
+    """Switches at random among loglets that only a forced seal can end after a fault."""
+
+    name = "reckless-log"
+    replica = RecklessReplica
 
 
 class Scene(Cluster):

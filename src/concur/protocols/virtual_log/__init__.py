@@ -15,7 +15,8 @@ leader and parameters. Only the last segment takes commands. To reconfigure, any
 The machine and the session table carry over, so a client resends its open commands to the next
 segment and each takes effect once. A loglet need not survive failures itself, only be sealable. The
 NativeLoglet has a fixed sequencer and no election, and recovers by reconfiguring. A consensus
-protocol is sealed by a *barrier* in its own log; the commands after it are void.
+protocol is sealed by a *barrier* in its own log; the commands after it are void. If its
+parameters keep it from committing that, the members *force* the seal (`loglet.py`).
 
 **When to use it.** To change the protocol or its parameters without downtime, and to change the
 members or the leader of Multi-Paxos, Zab and EPaxos, which cannot do that themselves.
@@ -83,6 +84,9 @@ DURATIONS_S, NUMBER_MAX = (1e-5, 3600.0), 10**12
 """Bounds on a loglet's own parameters. A segment is permanent, so a value that overflows in a step
 would stop every replica for good.
 """
+
+FLOORS_S = {"election_timeout_s": 0.005, "heartbeat_s": 0.001, "resend_s": 0.001}
+"""The shortest durations that a switch may set, unless the virtual log's own are shorter."""
 
 
 class VirtualLog(shared.HeartbeatProtocol):
@@ -159,12 +163,37 @@ class VirtualLog(shared.HeartbeatProtocol):
         }
         return kind(**common).set_params(**own).validate(members)
 
+    def make_forced(
+        self, loglet: shared.HeartbeatProtocol, patience: float
+    ) -> shared.HeartbeatProtocol:
+        """Return `loglet` with this log's durations, and limits that are no lower than this log's.
+
+        The election timeout is `patience` times as long.
+        """
+        own, settings = loglet.get_params(), {}
+        for key in own.keys() & VirtualLog.parameters.keys():
+            value = getattr(self, key)
+            settings[key] = value if key.endswith("_s") else max(value, own[key])
+        settings["election_timeout_s"] = tuple([patience * s for s in self.election_timeout_s])
+        return loglet.clone().set_params(**settings)
+
     def check_switch(self, loglet: shared.HeartbeatProtocol) -> None:
-        """Raise BadInput if a switch to `loglet` would make every write miss its deadline.
+        """Raise BadInput if a switch to `loglet` would plainly keep writes from committing.
 
         This is no part of `make_loglet`, because a segment that is in the chain must always open.
         """
-        delay_s = loglet.get_params().get("batch_delay_s", 0)
+        own, usual = (
+            each.get_params() | {"election_timeout_s": each.election_timeout_s[0]}
+            for each in (loglet, self)
+        )
+        for key in FLOORS_S:
+            floor_s = min(FLOORS_S[key], usual[key])
+            if own.get(key, floor_s) < floor_s:
+                raise BadInput(
+                    f"{loglet.name}.{key}: {own[key]:g} seconds is too short for a round trip and "
+                    f"a disk write, expected at least {floor_s:g}"
+                )
+        delay_s = own.get("batch_delay_s", 0)
         if delay_s >= self.deadline_s:
             raise BadInput(
                 f"{loglet.name}.batch_delay_s: {delay_s:g} seconds, expected less than the "

@@ -5,13 +5,16 @@ election would have left it. No loglet ever starts as wiped, and none changes it
 virtual log does both with a new segment.
 """
 
-from typing import ClassVar
+from functools import cached_property
+from typing import Any, ClassVar
 
+from concur.node import seconds
 from concur.protocols import epaxos, multi_paxos, raft, viewstamped_replication, zab
 from concur.protocols.viewstamped_replication.replica import ReplicaOnDisk
 from concur.protocols.virtual_log.loglet import Loglet, envelope_for
 from concur.protocols.zab.messages import PipelinedRequest
 from concur.protocols.zab.replica import BROADCAST, FOLLOWING
+from concur.quorums import QuorumSystem
 from concur.status import LEADER
 
 RaftEnvelope = envelope_for("RaftEnvelope", raft.replica.Replica._messages, __name__)
@@ -21,6 +24,9 @@ ZabEnvelope = envelope_for(
     "ZabEnvelope", zab.replica.Replica._messages.keys() - {PipelinedRequest}, __name__
 )
 EPaxosEnvelope = envelope_for("EPaxosEnvelope", epaxos.replica.Replica._messages, __name__)
+
+FORCED_ROUND = 1 << 40
+"""The first ballot number of Multi-Paxos in which any majority is a quorum."""
 
 
 class ConsensusLoglet(Loglet):
@@ -40,6 +46,17 @@ class RaftLoglet(ConsensusLoglet, raft.replica.Replica):
         else:
             self.follow_leader(leader, self.term)
 
+    def adapt(self, own: Any, forced: Any) -> Any:
+        """Use no lease any more, and keep granting whole ones while any member might use them."""
+        if own.reads == "lease":
+            forced.reads = "quorum"
+        if own.reads == "lease" and len(self.forced) < len(self.config.members):
+            forced.election_timeout_s = max(own.election_timeout_s, forced.election_timeout_s)
+        else:
+            latest_ns = self.uptime + seconds(forced.election_timeout_s[0])
+            self.quiet_until = min(self.quiet_until, latest_ns)
+        return forced
+
 
 class MultiPaxosLoglet(ConsensusLoglet, multi_paxos.replica.Replica):
     protocol, envelope = multi_paxos.MultiPaxos, PaxosEnvelope
@@ -52,6 +69,27 @@ class MultiPaxosLoglet(ConsensusLoglet, multi_paxos.replica.Replica):
             self.become_leader()
         else:
             self.follow_leader(self.promised)
+
+    @cached_property
+    def quorum_systems(self) -> tuple[QuorumSystem, QuorumSystem]:
+        """The quorums of the ballots below `FORCED_ROUND`, and of those from there on.
+
+        Phase 1 need only intersect the phase-2 quorums of lower ballots (Flexible Paxos), so the
+        higher ballots can use majorities, unless a minority may have chosen a value.
+        """
+        members = self.config.members
+        own, majority = self.params.quorums(members), self.protocol().quorums(members)
+        return own, majority if own.phase2_size + majority.phase1_size > len(members) else own
+
+    @property
+    def quorums(self) -> QuorumSystem:
+        return self.quorum_systems[self.ballot[0] >= FORCED_ROUND]
+
+    def adapt(self, own: Any, forced: Any) -> Any:
+        if self.quorums != self.quorum_systems[1]:
+            self.note_ballot((FORCED_ROUND, ""))  # steps down
+            self.ballot = FORCED_ROUND, ""
+        return forced
 
 
 class ViewstampedLoglet(ConsensusLoglet, ReplicaOnDisk):

@@ -14,6 +14,11 @@ when it runs alone. The mixin changes three things.
 **Reads.** A loglet serves a read only from a state that has every command executed anywhere before
 the read arrived. If the next segment had begun by then, that includes the barrier, and the reply is
 dropped. So a sealed loglet serves no stale read.
+
+**A forced seal.** A loglet whose own parameters keep it from committing cannot commit the barrier
+either. Its members then run it under the timeouts of the virtual log, which no switch can change,
+and its own election finds every committed entry. No protocol's safety depends on timeouts, so the
+members need not do that at once. Leases and flexible quorums need care (`adapters.py`).
 """
 
 from collections.abc import Iterable
@@ -21,10 +26,10 @@ from typing import TYPE_CHECKING, Any, ClassVar, Union
 
 import msgspec
 
-from concur.effects import Snapshot
+from concur.effects import Snapshot, Timer, TimerName
 from concur.logs import Mark
 from concur.messages import COUNT_MAX, NOOP, Command, Count, Message
-from concur.node import Config, Node
+from concur.node import Config, Node, durable, on, seconds
 from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
 from concur.parts.membership import ChangeMembers, ClaimLeadership, TransferLeadership
@@ -91,9 +96,12 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
     protocol: ClassVar[type[HeartbeatProtocol]]
     envelope: ClassVar[type[Envelope]]
 
+    forced: tuple[str, ...] = durable(())  # the members known to have forced the seal
+
     number: int = 0  # of the segment
     tail: int = 0  # checkTail: where the sealed segment may stop; 0 until that is known
     ended: bool = False  # nothing more is executed here
+    long_timers: tuple[TimerName, ...] = ()  # that are set; a forced seal does not wait for them
 
     def __init__(
         self, id: str, params: Any, config: Config, machine: Any, *, parent: "Replica"
@@ -104,6 +112,7 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         members = (segment.leader, *(m for m in segment.members if m != segment.leader))
         self.id, self.config = parent.id, Config(members, (("replica", members),))
         self.number = segment.number
+        self._long_ns = 2 * seconds(parent.params.election_timeout_s[1])
 
     @property
     def virtual_log(self) -> "Replica":
@@ -147,6 +156,40 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         else:
             command = Command(LOGGED_READ + m.session, m.seq, m.body)
             Batching.admit(self, client, Request(command))
+
+    # --- a forced seal ----------------------------------------------------------------------------
+
+    def force(self, source: str, patience: float = 1.0) -> None:
+        """Note that `source` has forced the seal, and continue under workable parameters."""
+        self.forced = tuple(sorted({*self.forced, self.id, source}))
+        log = self.virtual_log.params
+        segment = next(s for s in self.virtual_log.chain if s.number == self.number)
+        own = log.make_loglet(segment.loglet, len(segment.members))
+        self.params = self.adapt(own, log.make_forced(own, patience))
+        self._long_ns = max(self._long_ns, 2 * seconds(patience * log.election_timeout_s[1]))
+        for name in self.long_timers:
+            self.set_timer(name, self.jitter(0, log.election_timeout_s[0]))
+
+    def adapt(self, own: Any, forced: Any) -> Any:
+        """Return the `forced` parameters, changed as far as safety under the `own` ones needs."""
+        return forced
+
+    def set_timer(self, name: TimerName, after_ns: int) -> None:
+        if name in self.long_timers or after_ns > self._long_ns:
+            self.cancel_timer(name)
+        if after_ns > self._long_ns:
+            self.long_timers, name = (*self.long_timers, name), ("long", name)
+        Node.set_timer(self, name, after_ns)
+
+    def cancel_timer(self, name: TimerName) -> None:
+        if name in self.long_timers:
+            self.long_timers = tuple([each for each in self.long_timers if each != name])
+            name = "long", name
+        Node.cancel_timer(self, name)
+
+    @on(Timer("long"))
+    def on_long_timeout(self, name: TimerName) -> None:
+        self.set_timer(name, 0)
 
     # --- messages and observations ----------------------------------------------------------------
 

@@ -67,6 +67,15 @@ class Forward(Message, frozen=True):
     command: Command
 
 
+class ForceSeal(Message, frozen=True):
+    """Member -> member: the sender has durably forced the seal of segment `number`; do so too.
+
+    It needs the feature level ANNOUNCED.
+    """
+
+    number: Count
+
+
 class Opened(Message, frozen=True):
     """Replica -> client: commands go to `segment`. With `resend`, it has only just begun, and the
     requests that were sent before may never get a reply.

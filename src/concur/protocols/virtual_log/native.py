@@ -111,6 +111,7 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
     tails: Map[str, int] = Map()  # of the sealed peers
     buffered: ReorderBuffer[int, Append] = ReorderBuffer()  # by `after`
     reading: bool = False  # a `ReadNext` is outstanding
+    grace_until: int = 0  # the uptime before which the sequencer is not replaced
 
     # Sequencer.
     sequencing: bool = False
@@ -137,6 +138,10 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
             self.take_over(event.snapshot)
             self.cut_log(event.snapshot)  # a crash may have come between saving and compacting
         self.leader = self.config.members[0]
+        usual_s = self.virtual_log.params.election_timeout_s[0]
+        if self.params.election_timeout_s[0] < usual_s:
+            # Or segments could follow each other so fast that no operator's order finds one open.
+            self.grace_until = self.uptime + seconds(usual_s)
         if self.sealed:
             self.set_timer("seal", 0)
         elif self.id != self.leader:
@@ -263,7 +268,9 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
     @on(Timer("silence"), paper="4.2.1, a failed sequencer")
     def on_quorum_lost(self) -> None:
         """Continue in a new segment, with this server as its sequencer."""
-        if not self.ended:
+        if self.grace_until and self.uptime < self.grace_until:
+            self.set_timer("silence", self.grace_until - self.uptime)
+        elif not self.ended:
             self.virtual_log.request_switch(leader=self.id, reason="the sequencer failed")
 
     def seal(self) -> None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from concur.effects import Observe, Snapshot, Start, Timer
 from concur.errors import BadInput
+from concur.features import ANNOUNCED
 from concur.logs import Mark
 from concur.messages import Command, size
 from concur.node import durable, invariant, on, seconds
@@ -36,7 +37,7 @@ from concur.protocols.virtual_log.loglet import (
     Loglet,
     memo_in,
 )
-from concur.protocols.virtual_log.messages import Chain, Forward, Opened
+from concur.protocols.virtual_log.messages import Chain, ForceSeal, Forward, Opened
 from concur.protocols.virtual_log.metastore import MetaStore
 from concur.protocols.virtual_log.native import LogServer
 from concur.protocols.virtual_log.properties import SEGMENT
@@ -75,6 +76,9 @@ SILENT_MAX = 3
 
 BACK_OFF_MAX = 4
 """Maximum factor by which failed writes to the MetaStore lengthen the wait for the next."""
+
+PATIENCE_MAX = 16
+"""Maximum factor by which a forced seal that does not succeed lengthens the election timeout."""
 
 READER_CHARS_MAX = 256 - len(LOGGED_READ)
 
@@ -121,6 +125,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
     wanted: Segment | None = None  # the successor that this replica asks for; `start` is not set
     attempts: int = 0  # periods of the "reconfigure" timer, which is set if this is not 0
     pending: Pending | None = None
+    overdue: int = 0  # periods of `resend_s` for which the current loglet should have ended
 
     @property
     def loglet(self) -> Loglet | None:
@@ -280,8 +285,10 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         if running is None or self.latest.number > current.number:
             return False
         wanted = self.plan(loglet, members, leader, reason)
-        self.wanted = replace(wanted, orders=tuple(sorted(dict(current.orders + order).items())))
-        self.set_timer("abandon", seconds(self.params.deadline_s))
+        if order or self.wanted is None or self.wanted.orders == current.orders:  # orders prevail
+            orders = tuple(sorted(dict(current.orders + order).items()))
+            self.wanted = replace(wanted, orders=orders)
+            self.set_timer("abandon", seconds(self.params.deadline_s))
         if not running.tail:
             running.seal()
         return True
@@ -305,6 +312,32 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             able = [m for m in likely if m in members and self.is_up(m) and not self.is_lost(m)]
             leader = (able or members)[0]
         return Segment(last.number + 1, 0, loglet, members, leader, (), last.orders, reason)
+
+    def force_overdue_seal(self) -> None:
+        """Force the seal if the loglet has not ended within an election timeout, although a
+        majority is up. Its timeouts then grow, in case those of the virtual log are too short too.
+        """
+        loglet, members = self.loglet, self.current.members
+        due = loglet and not loglet.ended and (self.wanted or self.successor or loglet.forced)
+        able = 2 * sum(map(self.is_up, members)) > len(members)
+        if loglet is None or not (due and able) or self.feature_level < ANNOUNCED:
+            self.overdue = 0
+            return
+        timeouts = self.overdue * self.params.resend_s / self.params.election_timeout_s[1]
+        self.overdue += 1
+        if timeouts >= 1 or loglet.forced:
+            if not loglet.forced:
+                self.observe("seal_forced", loglet.number)
+            loglet.force(self.id, min(max(timeouts / 4, 1.0), PATIENCE_MAX))
+            self.broadcast(tuple([m for m in members if m != self.id]), ForceSeal(loglet.number))
+            loglet.seal()
+
+    @on(ForceSeal)
+    def handle_force_seal(self, source: str, m: ForceSeal) -> None:
+        name = next((s.child for s in self.chain if s.number == m.number), "")
+        loglet: Any = self._children.get(name)
+        if loglet is not None and source in loglet.config.members and source not in loglet.forced:
+            loglet.force(source)
 
     @on(Timer("abandon"))
     def on_abandon_timeout(self) -> None:
@@ -384,7 +417,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             self.chain = tuple(sorted((*self.chain, segment), key=lambda each: each.number))
         if segment.members != self.current.members and self.current.number:
             self.observe("members", segment.number, segment.members)
-        self.current, self.active, self.attempts = segment, "", 0
+        self.current, self.active, self.attempts, self.overdue = segment, "", 0, 0
         self.cancel_timer("reconfigure")
         self.observe(SEGMENT, segment)
         if self.recovering and segment.born_of(self.id) == self.born:
@@ -397,6 +430,8 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             loglet: Any = self.child(self.active, role, params, self.machine, kind)
             if not again and segment.number > 1:  # a new cluster starts as its protocol does alone
                 loglet.designate()
+            if loglet.forced:
+                loglet.force(self.id)
         self.broadcast(tuple(self.clients), Opened(segment, True))
         early, self.early, self.early_bytes, self.clients = self.early, (), 0, Set()
         for source, envelope in early:
@@ -464,6 +499,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             peer = self.peers.get(name, Peer())
             if name != self.id and peer.silent < SILENT_MAX:
                 self.peers = self.peers.put(name, replace(peer, silent=peer.silent + 1))
+        self.force_overdue_seal()
 
     def is_up(self, replica: str) -> bool:
         """Return False if a peer has been silent for a while."""
@@ -572,7 +608,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
             return f"no answer from {', '.join(absent)}"  # first, so that a spare says so too
         if loglet is None:
             return f"{self.id} is switching, or is no member"
-        if not (loglet.leads() or loglet.leader):
+        if not (loglet.leads() or loglet.leader or self.feature_level >= ANNOUNCED):
             return f"{self.id} knows no leader"
         return ""
 
