@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from concur.serve.lifecycle import newcomer
 from tests.scale import LONG
 
 
@@ -16,3 +17,9 @@ def fast_syncs(monkeypatch):
     if not LONG:
         for name in ("fsync", "fdatasync"):
             monkeypatch.setattr(os, name, os.fstat, raising=False)
+
+
+@pytest.fixture(autouse=True)
+def quick_founding(monkeypatch):
+    """Found clusters without first listening for the nodes of an earlier one."""
+    monkeypatch.setattr(newcomer, "LISTEN_S", 0.0)

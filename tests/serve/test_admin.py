@@ -27,6 +27,7 @@ from concur.serve.ops import readiness
 from concur.serve.ops.admin import Admin
 from concur.serve.ops.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
 from concur.serve.redis.startup import TickPolicy
+from concur.serve.routing import Router
 from concur.serve.server import Server
 from concur.sessions import IN_FLIGHT_MAX
 from concur.status import ReplicaStatus
@@ -90,16 +91,16 @@ def test_a_follower_is_ready_on_the_first_check(
 
 def test_a_lost_probe_fails_no_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It shares its session with the gateway, and only so many commands may pass a late one."""
-    receive, lost = Server._receive, []
+    receive, lost = Router.receive, []
 
-    def lossy(server: Server, *arrived: Any) -> None:
-        m = server.codec.decode(arrived[-1])
+    def lossy(router: Router, *arrived: Any) -> None:
+        m = router.first.codec.decode(arrived[-1])
         if isinstance(m, Request) and not m.again and m.command.body == readiness.PROBE:
             lost.append(m)
         else:
-            receive(server, *arrived)
+            receive(router, *arrived)
 
-    monkeypatch.setattr(Server, "_receive", lossy)
+    monkeypatch.setattr(Router, "receive", lossy)
 
     async def main() -> None:
         async with nodes(tmp_path, Raft(retry_s=1.0), machine="redis") as cluster:

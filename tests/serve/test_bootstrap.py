@@ -11,7 +11,8 @@ from concur.protocols import all_protocols
 from concur.serve.client import AsyncClient
 from concur.serve.config import Group, NodeConfig, check, runs_on_tcp
 from concur.serve.description import NoNodeAnswers, Received, decode_status
-from concur.serve.members import bootstrap
+from concur.serve.lifecycle import newcomer
+from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import CannotListen
 from concur.serve.server import Server
 from concur.serve.storage.disk import Locked
@@ -104,7 +105,7 @@ def test_an_empty_majority_waits_and_says_for_whom(tmp_path):
     async def main():
         async with Named(tmp_path, ABC) as cluster:
             cluster.launch("a"), cluster.launch("b")
-            why = f"waiting for c at {cluster.nodes['c']} (Connection refused)"
+            why = f"waiting for c at {cluster.nodes['c']} (Connection refused); {Remedy.START_MISSING}"
             await until(lambda: cluster["a"].waiting == cluster["b"].waiting == why)
             with pytest.raises(NoNodeAnswers, match="a is waiting to found or join a cluster"):
                 await cluster.ask(Get("x"))
@@ -118,13 +119,13 @@ def test_an_empty_majority_waits_and_says_for_whom(tmp_path):
 
 def follow_only_when(monkeypatch, allowed):
     """Keep the nodes that are not in `allowed` from hearing any report, while they still answer."""
-    ask = bootstrap.ask
+    ask = newcomer.ask
 
     async def gated(address, question, tls):
         await until(lambda: question.report is None or question.report.node in allowed)
         return await ask(address, question, tls)
 
-    monkeypatch.setattr(bootstrap, "ask", gated)
+    monkeypatch.setattr(newcomer, "ask", gated)
 
 
 def test_nodes_that_crash_during_founding_are_still_new_and_a_wiped_one_is_not(
@@ -206,7 +207,7 @@ def test_a_crash_just_before_the_storage_exists_is_harmless(tmp_path, monkeypatc
 
 def test_a_stale_report_does_not_found_a_second_cluster(tmp_path, monkeypatch):
     """The founder hears from b while b is empty, and from c only after b has storage."""
-    ask = bootstrap.ask
+    ask = newcomer.ask
 
     async def main():
         async with Named(tmp_path, ABC) as cluster:
@@ -224,7 +225,7 @@ def test_a_stale_report_does_not_found_a_second_cluster(tmp_path, monkeypatch):
                 heard_b.set()
                 return report
 
-            monkeypatch.setattr(bootstrap, "ask", delayed)
+            monkeypatch.setattr(newcomer, "ask", delayed)
             cluster.launch("b"), cluster.launch("c")
             await until(lambda: (tmp_path / "c" / "identity.json").exists())
             await cluster.launch("a")

@@ -15,10 +15,10 @@ from concur.parts.membership import Order
 from concur.protocols import all_protocols
 from concur.serve.client import AsyncClient
 from concur.serve.config import Listen, Security
+from concur.serve.lifecycle.remedies import Removed, WrongCluster
 from concur.serve.members import book as books
 from concur.serve.members.book import Book, Entry, State, Stored
 from concur.serve.members.changes import Unsupported
-from concur.serve.peers import Removed, WrongCluster
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from tests.cli.helpers import concur
 from tests.serve.endpoints import ask

@@ -11,9 +11,10 @@ from concur.protocols import protocol
 from concur.serve import cluster_id
 from concur.serve.client import AsyncClient
 from concur.serve.cluster_id import Announcement, Record, conflict
+from concur.serve.lifecycle.peers import Peers, committed_id
+from concur.serve.lifecycle.remedies import Remedy, WrongCluster
 from concur.serve.local import make
 from concur.serve.ops.readiness import Readiness
-from concur.serve.peers import Peers, WrongCluster, committed_id
 from concur.serve.server import Server
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.sessions import Sessions, opening
@@ -155,7 +156,7 @@ def test_a_wiped_node_does_not_adopt_the_id_of_a_minority(tmp_path):
             assert "r3" in wiped.peers.blocked
             assert await Readiness(wiped).why_not() == (
                 "it was wiped, and it is recovering from its peers; the majority is lost: r1 has "
-                "lost its state, r2 is unreachable"
+                f"lost its state, r2 is unreachable; {Remedy.RECOVER}"
             )
 
     play(main)

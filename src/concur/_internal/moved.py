@@ -97,6 +97,8 @@ MOVED = {
     "serve.load.figures": "serve.load.measurements",
     "serve.lookout": "serve.ops.watchdog",
     "serve.metrics": "serve.ops.metrics",
+    "serve.members.bootstrap": "serve.lifecycle.startup",
+    "serve.peers": "serve.lifecycle.peers",
     "serve.pace": "serve.batch_pacer",
     "serve.process": "serve.system.process",
     "serve.readiness": "serve.ops.readiness",

@@ -24,9 +24,9 @@ from concur.embedded.settings import save_config
 from concur.errors import ConcurError
 from concur.serve.backup.capture import write_backup
 from concur.serve.backup.seed import move_into_storage
+from concur.serve.lifecycle.remedies import WrongCluster
 from concur.serve.members.book import State
 from concur.serve.ops.readiness import Readiness
-from concur.serve.peers import WrongCluster
 from concur.serve.server import Server
 from concur.serve.switching import switch
 from concur.serve.system.fd_limits import raise_files_max

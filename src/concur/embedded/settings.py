@@ -48,6 +48,7 @@ def node_config(
     """Return the configuration for the arguments of `concur.embed`. Raises BadInput."""
     if not isinstance(directory, str | os.PathLike) or not os.fspath(directory):
         raise BadInput(f"directory={directory!r}, expected the path of this node's own directory")
+    ephemeral = nodes is None
     if nodes is None:
         if join is not None:
             raise BadInput("join= needs this node's name and address: embed(name, {name: address})")
@@ -68,7 +69,7 @@ def node_config(
         "parameters": explicit_parameters(chosen, ()), "machine": Embedded.name,
         "directory": "storage", "base": os.path.abspath(os.path.expanduser(directory)),
         "bootstrap": join is None, "join": [join] if isinstance(join, str) else join or [],
-        "listen": {"peers": listen, "admin": admin},
+        "listen": {"peers": listen, "admin": admin}, "ephemeral": ephemeral,
         "security": dict(zip(("certificate", "key", "authority"), files, strict=True))
         | {"insecure": insecure},
     }  # fmt: skip

@@ -1,6 +1,6 @@
 """Store a cluster's unique ID, and decide whether two nodes belong to the same cluster.
 
-A cluster's name can be reused; its ID is random and generated once (`concur.serve.peers`). Each
+A cluster's name can be reused; its ID is random and generated once (`concur.serve.lifecycle`). Each
 replica group has its own. The ID is kept in a separate file, so that versions without IDs can still
 open the storage.
 """

@@ -77,7 +77,7 @@ NAME = r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}"
 """A node's name. Protocols use "/", "#" and ":" in the ids that they derive from it."""
 
 
-DERIVED_FIELDS = ("group", "base")
+DERIVED_FIELDS = ("group", "base", "init", "ephemeral")
 """Fields of `NodeConfig` that are derived, and cannot be set in a file."""
 
 
@@ -134,6 +134,10 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The group that this configuration describes; "" is the first, unnamed group."""
     base: str = "."
     """The directory against which relative paths are resolved."""
+    init: bool = False
+    """Whether this start creates the storage of a new cluster, as `--init` says."""
+    ephemeral: bool = False
+    """Whether the node is alone at an address that was chosen for this run, which no peer knows."""
 
     def others(self) -> "tuple[NodeConfig, ...]":
         """Return each additional group's configuration: this one, overridden by its table."""

@@ -99,9 +99,9 @@ class Report(msgspec.Struct, frozen=True):
     """What a node answers to a query at its peer address.
 
     `token` identifies the disk of a node that is in no cluster yet, and `founds` says whether that
-    node may found one. `disks` are the founding tokens (`concur.serve.members.bootstrap`).
+    node may found one. `disks` are the founding tokens (`concur.serve.lifecycle.table`).
     `refusal` is the reason why the asker cannot join. `seed` is the digest of the backup that a
-    node in no cluster yet was restored from.
+    node in no cluster yet was restored from. `incarnation` is the asker's last, if known.
     """
 
     cluster: str
@@ -116,6 +116,7 @@ class Report(msgspec.Struct, frozen=True):
     founds: bool = False
     refusal: str = ""
     seed: str = ""
+    incarnation: int = 0
 
 
 class Question(msgspec.Struct, frozen=True):

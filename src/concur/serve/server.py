@@ -3,58 +3,55 @@
 import asyncio
 import logging
 import ssl
-from collections.abc import Coroutine, Iterator
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Coroutine
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from concur.base import Protocol, Role
-from concur.effects import LinkDown, LinkUp, Outcome, Start
-from concur.errors import BadInput
+from concur.base import Role
+from concur.effects import Decide, Observe, Outcome, Start
+from concur.errors import BadInput, ConcurError
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
 from concur.messages import Codec, Message, encode
 from concur.node import Config, Node
-from concur.parts.membership import Order, TransferLeadership
+from concur.parts.membership import Order
 from concur.serve.backup import seed
-from concur.serve.config import NodeConfig, check_sharing
+from concur.serve.config import NodeConfig
 from concur.serve.description import Description, Report
 from concur.serve.direct import (
-    DIRECT_SUFFIX,
-    LOCAL_CODEC,
-    Nodes,
-    ReadRequest,
     ReadServer,
-    WhoIsThere,
 )
 from concur.serve.divergence import Divergence
 from concur.serve.host import Host
+from concur.serve.lifecycle import startup
+from concur.serve.lifecycle.admission import Admission
+from concur.serve.lifecycle.lineage import Lineage
+from concur.serve.lifecycle.peers import Peers
 from concur.serve.maintenance import OwnNode
-from concur.serve.members import book, bootstrap
+from concur.serve.members import book
 from concur.serve.members.changes import Changes
 from concur.serve.members.gossip import Directory
 from concur.serve.net.addresses import CannotListen
-from concur.serve.net.tls import check_exposure, client_context, endpoint_context, server_context
+from concur.serve.net.tls import client_context, endpoint_context, server_context
 from concur.serve.net.transport import Limits, Transport
-from concur.serve.ops import profiler
-from concur.serve.peers import Peers
+from concur.serve.ops.status import status_of
 from concur.serve.preferred_leader import keep_leadership
+from concur.serve.preflight import check_security, identity_of, protocol_warnings, roles_of
+from concur.serve.routing import Router, reply_direct
 from concur.serve.service import Service
+from concur.serve.shutdown import drain
 from concur.serve.storage import snapshots
 from concur.serve.storage.disk import Disk, Mismatch
-from concur.serve.storage.identity import ADVICE
-from concur.serve.storage.layout import IDENTITY, NODES
-from concur.serve.storage.store import SET_ASIDE, Damaged, Identity, Missing, Store
+from concur.serve.storage.layout import NODES
+from concur.serve.storage.store import SET_ASIDE, Identity, Store
 from concur.serve.submission import node_machine
-from concur.serve.switching import chain_status
-from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import gateway_share, peers_share
 from concur.serve.topology import (
     as_seen_by_clients,
-    processes,
     reconfigure,
     replicas_among,
     topology_of,
@@ -66,54 +63,6 @@ if TYPE_CHECKING:
     from concur.serve.redis.server import RedisServer
 
 log = logging.getLogger("concur.serve")
-
-POLL_S = 0.01
-DRAIN_S_MAX = 1.0
-"""Limit for each phase of a graceful shutdown: draining clients, and transferring leadership."""
-
-
-def identity_of(config: NodeConfig, founders: int = 0) -> Identity:
-    """Return the owner of a node's storage. `founders` is their number, if the book has it."""
-    cluster = f"{config.cluster}/{config.group}" if config.group else config.cluster
-    members = config.members or founders or len(config.replicas)
-    return Identity(cluster, config.node, config.protocol, config.machine, members)
-
-
-def protocol_warnings(protocol: Protocol, machine: str = "") -> Iterator[str]:
-    """Yield one line for each way in which `protocol` is less than a durable, linearizable log."""
-    label, tags = protocol.label, protocol.tags
-    if not tags.durable:
-        yield (
-            f"{label} keeps data in memory only: it is lost when a majority of the nodes stops "
-            "at once"
-        )
-    if not tags.runs_machine:
-        yield f"{label} decides a single value, so only one write is ever executed"
-    if tags.consistency != "linearizable":
-        yield f"{label} is not linearizable: it declares {tags.consistency} consistency"
-    if protocol.serves is not None and machine in protocol.serves:
-        names = ", ".join(protocol.serves[machine])
-        yield f"{label} serves only these commands of the {machine} machine: {names}"
-
-
-def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
-    """Return the id and role of each protocol node in this process: replica, client, operator."""
-    if len(topology.universe) < len(config.replicas):
-        raise BadInput(
-            f"protocol {config.protocol}: {len(config.replicas)} nodes, expected "
-            f"{', '.join(topology.universe)}"
-        )
-    protocol = config.make_protocol()
-    for role in protocol.roles():
-        if role.place == "network":
-            raise BadInput(
-                f"protocol {config.protocol}: role {role.name} runs inside the network, which a "
-                "cluster on TCP does not support; it can only be simulated"
-            )
-    check_sharing(config, protocol, topology)
-    process = processes(protocol, topology, config.nodes)
-    every = ((id, role) for role in protocol.roles() for id in topology.role(role.name))
-    return [(id, role) for id, role in every if process[id] == config.node]
 
 
 class Server:
@@ -151,24 +100,27 @@ class Server:
         self.peers = Peers(self)
         self.upgrades = Upgrades(self)
         self.divergence = Divergence(self)
-        self.services: tuple[Service, ...] = (self.peers, self.upgrades, self.divergence)
-        self.reads = ReadServer(
-            lambda: self.replica, self._batch, self.machine is self._batch, self._reply_direct
-        )
+        self.lineage = Lineage(self)
+        self.services: tuple[Service, ...] = (
+            self.peers, self.lineage, self.upgrades, self.divergence,
+        )  # fmt: skip
+        batched, reply = self.machine is self._batch, partial(reply_direct, self)
+        self.reads = ReadServer(lambda: self.replica, self._batch, batched, reply)
         self.redis: RedisServer | None = None
         self._opened = AsyncExitStack()
         """Closes the open resources, in reverse order. All groups share it."""
         self._claiming: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
+        self._first = self
         self.others = tuple(map(Server, config.others()))
         for other in self.others:
-            other.directory = self.directory
+            other.directory, other._first = self.directory, self
         self.groups = {server.config.group: server for server in (self, *self.others)}
-        self._routes = {
-            name + service.route: service
-            for name, server in self.groups.items()
-            for service in server.services
-        }
+
+    def load_book(self, stored: book.Stored) -> None:
+        """Take the address book with which the node starts. Raises BadInput."""
+        self.directory.load(stored)
+        self._lay_out()
 
     def _lay_out(self) -> None:
         """Derive the protocol's ids from the address book. Raises BadInput."""
@@ -195,23 +147,6 @@ class Server:
         for slot in self.host.slots.values():
             reconfigure(slot.node, self._config_for(slot.role))
 
-    def _check_security(self) -> None:
-        """Raise BadInput if a secret is missing, or a listener is exposed without protection.
-
-        This runs before anything is written to disk.
-        """
-        for config in (server.config for server in self.groups.values()):
-            security, tls = config.security, bool(config.tls_files())
-            password, token = map(config.secret, (security.password_file, security.token_file))
-            for server, address, secret, needs in (
-                ("peers", self.config.peers_address, True, "mutual TLS"),
-                ("listen.redis", config.listen.redis, password, "TLS and a password_file"),
-                ("admin", config.listen.admin, token, "TLS and a token_file"),
-            ):
-                if address:
-                    guarded, insecure = tls and bool(secret), security.insecure
-                    check_exposure(address, guarded, server=server, needs=needs, insecure=insecure)
-
     # --- storage ----------------------------------------------------------------------------------
 
     @property
@@ -228,7 +163,7 @@ class Server:
         if group is not None and group not in self.groups:
             known = ", ".join(filter(None, self.groups)) or "[groups] in the configuration"
             raise BadInput(f"group {group!r}: expected {known}")
-        self._check_security()
+        check_security(self.config)
         if not group and (self._storage[0] / seed.FILE).exists():
             raise BadInput(f"{self._storage[0]}: was restored from a backup; start without --init")
         for server in self.groups.values() if group is None else (self.groups[group],):
@@ -237,42 +172,9 @@ class Server:
             self.directory.load(self.directory.stored)
             book.write(Disk(self._storage[0]), self.directory.stored)
 
-    def found(self, stored: book.Stored) -> None:
-        """Create the storage of a founding node. That of the first group commits, so it is last."""
-        self.directory.load(stored)  # the configuration may list nodes that were added since
-        self._lay_out()
-        for server in self.others:
-            disk = Disk(server._storage[0])
-            if not disk.directory.exists() or bootstrap.is_empty(disk):
-                Store.make(*server._storage)
-        Store.make(*self._storage)
-
-    def open_store(self, wiped: bool = False) -> Store:
-        """Open the storage. If it is damaged or missing, start as wiped if the protocol can.
-
-        `wiped` says that the node has none, and has met a running cluster.
-        """
-        if wiped and self.protocol.tags.recovers_wiped:
-            log.info("%s has no storage, and fetches the state from the others", self.config.node)
-            return Store.open(*self._storage, wiped=True)
-        if wiped:
-            raise BadInput(
-                f"{self._storage[0]}: empty, but the cluster exists, and {self.protocol.label} "
-                "cannot recover a node that has lost its storage"
-            )
-        try:
-            return Store.open(*self._storage, durable=self.protocol.tags.durable)
-        except Damaged as error:
-            if not self.protocol.tags.recovers_wiped:
-                raise
-            log.error("%s", str(error).removesuffix(f"; {ADVICE}"))  # the node follows that advice
-            log.error("%s begins as wiped, and recovers from the others", self.config.node)
-            if isinstance(error, Missing):
-                folder = self.config.path(self.config.directory)
-                log.warning(
-                    "if the whole cluster is new: stop, move %s away, and start with --init", folder
-                )
-            return Store.open(*self._storage, wiped=True)
+    def open_store(self, arrival: startup.Arrival | None = None) -> Store:
+        """Open this group's storage, as wiped if it is lost and the protocol can recover."""
+        return startup.open_store(self, arrival)
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -298,37 +200,32 @@ class Server:
     async def _start(self) -> None:
         config, servers = self.config, self.groups.values()
         files = config.tls_files()
-        self._check_security()
+        check_security(self.config)
         async with AsyncExitStack() as while_waiting:
             if config.listen.admin:  # it needs the `serve` extra
                 from concur.serve.ops.waiting import answering
 
                 await while_waiting.enter_async_context(answering(self))
-            stored, wiped = await bootstrap.prepare(self)
-            self.directory.load(stored)
-            self._lay_out()
-            self.seed = await seed.obtain(self, Disk(self._storage[0]), wiped)
-            if wiped or not (self._storage[0] / IDENTITY).exists():
-                # Its incarnation will be the time in seconds, which the lost disk may have used.
-                await asyncio.sleep(1.01 - env.wall_s() % 1)
+            arrival = await startup.prepare(self)
         self.waiting = ""
         for server in servers:
-            server.store = server.open_store(wiped and server is self)
+            server.store = server.open_store(arrival if server is self else None)
             self._opened.callback(server.store.close)
             for service in server.services:
                 service.load()
         self.directory.save()
         hosted = tuple(dict.fromkeys(id for server in servers for id, _ in server.roles))
+        router = Router(self)
         transport = self.make_transport(
-            hosted, answer=partial(bootstrap.answer, self), receive=self._admit, link=self._on_link,
-            restored=self.restored,
+            hosted, answer=partial(startup.answer, self), receive=router.admit,
+            link=router.on_link, restored=self.restored, gate=Admission(self),
         )  # fmt: skip
         self._opened.push_async_callback(transport.close)
         for server in servers:  # create the hosts first: a peer may send as soon as it connects
             server.transport, server._opened = transport, self._opened
             server.host = Host(
                 transport, server.store, group=server.config.group, thrifty_s=config.thrifty_s,
-                observe=server.reads.on_progress,
+                observe=server._observe,
             )  # fmt: skip
             self._opened.callback(server.reads.stop)
             self._opened.callback(server.host.stop)
@@ -437,93 +334,26 @@ class Server:
         )  # fmt: skip
 
     async def drain(self) -> None:
-        """Prepare for `stop`: send the pending replies to clients, then transfer leadership.
+        """Prepare for `stop`: send the pending replies to clients, then transfer leadership."""
+        for server in self.groups.values():
+            if server._claiming is not None:
+                server._claiming.cancel()
+        await asyncio.gather(*map(drain, self.groups.values()))
 
-        Each phase is abandoned after `DRAIN_S_MAX`.
-        """
-        await asyncio.gather(*(server._drain() for server in self.groups.values()))
-
-    async def _drain(self) -> None:
-        if self._claiming is not None:
-            self._claiming.cancel()
-        clients = () if self.redis is None else (self.redis.finish,)
-        for phase in (*clients, self._transfer_leadership):
-            with suppress(TimeoutError):
-                async with asyncio.timeout(DRAIN_S_MAX):
-                    await phase()
-
-    async def _transfer_leadership(self) -> None:
-        """Transfer leadership to a reachable member, if this node is the leader."""
-        if self.replica_status().leader != self.config.node or not self.handles(TransferLeadership):
-            return
-        successor = next((id for id in self.members if self._reaches(id)), "")
-        if successor:
-            done = self.order(Order(leader=successor))
-            while not done.done() and self._reaches(successor):  # it may be stopping too
-                await asyncio.sleep(POLL_S)
-
-    def _reaches(self, id: str) -> bool:
-        return any(link.id == id and link.state == "up" for link in self.transport.links)
+    def halt(self, error: ConcurError) -> None:
+        """Stop all groups at once, for a reason that needs no traceback."""
+        for server in self._first.groups.values():
+            server.host.stop()
+        if not self.host.failed.done():
+            self.host.failed.set_exception(error)
 
     async def stop(self) -> None:
         """Close everything. Acknowledged writes are durable with or without this call."""
         await self._opened.aclose()
 
-    def _on_link(self, id: str, up: bool) -> None:
-        self.directory.on_link(id, up)
-        for server in self.groups.values():
-            for service in server.services if up else ():
-                service.link_up(id)
-            server.host.notify_link(LinkUp(id) if up else LinkDown(id))
-
-    def _admit(
-        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
-    ) -> None:
-        """Handle announcements, drop the frames of other clusters, and pass on the rest."""
-        server, ignored = self.groups.get(group), self.directory.ignored
-        if group == book.ROUTE:
-            self.directory.receive(source, bytes(message))
-            return
-        if ignored and source.partition("/")[0] in ignored:
-            self.transport.counters["dropped: other cluster"] += 1
-            return
-        if server is None:
-            if service := self._routes.get(group):
-                peers = service.server.peers
-                if service is peers or source not in peers.blocked:
-                    service.receive(source, bytes(message))
-                return
-        elif server.peers.blocked and source.partition("/")[0] in server.peers.blocked:
-            self.transport.counters["dropped: other cluster"] += 1
-            return
-        self._receive(group, source, target, path, message)
-
-    def _receive(
-        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
-    ) -> None:
-        server = self.groups.get(group)
-        if server is not None:
-            server.host.receive(source, target, path, server.codec.decode(message))  # type: ignore[arg-type]
-            return
-        server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
-        if server is not None:
-            server._handle_direct(source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
-        else:  # the sender was configured with a new group before this node
-            self.transport.counters["dropped: no such group"] += 1
-
-    def _handle_direct(self, source: str, request: Message) -> None:
-        """Answer a local read or a node-discovery request, bypassing the protocol."""
-        if type(request) is WhoIsThere:
-            self._reply_direct(source, Nodes(tuple(self.nodes.items())))
-        elif isinstance(request, ReadRequest) and not self.host.failed.done():
-            if self.config.node not in self.topology.universe:
-                raise BadInput("local read: this node is not a replica")
-            self.reads.handle(source, request)
-
-    def _reply_direct(self, to: str, reply: Message) -> None:
-        group = self.config.group + DIRECT_SUFFIX
-        self.transport.send(group, self.config.node, to, "", encode(reply))
-        self.transport.flush()
+    def _observe(self, id: str, effect: Decide | Observe) -> None:
+        self.reads.on_progress()
+        self.divergence.observe(id, effect)
 
     @property
     def failures(self) -> "list[asyncio.Future[None]]":
@@ -568,6 +398,11 @@ class Server:
     def restored(self) -> str:
         """The cluster's ID if it was restored from a backup, and otherwise ""."""
         return self.seed.cluster_id if self.seed else ""
+
+    @property
+    def replaces(self) -> str:
+        """The ID of the cluster whose backup this one was restored from, or ""."""
+        return self.seed.backup.header.cluster_id if self.seed else ""
 
     def describe(self) -> Description:
         """Return what a client of this group needs in order to connect."""
@@ -629,38 +464,4 @@ class Server:
 
     def status(self) -> dict[str, Any]:
         """Return this node's status, as served at `/status`."""
-        return {
-            "cluster": self.config.cluster,
-            "cluster_id": self.peers.record.id,
-            "restored": self.restored,
-            "ignored_peers": self.peers.conflicts,
-            "group": self.config.group,
-            "node": self.config.node,
-            "role": self.host.slots[self.config.node].role.name,
-            "protocol": self.protocol.label,
-            "consistency": self.protocol.tags.consistency,
-            "ordering": self.protocol.tags.ordering,
-            "parameters": self.protocol.get_params(deep=False),
-            "machine": self.config.machine,
-            "nodes": self.nodes,
-            "founders": self.topology.members,
-            "joining": self.directory.book.named(book.State.JOINING),
-            "leaving": self.directory.book.named(book.State.LEAVING),
-            "removed": self.directory.book.named(book.State.REMOVED),
-            "replica": self.config.node in self.topology.universe,
-            "members": self.members,
-            "addresses": self.addresses,
-            "began": self.replica.began,
-            "incarnation": self.replica.incarnation,
-            "leader": self.replica_status().leader or "",
-            "executed": self.replica.executed,
-            "journal_bytes": self.store.bytes_on_disk,
-            "journal_segments": self.store.segments,
-            "counters": dict(sorted(self.host.counters.items())),
-            "cpu_s": dict(sorted(profiler.cpu_s.items())),
-            "failed": self.host.failed.done(),
-            "warnings": [line for service in self.services for line in service.warnings()],
-            "alarms": [line for service in self.services for line in service.alarms()],
-            **{key: value for each in self.services for key, value in each.status().items()},
-            **chain_status(self),
-        }
+        return status_of(self)

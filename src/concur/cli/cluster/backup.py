@@ -132,6 +132,14 @@ def restore(
             show_default=False,
         ),
     ] = None,
+    alone: Annotated[
+        bool,
+        typer.Option(
+            "--alone",
+            help="With --config: confirm that a node which was added to the old cluster, and lists "
+            "only itself, is to be the only node of the new one.",
+        ),
+    ] = False,
     json: Json = False,
 ) -> None:
     """Prepare a new cluster that starts from a backup, with any size and any log protocol.
@@ -146,12 +154,21 @@ def restore(
 
     if (directory is None) == (config is None):
         raise BadInput("expected either --dir DIR, for concur up or concur.embed, or --config FILE")
+    if alone and config is None:
+        raise BadInput("--alone: expected --config FILE as well")
     with ticking(f"restoring {file}"):
         found = verify(expand(file))
         if config is not None:
-            restore_node(found, read(config))
+            node = read(config)
+            restore_node(found, node, alone=alone)
             command = shlex.join(["concur", "serve", "--config", str(config), "--bootstrap"])
-            then = f"restore the same file on every other node, and start each: {command}"
+            others = ", ".join(node.join or (name for name in node.nodes if name != node.node))
+            then = f"stop the old cluster's nodes, and start {node.node} by itself: {command}"
+            if others:
+                then = (
+                    f"stop the old cluster's nodes, restore the same file on every other node "
+                    f"({others}), and start each: {command}"
+                )
         elif directory is not None:
             restore_directory(found, expand(directory))
             then = f"start it with this or another protocol: {up_command(found, directory)}"

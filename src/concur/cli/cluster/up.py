@@ -153,7 +153,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path) -> int:
     from concur.histories.formats import plain
     from concur.protocols.adaptive_log import AdaptiveLog
     from concur.serve.local import Cluster
-    from concur.serve.server import protocol_warnings
+    from concur.serve.preflight import protocol_warnings
 
     console = err()
 

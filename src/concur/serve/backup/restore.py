@@ -6,18 +6,25 @@ from concur.errors import BadInput
 from concur.serve.backup import seed
 from concur.serve.backup.file import Backup
 from concur.serve.config import NodeConfig
-from concur.serve.members.bootstrap import is_empty
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.startup import is_empty
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Disk
 
 
-def restore_node(backup: Backup, config: NodeConfig) -> None:
-    """Restore `backup` into the empty storage of one node. Raises BadInput or OSError."""
+def restore_node(backup: Backup, config: NodeConfig, *, alone: bool = False) -> None:
+    """Restore `backup` into the empty storage of one node. Raises BadInput or OSError.
+
+    A node that was added to the old cluster may have a configuration that lists only itself.
+    Without `join`, it would found a cluster of its own, which needs `alone`.
+    """
     seed.check_fits(backup, config.make_protocol(), config.machine, bool(config.groups))
-    if config.join:
+    header = backup.header
+    follows = header.cluster == config.cluster and config.node in header.followers
+    if follows and len(config.nodes) == 1 and not config.join and not alone:
         raise BadInput(
-            f"{config.node} has `join`, so it never founds a cluster; remove that, or restore only "
-            "the founders and let this node join them"
+            f"{config.node} lists only itself, and would found a cluster of its own beside the "
+            f"other restored nodes; {Remedy.LIST_ALL}, or pass --alone if it is to be the only one"
         )
     _restore_storage(backup, config.path(config.directory))
 
@@ -45,6 +52,9 @@ def _restore_storage(backup: Backup, storage: Path) -> None:
         if not is_empty(disk):
             raise BadInput(f"{disk}: holds a node's data, which is never replaced; move it away")
         _install_once(backup, disk.directory)
+        for name in (layout.IDENTITY, layout.CLUSTER_ID, layout.NODES):
+            disk.remove(name)  # or the node could still follow a cluster that it has waited for
+        disk.sync_names()
     finally:
         disk.release()
 

@@ -1,7 +1,7 @@
 """Start the nodes of a restored cluster from their *seed*: the backup that they were restored from.
 
 Restoring only copies the backup into empty storage. The nodes then found a cluster as usual
-(`concur.serve.members.bootstrap`), which requires that all of them hold the same seed. The seed
+(`concur.serve.lifecycle.table`), which requires that all of them hold the same seed. The seed
 replaces the machine's initial state, so a replica that replayed the log without it would diverge.
 Three rules prevent that:
 
@@ -29,6 +29,7 @@ from concur.serve import cluster_id
 from concur.serve.backup import file as files
 from concur.serve.backup.file import Backup
 from concur.serve.description import Question
+from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.query import ANSWER_BYTES_MAX, NoAnswer, query
 from concur.serve.net.tls import client_context
 from concur.serve.storage import layout
@@ -140,8 +141,7 @@ async def obtain(server: "Server", disk: Disk, wiped: bool) -> Seed | None:
         disk.release()
     if backup.digest != digest:
         raise Mismatch(
-            f"{backup.path}: this node's cluster was not restored from that backup; move the "
-            "storage away, and restore again or start with --bootstrap"
+            f"{backup.path}: this node's cluster was not restored from that backup; {Remedy.REJOIN}"
         )
     check_fits(backup, server.protocol, server.config.machine, bool(server.others))
     return Seed(id, backup)

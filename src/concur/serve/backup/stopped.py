@@ -15,8 +15,9 @@ from concur.machines import machine as machine_named
 from concur.serve import cluster_id
 from concur.serve.backup import seed
 from concur.serve.config import NodeConfig, read
+from concur.serve.lifecycle import lineage
 from concur.serve.members import book as books
-from concur.serve.server import roles_of
+from concur.serve.preflight import roles_of
 from concur.serve.storage import identity as identities
 from concur.serve.storage import layout, snapshots
 from concur.serve.storage.disk import Damaged, Disk, Locked
@@ -134,6 +135,10 @@ class Storage:
         with self._noting_damage():
             if stored := books.read(disk):
                 book, self.facts["nodes"] = stored.book, stored.nodes
+        if (verdict := lineage.read(self.files)) and verdict.verdict:
+            self.facts["retired"] = verdict.why
+            if verdict.verdict == "diverged" and not self.salvage:
+                self.problems.append(f"it has diverged: {verdict.why}")
         with self._noting_damage():
             # Like `seed.obtain`, fall back on the book: the log is meaningless without its seed.
             own = cluster_id.read(self.files)

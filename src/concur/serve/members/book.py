@@ -80,6 +80,11 @@ class Book(msgspec.Struct, frozen=True):
         """The address of each node that has not been removed."""
         return {n: e.address for n, e in self.entries.items() if e.state != State.REMOVED}
 
+    @property
+    def added(self) -> tuple[str, ...]:
+        """The current nodes that are not founders."""
+        return tuple(name for name in self.nodes if name not in self.founders)
+
     def named(self, state: State) -> tuple[str, ...]:
         """Return the names of the nodes in `state`."""
         return tuple(name for name, entry in self.entries.items() if entry.state == state)
@@ -107,7 +112,7 @@ class Stored(msgspec.Struct, frozen=True):
         The configuration's [nodes] at the last start. `moves` is the book's count when that address
         first appeared there, so a later move outdates it.
     disks : dict
-        The token of each disk on which the cluster was founded (`bootstrap`).
+        The token of each disk on which the cluster was founded (`concur.serve.lifecycle.table`).
     """
 
     book: Book

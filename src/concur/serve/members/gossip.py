@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from concur.errors import BadInput
 from concur.messages import decode, encode
+from concur.serve.lifecycle.peers import Met
+from concur.serve.lifecycle.remedies import Remedy, WrongCluster, removed
 from concur.serve.members import book as books
 from concur.serve.members.book import ROUTE, Book, Entry, Gossip, State, Stored
-from concur.serve.members.bootstrap import removed
-from concur.serve.peers import WrongCluster
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.storage.layout import NODES
 from concur.serve.topology import companion
@@ -55,7 +55,7 @@ class Directory:
         self.nodes = self.stored.nodes
         self._update_ignored()
         if self.server.config.node not in self.nodes:
-            raise removed(self.server.config)
+            raise removed(self.server.config.node, self.server.config.cluster)
 
     def save(self) -> None:
         """Store the book that was loaded. Raises OSError."""
@@ -87,13 +87,11 @@ class Directory:
                 self._send(source)
             return
         id, known = server.peers.record.id, source in self.nodes
+        if theirs.id not in ("", id) and source not in self.book.entries:
+            server.peers.meet(source, Met(theirs.id, calls=server.config.node in theirs.nodes))
+            if server.peers.record.origin == "new" and theirs.id != self.book.id:
+                return
         if id and theirs.id and theirs.id != id:
-            if source not in self.book.entries and server.config.node in theirs.nodes:
-                self._stop(WrongCluster(
-                    f"{source} counts {server.config.node} as a node of cluster {theirs.id}, but "
-                    f"this storage has {id}. To return to that cluster, move the storage away and "
-                    f"join {theirs.nodes.get(source, source)}"
-                ))  # fmt: skip
             return
         # With TLS, an unknown sender may hold a mere client's certificate.
         if not known and (source in self.book.entries or server.transport.server_tls):
@@ -126,14 +124,14 @@ class Directory:
         node, ours = self.server.config.node, self.book.founders
         why = (
             f"{source} has the first voters {', '.join(theirs.founders)}, but {node} has "
-            f"{', '.join(ours)}; check [nodes] and members"
+            f"{', '.join(ours)}"
         )
         if source in self.nodes and source not in self._foreign:
             log.error("%s: ignoring %s: %s", node, source, why)
             self._foreign.add(source)
             self._update_ignored()
         if 2 * len(self._foreign) > len(self.nodes):
-            self._stop(WrongCluster(f"{why}, or move the storage away and start with --bootstrap"))
+            self.server.halt(WrongCluster(f"{why}; {Remedy.REJOIN}"))
 
     def _update_ignored(self) -> None:
         names, roles = (
@@ -178,7 +176,7 @@ class Directory:
 
     async def _leave(self) -> None:
         await asyncio.sleep(LEAVE_S)
-        self._stop(removed(self.server.config))
+        self.server.halt(removed(self.server.config.node, self.server.config.cluster))
 
     async def _listen(self, address: str) -> None:
         """Accept peers at this node's new address too, if that is on this machine."""
@@ -195,9 +193,3 @@ class Directory:
         if transport.reaches(to):
             transport.send(ROUTE, self.server.config.node, to, "", encode(Gossip(self.book)))
             transport.flush()
-
-    def _stop(self, error: WrongCluster) -> None:
-        for group in self.server.groups.values():
-            group.host.stop()
-        if not self.server.host.failed.done():
-            self.server.host.failed.set_exception(error)

@@ -45,6 +45,7 @@ class Hello(Control, frozen=True, tag="concur"):
     `hosted` lists the node ids in the sender's process, and `process` uniquely identifies this run
     of the process. `to` is the id that the dialling side expects to reach, and "" in the reply.
     `restored` is the cluster ID if the cluster was restored, else ""; None if it is not known.
+    `credentials` are for the receiver's `Gate`.
     """
 
     version: int
@@ -53,12 +54,17 @@ class Hello(Control, frozen=True, tag="concur"):
     process: bytes
     to: str = ""
     restored: str | None = None
+    credentials: bytes = b""
 
 
 class Refused(Control, frozen=True):
-    """The last frame to a peer that was rejected, with the reason."""
+    """The last frame to a peer that was rejected, with the reason.
+
+    If a `Gate` has seen the peer's `Hello`, `hello` lets the peer's own gate judge as well.
+    """
 
     why: str
+    hello: Hello | None = None
 
 
 class Announce(Control, frozen=True):

@@ -6,6 +6,8 @@ its own `Hello`, or sends `Refused` and closes. Each side validates the other's 
 in either.
 """
 
+from typing import Protocol
+
 import msgspec
 
 from concur.serve.net.frames import VERSION, Hello
@@ -23,8 +25,20 @@ class Identity(msgspec.Struct, frozen=True):
     process: bytes
     restored: str | None = None
 
-    def hello(self, to: str = "") -> Hello:
-        return Hello(VERSION, self.cluster, self.hosted, self.process, to, self.restored)
+    def hello(self, to: str = "", credentials: bytes = b"") -> Hello:
+        return Hello(
+            VERSION, self.cluster, self.hosted, self.process, to, self.restored, credentials
+        )
+
+
+class Gate(Protocol):
+    """A further check of the peers whose `Hello` is valid and whose names are verified."""
+
+    def credentials(self, peer: str) -> bytes:
+        """Return what the `Hello` to `peer` carries."""
+
+    def vet(self, hello: Hello) -> str:
+        """Return why the sender is rejected, or "". Raises BadInput."""
 
 
 def rejection_reason(
@@ -41,15 +55,6 @@ def rejection_reason(
         return f"{theirs} uses wire format version {remote.version}, expected {VERSION}"
     if remote.cluster != local.cluster:
         return f"{theirs} belongs to cluster {remote.cluster[:60]!r}, expected {local.cluster!r}"
-    restored = remote.restored
-    if restored is None and len(remote.hosted) > 1 and any(map(is_numbered, remote.hosted)):
-        restored = ""  # a replica and its client, in a version that cannot run a restored cluster
-    if None not in (local.restored, restored) and local.restored != restored:
-        theirs, ours = format_ids(remote.hosted[:1]), format_ids(local.hosted[:1])
-        return (
-            f"{theirs} and {ours} belong to different clusters, since a restore or a recovery. "
-            "Restart a client; stop an outdated node, or move its storage away and use --bootstrap"
-        )
     if remote.process == local.process:
         target = format_ids([dialled or remote.to])
         return f"{ours} dialled itself as {target}; check the address of {target}"
@@ -69,6 +74,20 @@ def rejection_reason(
         known, unknown = format_ids(sorted(names)), format_ids(missing)
         return f"the certificate of {theirs} names {known} but not {unknown}"
     return ""
+
+
+def other_restore(local: Identity, remote: Hello) -> str:
+    """Return why a restore separates the two sides, or "". Their names and ids may be the same."""
+    restored = remote.restored
+    if restored is None and len(remote.hosted) > 1 and any(map(is_numbered, remote.hosted)):
+        restored = ""  # a replica and its client, in a version that cannot run a restored cluster
+    if None in (local.restored, restored) or local.restored == restored:
+        return ""
+    theirs, ours = format_ids(remote.hosted[:1]), format_ids(local.hosted[:1])
+    return (
+        f"{theirs} and {ours} belong to different clusters, since a restore or a recovery. "
+        "Restart a client; stop an outdated node, or move its storage away and use --bootstrap"
+    )
 
 
 def format_ids(ids: "tuple[str, ...] | list[str]") -> str:

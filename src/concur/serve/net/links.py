@@ -41,7 +41,7 @@ from concur.serve.net.frames import (
     decode_control,
     header,
 )
-from concur.serve.net.handshake import format_ids, rejection_reason
+from concur.serve.net.handshake import format_ids, other_restore, rejection_reason
 from concur.serve.net.sockets import SECONDS_MAX, Option, keep_alive, set_options
 from concur.serve.net.tls import certificate_names
 from concur.serve.system.environment import env
@@ -250,6 +250,8 @@ class Link(asyncio.Protocol):
     def _handle_control(self, message: ControlMessage) -> None:
         if isinstance(message, Refused):
             why = f"rejected by the peer: {message.why[:500]!r}"
+            if self.dialled and message.hello and not self._why_invalid(message.hello):
+                self._vet(message.hello)
             self.owner.trouble(self, why)
             self.drop(why)
         elif isinstance(message, Query) and self.owner.answer and not (self.up or self.dialled):
@@ -279,16 +281,31 @@ class Link(asyncio.Protocol):
             return certificate_names(self._transport.get_extra_info("peercert"))
         return None
 
+    def _why_invalid(self, hello: Hello) -> str:
+        identity, names = self.owner.identity, self._peer_names()
+        return rejection_reason(identity, hello, dialled=self.dialled, names=names)
+
+    def _vet(self, hello: Hello) -> str:
+        gate = self.owner.gate
+        why = gate.vet(hello) if gate else ""
+        return other_restore(self.owner.identity, hello) or why
+
+    def _hello(self, peer: str) -> Hello:
+        gate = self.owner.gate
+        return self.owner.identity.hello(self.dialled, gate.credentials(peer) if gate else b"")
+
     def _handle_hello(self, hello: Hello) -> None:
-        owner, names = self.owner, self._peer_names()
-        why = rejection_reason(owner.identity, hello, dialled=self.dialled, names=names)
-        if why:
+        owner = self.owner
+        if why := self._why_invalid(hello):
             self.reject(why)
+            return
+        if why := self._vet(hello):
+            self.reject(why, self._hello(hello.hosted[0]) if hello.credentials else None)
             return
         self.ids, self.process, self.to = hello.hosted, hello.process, hello.to
         self._deadline.cancel()
         if not self.dialled:
-            self._write(control(owner.identity.hello()))
+            self._write(control(self._hello(hello.hosted[0])))
         self.up = True
         owner.link_up(self)
 
@@ -318,7 +335,7 @@ class Link(asyncio.Protocol):
         if not self.owner.admit(self):
             self.drop(f"the limit of {limits.connections_max} connections is reached")
         elif self.dialled:
-            self._write(control(self.owner.identity.hello(self.dialled)))
+            self._write(control(self._hello(self.dialled)))
 
     def connection_lost(self, error: Exception | None) -> None:
         self._deadline.cancel()
@@ -341,11 +358,11 @@ class Link(asyncio.Protocol):
             self._send_pong(Pong(0))
         self._pinged = False
 
-    def reject(self, why: str) -> None:
+    def reject(self, why: str, hello: Hello | None = None) -> None:
         """Send the reason for rejecting the peer, and close the link."""
         self.owner.counters["refused"] += 1
         self.owner.trouble(self, why)
-        self._transport.write(control(Refused(why[: CONTROL_BYTES_MAX // 8])))
+        self._transport.write(control(Refused(why[: CONTROL_BYTES_MAX // 8], hello)))
         self._close(why)
 
     def shut_down(self) -> None:

@@ -30,7 +30,7 @@ import msgspec
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.dialler import Dialler
-from concur.serve.net.handshake import Identity, format_ids
+from concur.serve.net.handshake import Gate, Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
 from concur.serve.net.tls import check_exposure, is_mutual
 from concur.serve.system.environment import env
@@ -112,6 +112,8 @@ class Transport:
         None. It returns the reply, or raises BadInput. By default, queries are rejected.
     restored : str, optional
         For the handshake: see `concur.serve.net.frames.Hello`.
+    gate : Gate, optional
+        A further check of each peer in the handshake.
 
     Attributes
     ----------
@@ -134,10 +136,12 @@ class Transport:
         log: logging.Logger = logging.getLogger("concur.serve.transport"),  # noqa: B008  # shared
         answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None,
         restored: str | None = None,
+        gate: Gate | None = None,
     ) -> None:
         self.identity = Identity(cluster, hosted, env.random_bytes(16), restored)
         self.receive = receive
         self.answer = answer
+        self.gate = gate
         self.limits = limits
         self.server_tls = server_tls
         self.client_tls = client_tls
@@ -242,6 +246,11 @@ class Transport:
     def reaches(self, id: str) -> bool:
         """Return whether there is a link on which frames to `id` can be sent."""
         return id in self._out
+
+    def process_of(self, id: str) -> bytes | None:
+        """Return the token of the process that hosts `id`, if any link to it is up."""
+        links = self._links_by_id.get(id)
+        return links[0].process if links else None
 
     @property
     def links(self) -> list[LinkStatus]:

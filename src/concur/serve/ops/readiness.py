@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from concur.effects import Ok, Outcome
 from concur.serve.batch_pacer import Done
+from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import State
 from concur.serve.system.environment import env
 
@@ -87,20 +88,20 @@ class Readiness:
         if server.replica_status().recovering:
             lost.add(server.config.node)
         members = server.members or server.topology.members
-        reasons = []
+        reasons, ignored = [], peers.ignored
         for member in members:
-            if member in down:
+            if member in ignored:
+                reasons.append(ignored[member])
+            elif member in down:
                 reasons.append(f"{member} is unreachable")
             elif member in lost:
                 reasons.append(f"{member} has lost its state")
-            elif member in peers.conflicts:
-                reasons.append(peers.conflicts[member])
         if 2 * len(reasons) < len(members):
             return ""
         why = f"the majority is lost: {', '.join(reasons)}"
         if lost.issuperset(members) and not server.config.bootstrap:
             why += "; if the cluster is new, move each node's storage away and start with --init"
-        return why
+        return f"{why}; {Remedy.RECOVER}"
 
     async def _await_cluster_id(self) -> None:
         """Give a new cluster a moment to store its ID. A node is ready without one, too."""

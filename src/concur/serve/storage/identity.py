@@ -15,12 +15,12 @@ without durable fields writes no records, so `handed` keeps it from starting as 
 records whether the store was ever handed to a node.
 
 While a node waits to found a cluster, it is `initialising` and `began` holds its disk's token
-(`concur.serve.members.bootstrap`). Such a directory has no owner yet.
+(`concur.serve.lifecycle.table`). Such a directory has no owner yet.
 
 `incarnation` increases each time the store is opened, and is durable before the store is returned.
 It is the stored value plus one or the Unix time in seconds, whichever is greater. A node that lost
-its disk waits for the next second, and therefore does not reuse an incarnation either, unless its
-clock has been set back or it had just been restarted more than once a second.
+its disk waits for the next second, and also starts above the last incarnation that the member whom
+it asks has seen, so it does not reuse one either.
 """
 
 from typing import TypeVar
@@ -143,6 +143,12 @@ def is_initialising(disk: Disk) -> bool:
     except Damaged:
         return False
     return record is not None and record == record.with_checksum() and record.state == INITIALISING
+
+
+def has_token(disk: Disk) -> bool:
+    """Return whether a node has waited for its cluster on this disk, which has no storage yet."""
+    record = read_versioned(disk, FILE, Record, FORMAT)
+    return record is not None and _is_waiting(record)
 
 
 def token(disk: Disk, identity: Identity) -> str:

@@ -346,6 +346,11 @@ class Journal:
         return self._at + sum(self.old.values())
 
     @property
+    def groups(self) -> int:
+        """The number of durable groups in all segments that the journal has ever had."""
+        return self._groups
+
+    @property
     def segments(self) -> int:
         return len(self.old) + 1
 

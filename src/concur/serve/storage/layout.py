@@ -9,6 +9,7 @@ from concur.errors import BadInput
 LOCK = "lock"
 IDENTITY = "identity.json"
 CLUSTER_ID = "cluster-id.json"
+LINEAGE = "lineage.json"
 NODES = "nodes.json"
 """Not set aside with damaged storage: the node needs its peers' addresses in order to recover."""
 SEED = "restored.backup"
@@ -24,6 +25,7 @@ _JOURNAL = r"journal-\d{12}\.log"
 _SNAPSHOT = r"snapshot-.+-\d{12,}"
 _OWN = re.compile(
     rf"(?:{re.escape(IDENTITY)}|{re.escape(CLUSTER_ID)}|{_JOURNAL}|{_SNAPSHOT})(?:\.part)?"
+    rf"|{re.escape(LINEAGE)}(?:\.part)?"
     rf"|{TOKEN}|\.{TOKEN}\.part|\.{re.escape(SEED)}\.\w+\.part"
     rf"|{OUTGOING}[0-9a-f]+(?:\.part)?"
 )

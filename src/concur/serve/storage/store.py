@@ -10,6 +10,7 @@
 | `lock` | the id of the process that uses the directory | `disk` |
 | `identity.json` | the owner, the format version and the incarnation | `identity` |
 | `cluster-id.json` | the cluster's unique ID, written by the server | `cluster_id` |
+| `lineage.json` | this storage's runs, and what its peers have reached | `lifecycle.lineage` |
 | `journal-N.log` | records, and checkpoints to replay them from | `journal`, `sectors`, `fields` |
 | `snapshot-NODE-INDEX` | a state machine and its client sessions | `snapshots` |
 | `restored.backup` | the initial state, if the cluster was restored | `concur.serve.backup` |
@@ -24,8 +25,8 @@ records appended after it, some prefix is recovered.
 that was never synced. The caller then decides whether to open it as wiped. This covers snapshots
 too: logs are compacted up to them, so the journal records which ones must exist.
 
-One fault cannot be detected: a disk that reverts the most recently written sectors to their
-previous contents after reporting them durable.
+A store cannot detect that it has gone back to an earlier valid state, as when a disk drops writes
+that it reported durable. The node's peers do (`concur.serve.lifecycle.lineage`).
 """
 
 import errno
@@ -99,6 +100,8 @@ class Store:
         The newest snapshots found on opening, by slot id and then by child path.
     snapshot_bytes : int
         The size of the latest snapshot file.
+    syncs_recovered : int
+        The value of `syncs` that the journal held when it was opened.
     set_aside_bytes : int
         The total size of the `set-aside-*` directories. An operator may need them, so the store
         never removes them.
@@ -121,6 +124,7 @@ class Store:
         self._reader = SnapshotReader(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
+        self.syncs_recovered = 0
         self.cluster: cluster_id.Record | None = None  # as read on opening
         self._dropped: list[str] = []  # snapshot files of dropped children, until the next sync
         self._handed = True
@@ -298,6 +302,7 @@ class Store:
             raise Damaged(f"{disk}: a wipe was interrupted; open the storage as wiped again")
         self.cluster = cluster_id.read(disk)
         journal.recover(found.format)
+        self.syncs_recovered = journal.groups
         self._read_snapshots()
         self.images = {place: dict(image) for place, image in journal.images.items()}
         self.kind = start_kind(
@@ -456,6 +461,11 @@ class Store:
     def bytes_on_disk(self) -> int:
         """The size of the journal in bytes."""
         return self._journal.size
+
+    @property
+    def syncs(self) -> int:
+        """The number of times that the journal has been synced since it was created."""
+        return self._journal.groups
 
     @property
     def segments(self) -> int:

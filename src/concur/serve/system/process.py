@@ -1,6 +1,7 @@
 """Run one node as a process: set up logging, the event loop and signals, and shut down cleanly."""
 
 import asyncio
+import errno
 import gc
 import logging
 import signal
@@ -8,16 +9,20 @@ import sys
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from msgspec.structs import replace
+
 from concur.errors import BadInput, ConcurError
 from concur.serve.config import NodeConfig
+from concur.serve.lifecycle.remedies import WrongCluster
 from concur.serve.ops import profiler
-from concur.serve.peers import WrongCluster
 from concur.serve.server import Server
+from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.gc_tuning import collect_periodically
 
 log = logging.getLogger("concur.serve")
 
+FULL = (errno.ENOSPC, errno.EDQUOT)
 EXIT_FAILED = 1
 """The exit status after a fatal error, such as a failed sync or an exception in a step."""
 
@@ -41,8 +46,8 @@ def run(
         stream=sys.stderr,
     )
     raise_files_max()
-    server = Server(config)
-    if initialise:
+    server = Server(replace(config, init=initialise and group is None))
+    if initialise and group is not None:
         server.make_store(group)
     return run_loop(lambda: serve(server, while_stdin))
 
@@ -55,6 +60,21 @@ def run_loop(main: Callable[[], Coroutine[Any, Any, int]]) -> int:
         return asyncio.run(main())
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(main())
+
+
+def _may_pass(error: BaseException | None) -> bool:
+    """Return whether a start failed for lack of space or memory, so that a later one may work."""
+    while error is not None:
+        if isinstance(error, SyncFailed) or getattr(error, "errno", None) in (*FULL, errno.ENOMEM):
+            return True
+        error = error.__context__
+    return False
+
+
+def _report_failure(server: Server, reason: BaseException | None) -> int:
+    what = str(reason) if isinstance(reason, ConcurError | OSError) else repr(reason)
+    print(f"concur: {server.config.node} stopped: {what}", file=sys.stderr, flush=True)
+    return EXIT_FAILED
 
 
 async def serve(server: Server, while_stdin: bool = False) -> int:
@@ -79,11 +99,13 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
             raise
         log.info("shutting down: %s", stop_reason.result())
         return 0
-    except OSError as error:
-        node = server.config.node
-        raise BadInput(f"{node}: {error}; check its addresses and directories") from None
-    except ConcurError as error:  # e.g. damaged storage, if the protocol cannot recover from it
-        raise BadInput(str(error)) from None
+    except (OSError, ConcurError) as error:
+        if _may_pass(error):
+            return _report_failure(server, error)
+        if isinstance(error, OSError):
+            node = server.config.node
+            raise BadInput(f"{node}: {error}; check its addresses and directories") from None
+        raise error if isinstance(error, BadInput) else BadInput(str(error)) from None
     # Objects created during start-up live forever, so exclude them from later collections.
     gc.collect()
     gc.freeze()
@@ -97,9 +119,7 @@ async def serve(server: Server, while_stdin: bool = False) -> int:
                 reason = failed.exception()
                 if isinstance(reason, WrongCluster):
                     raise reason
-                what = str(reason) if isinstance(reason, ConcurError) else repr(reason)
-                print(f"concur: {server.config.node} stopped: {what}", file=sys.stderr, flush=True)
-                return EXIT_FAILED
+                return _report_failure(server, reason)
             log.info("shutting down: %s", stop_reason.result())
             await server.drain()
             return 0

@@ -15,20 +15,24 @@ safe because no quorum depends on it yet.
 **Checking.** An announcement is the first frame on each link, so it precedes the protocol's
 messages. Messages from a conflicting peer (`cluster_id.conflict`) are dropped. Clients and versions
 without IDs announce nothing and are admitted. The check is per group, because groups share links.
+
+**Stopping.** A node stops when its peers show that its own cluster is the wrong one
+(`_why_wrong`), so that not even local reads are served.
 """
 
 import logging
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
 from concur.messages import Codec, encode
 from concur.parts.client import Request
 from concur.serve import cluster_id
-from concur.serve.cluster_id import Announcement, Record, conflict
+from concur.serve.cluster_id import Announcement, Record, conflict, seed_of
+from concur.serve.lifecycle.remedies import Remedy, WrongCluster
 from concur.serve.service import Service
-from concur.serve.storage.disk import Mismatch, SyncFailed
+from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
 from concur.serve.topology import processes
 from concur.sessions import Sessions, opening
@@ -44,18 +48,25 @@ ROUTE = "/cluster-id"
 """Appended to a group's name to route its announcements."""
 POLL_S, POLL_WITH_ID_S = 0.02, 1.0
 PROPOSE_AGAIN_S = 1.0
+REMEMBER_S = 3.0
+"""How long the result of a handshake counts without a link. Nodes redial every second."""
 
 _CODEC = Codec([Announcement])
 _SESSION = re.compile(r"cluster/([0-9a-f]{32})/(founded|upgraded)\.(\d+)")
 """No client's name contains a slash. The session table appends the position in the log."""
 
 
-class WrongCluster(Mismatch):
-    """A majority of the members belongs to a different cluster than this node's storage."""
+class Met(NamedTuple):
+    """A process that has shown its cluster ID outside an announcement.
 
+    `calls` says that it counts this node as one of its own. `separate` says that a restore keeps
+    the two from linking. `replaces` is the cluster from whose backup its own was restored.
+    """
 
-class Removed(WrongCluster):
-    """This node was removed from its cluster."""
+    id: str
+    calls: bool
+    separate: bool = False
+    replaces: str = ""
 
 
 def committed_id(sessions: Sessions) -> tuple[str, bool] | None:
@@ -80,6 +91,8 @@ class Peers(Service):
         """The ids whose messages are dropped: those of all roles on the ignored peers."""
         self._node = server.config.node
         self._sent: dict[str, Announcement] = {}
+        self._met: dict[str, tuple[Met, float]] = {}
+        self._rejected: dict[str, tuple[str, float]] = {}
         self._propose_at_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -115,6 +128,37 @@ class Peers(Service):
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+
+    @property
+    def ignored(self) -> dict[str, str]:
+        """The reason, for each peer whose messages are dropped or whose links are rejected."""
+        since_s, reaches = env.monotonic() - REMEMBER_S, self.server.transport.reaches
+        return self.conflicts | {
+            peer: why
+            for peer, (why, at_s) in self._rejected.items()
+            if at_s > since_s and not reaches(peer)
+        }
+
+    def warnings(self) -> list[str]:
+        reaches = self.server.transport.reaches
+        present = {
+            p: why for p, why in self.ignored.items() if p not in self.conflicts or reaches(p)
+        }
+        return [f"{peer} is ignored: {why}" for peer, why in present.items()]
+
+    # --- handshakes -------------------------------------------------------------------------------
+
+    def meet(self, peer: str, met: Met) -> None:
+        """Note the cluster of `peer`, and stop if that shows this node's to be the wrong one."""
+        self._met[peer] = met, env.monotonic()
+        if met.separate:
+            self.reject(peer, f"{peer} and {self._node} are in different clusters since a restore")
+        self._stop_if_wrong()
+
+    def reject(self, peer: str, why: str) -> None:
+        """Note that the handshake with `peer` has failed."""
+        if peer in self._others:
+            self._rejected[peer] = why, env.monotonic()
 
     # --- announcements ----------------------------------------------------------------------------
 
@@ -160,8 +204,12 @@ class Peers(Service):
         if not self.record.id:
             self._adopt_announced()
         if self.record.id:
-            holders = tuple(sorted({*self.record.holders, *self._holders(self.record.id)}))
-            self._store(replace(self.record, holders=tuple(h for h in holders if h in others)))
+            holders = set(self.record.holders)
+            for peer in self._holders(self.record.id):
+                holders.update((peer, *self.announced[peer].record.holders))
+            if not server.config.group and server.directory.book.id == self.record.id:
+                holders.update(server.directory.stored.disks)
+            self._store(replace(self.record, holders=tuple(sorted(holders.intersection(others)))))
         before, self.conflicts = self.conflicts, self._find_conflicts()
         for peer, why in self.conflicts.items():
             if before.get(peer) != why:
@@ -172,7 +220,7 @@ class Peers(Service):
         process = processes(server.protocol, server.topology, server.nodes) if blocked else {}
         self.blocked = frozenset(id for id, peer in process.items() if peer in blocked)
         self._announce()
-        self._stop_if_outvoted()
+        self._stop_if_wrong()
 
     def _find_conflicts(self) -> dict[str, str]:
         own = self._announcement()
@@ -222,23 +270,45 @@ class Peers(Service):
             self.record = record
         return True
 
-    def _stop_if_outvoted(self) -> None:
-        """Stop if a majority runs another cluster, so that not even local reads are served."""
-        server = self.server
-        for peer, why in self.conflicts.items():
-            id = self.announced[peer].record.id
-            holders = set(filter(server.transport.reaches, self._holders(id)))
-            outvoted = id and _is_majority(holders, self._announcement().members)
-            if outvoted and not server.host.failed.done():
-                how = "again" if server.config.bootstrap else "without --init"
-                server.host.stop()
-                server.host.failed.set_exception(
-                    WrongCluster(
-                        f"{server.store.disk}: this storage does not belong to the cluster of "
-                        f"{', '.join(sorted(holders))}: {why}. To join that cluster, move "
-                        f"the storage away and start {how}"
-                    )
+    def _stop_if_wrong(self) -> None:
+        since_s, reaches = env.monotonic() - REMEMBER_S, self.server.transport.reaches
+        self._met = {p: m for p, m in self._met.items() if m[1] > since_s or reaches(p)}
+        if why := self._why_wrong({peer: met for peer, (met, _) in self._met.items()}):
+            self.server.halt(WrongCluster(f"{self.server.store.disk}: {why}"))
+
+    def _why_wrong(self, met: dict[str, Met]) -> str:
+        """Return why this node's cluster is not the one that it should be in, or ""."""
+        server, node, own = self.server, self._node, self.record.id
+        for peer, theirs in met.items():
+            if not own or theirs.id in ("", own):
+                continue
+            # The ID of a restored cluster begins with the time of its founding.
+            later = seed_of(own) and seed_of(theirs.id) and own < theirs.id != server.replaces
+            if peer in self._others and (theirs.replaces == own or later):
+                return (
+                    f"{peer} is in a restored cluster that replaces this one. To enter that, "
+                    f"{Remedy.REJOIN}. Otherwise, {Remedy.STOP_STRAY}"
                 )
+            if theirs.calls and peer not in server.directory.book.entries and not seed_of(own):
+                return (
+                    f"{peer} counts {node} as a node of cluster {theirs.id}, but this storage has "
+                    f"{own}, and the two share no writes. To return to that cluster, "
+                    f"{Remedy.REJOIN}. Otherwise, {Remedy.STOP_STRAY}"
+                )
+        linked = filter(server.transport.reaches, self.announced)
+        ids = {peer: self.announced[peer].record.id for peer in linked}
+        ids |= {peer: theirs.id for peer, theirs in met.items() if theirs.separate}
+        for peer, why in self.ignored.items():
+            holders = {other for other, id in ids.items() if id == ids.get(peer)}
+            if ids.get(peer, "") not in ("", own) and _is_majority(holders, self._members()):
+                return (
+                    f"this storage does not belong to the cluster of {', '.join(sorted(holders))}: "
+                    f"{why}. To enter that cluster, {Remedy.REJOIN}"
+                )
+        return ""
+
+    def _members(self) -> tuple[str, ...]:
+        return self._announcement().members
 
     # --- generating -------------------------------------------------------------------------------
 

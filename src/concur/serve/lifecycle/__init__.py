@@ -1,0 +1,11 @@
+"""Decide which cluster a node belongs to, and whether its storage may be used there.
+
+| module | job |
+| --- | --- |
+| `table` | what a starting node does, given its storage, its configuration and its peers' reports |
+| `startup`, `newcomer` | gather those facts from the disk and the peers, and act on them |
+| `lineage` | recognise a copy or an older state of a node's storage |
+| `admission` | judge each peer, and this node, in the handshake |
+| `peers` | agree on the cluster ID, and keep other clusters away from the protocol |
+| `remedies` | the errors that stop a node, and the advice in them |
+"""

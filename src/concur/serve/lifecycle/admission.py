@@ -1,0 +1,126 @@
+"""Judge a peer, and this node, by the credentials that they exchange in the handshake.
+
+The handshake precedes every message, so a rejected process neither votes nor displaces the links of
+its namesake. Both sides see both credentials, and the node that is at fault stops.
+
+| evidence | the peer | this node |
+| --- | --- | --- |
+| another process with the peer's name is linked here | is rejected | |
+| the peer keeps hearing from another process with this node's name | | stops |
+| the peer's storage does not cover its mark here | is rejected | |
+| this storage does not cover its mark at the peer | | stops, and the storage is retired |
+| neither storage covers its mark: they are from two copies of a cluster | is rejected | warns |
+| one of them is in a restored cluster, and the other is not in that | is rejected | see `peers` |
+
+Clients and earlier releases present no credentials. Only the first row applies to them.
+"""
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from concur.messages import decode, encode
+from concur.serve.cluster_id import Id
+from concur.serve.lifecycle.lineage import History, Mark
+from concur.serve.lifecycle.peers import Met
+from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy
+from concur.serve.net.frames import Hello
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+RUNS_SHOWN_MAX = 400
+"""How many runs of all groups together fit into a handshake."""
+LINGER_S = 3.0
+"""How long a peer may still be reading what a process sent before it died."""
+
+
+class Standing(msgspec.Struct, frozen=True, array_like=True):
+    """One group's credentials: the sender's storage, and what it knows of the receiver's.
+
+    `heard` is not 0 if the process that sent `mark` is still linked (`Lineage.last_heard`).
+    `replaces` is the ID of the cluster whose backup the sender's cluster was restored from.
+    """
+
+    cluster_id: Id
+    history: History
+    mark: Mark | None
+    heard: int
+    replaces: str
+
+
+class Admission:
+    """The handshake's gate for all groups of one process."""
+
+    def __init__(self, server: "Server") -> None:
+        self.server = server
+        self._namesakes: dict[str, tuple[float, int]] = {}  # by peer: since when, and its `heard`
+
+    def credentials(self, peer: str) -> bytes:
+        """Return what this process presents to `peer`."""
+        groups = self.server.groups.items()
+        return encode({name: self._standing(group, peer) for name, group in groups})
+
+    def _standing(self, group: "Server", peer: str) -> Standing:
+        lineage, runs = group.lineage, max(RUNS_SHOWN_MAX // len(self.server.groups), 1)
+        return Standing(
+            group.peers.record.id, lineage.record.history.latest(runs), lineage.marks.get(peer),
+            lineage.last_heard(peer), group.replaces,
+        )  # fmt: skip
+
+    def vet(self, hello: Hello) -> str:
+        """Return why the sender of `hello` is rejected, or "". Raises BadInput if malformed."""
+        server, peer = self.server, hello.hosted[0]
+        standings = decode(hello.credentials, dict[str, Standing]) if hello.credentials else {}
+        if any(failure.done() for failure in server.failures):
+            return f"{server.config.node} is stopping"
+        if server.lineage.last_heard(peer) and server.transport.process_of(peer) != hello.process:
+            return f"another process is connected as {peer}"
+        for name, theirs in standings.items():
+            if (group := server.groups.get(name)) and (why := self._judge(group, hello, theirs)):
+                return why
+        return ""
+
+    def _judge(self, group: "Server", hello: Hello, theirs: Standing) -> str:
+        node, peer, lineage = group.config.node, hello.hosted[0], group.lineage
+        id, mark = group.peers.record.id, theirs.mark
+        if group is self.server:
+            separate = hello.restored not in (None, group.restored)
+            met = Met(theirs.cluster_id, bool(hello.to), separate, theirs.replaces)
+            group.peers.meet(peer, met)
+            if separate or id not in ("", theirs.cluster_id):
+                return ""
+            if mark and theirs.heard and mark.token != lineage.mark.token:
+                return self._on_namesake(peer, theirs.heard)
+            self._namesakes.pop(peer, None)
+        if not id or id != theirs.cluster_id:
+            return ""
+        known = lineage.marks.get(peer)
+        peer_is_old = known is not None and not theirs.history.covers(known)
+        node_is_old = mark is not None and not lineage.record.history.covers(mark)
+        why = ""
+        if peer_is_old and node_is_old:
+            why = f"{node} and {peer} are from two copies of the cluster; {Remedy.STOP_STRAY}"
+        elif peer_is_old:
+            why = f"the storage of {peer} is a copy, or an older state, of what {node} has seen"
+        elif node_is_old:
+            why = (
+                f"{peer} has seen {node} with later or other storage, so this is a copy or an "
+                "older state, and may lack acknowledged writes. Put the current storage back, or "
+                f"else {Remedy.REJOIN}"
+            )
+            lineage.retire("outdated", Outdated(f"{group.store.disk}: {why}"))
+        if why:
+            group.peers.reject(peer, why)
+        return why
+
+    def _on_namesake(self, peer: str, heard: int) -> str:
+        """Stop once the other process has proved to be alive. A dead one's link times out."""
+        node, now_s = self.server.config.node, env.monotonic()
+        since_s, before = self._namesakes.get(peer, (now_s, 0))
+        why = f"{peer} is connected to another process that runs as {node}"
+        if before and heard > before:
+            self.server.halt(AlreadyRunning(f"{why}; {Remedy.STOP_ONE}"))
+        self._namesakes[peer] = since_s, heard if now_s >= since_s + LINGER_S else 0
+        return why

@@ -1,0 +1,255 @@
+"""Recognise storage that is a copy, or an older state, of what a node's peers have seen.
+
+Such storage is valid in every byte, but lacks votes and acknowledgements that the cluster relies
+on. So each start of a node appends a *run* with a random token to the storage's `History`, and the
+node keeps sending its peers a `Mark`: the run, and how many syncs its journal has seen. A peer
+stores the last mark of each node. Storage that does not cover a mark has been rolled back, or has
+forked from the storage that sent it (`concur.serve.lifecycle.admission` compares them).
+
+A lost disk is different: its replacement starts as wiped, and the protocol readmits it safely.
+"""
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+from zlib import crc32
+
+import msgspec
+from msgspec.structs import replace
+
+from concur.errors import ConcurError
+from concur.messages import decode, encode
+from concur.serve.config import NODES_MAX
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.service import Service
+from concur.serve.storage import disk as disks
+from concur.serve.storage.disk import Damaged, Disk, SyncFailed
+from concur.serve.storage.identity import read_versioned
+from concur.serve.storage.layout import LINEAGE as FILE
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = logging.getLogger("concur.serve")
+
+FORMAT = 1
+RUNS_MAX = 1000
+SEND_S, REPEAT_S, STORE_S = 0.1, 1.0, 10.0
+"""A node sends a changed mark every `SEND_S`, and any mark every `REPEAT_S`. It stores its peers'
+marks every `STORE_S`, and at once when a run begins or its link ends.
+"""
+
+Token = Annotated[str, msgspec.Meta(max_length=32)]
+
+
+class Diverged(ConcurError):
+    """This replica's state differs from that of the majority. A restart replaces it."""
+
+
+class Mark(msgspec.Struct, frozen=True, array_like=True):
+    """A point in the life of a storage: `syncs` of its journal, reached in run `number`."""
+
+    born_ms: int
+    number: int
+    token: Token
+    syncs: int
+    incarnation: int
+
+
+class History(msgspec.Struct, frozen=True, array_like=True):
+    """The runs of one storage, each as its token and the journal's syncs when it began.
+
+    `born_ms` is when the storage was created, and `wiped` whether it replaced a lost one.
+    `forgotten` counts the earlier runs that `runs` no longer has.
+    """
+
+    born_ms: int
+    wiped: bool
+    runs: Annotated[tuple[tuple[Token, int], ...], msgspec.Meta(max_length=RUNS_MAX)] = ()
+    forgotten: int = 0
+
+    def covers(self, mark: Mark) -> bool:
+        """Return whether this storage has all that `mark` stands for, or knows that it has not."""
+        if mark.born_ms != self.born_ms:
+            return self.wiped and self.born_ms > mark.born_ms
+        at = mark.number - self.forgotten
+        if at < 0:
+            return True
+        if at >= len(self.runs) or self.runs[at][0] != mark.token:
+            return False
+        return at == len(self.runs) - 1 or mark.syncs <= self.runs[at + 1][1]
+
+    def latest(self, count: int) -> "History":
+        """Return this history with only its last `count` runs."""
+        dropped = max(len(self.runs) - count, 0)
+        return replace(self, runs=self.runs[dropped:], forgotten=self.forgotten + dropped)
+
+
+class Record(msgspec.Struct, frozen=True):
+    """The contents of `lineage.json`. With a `verdict`, no node may run on the storage again."""
+
+    history: History
+    marks: dict[str, Mark] = {}
+    verdict: Literal["", "outdated", "diverged"] = ""
+    why: str = ""
+
+
+class _File(msgspec.Struct):
+    format: int
+    record: Record
+    checksum: str
+
+
+def _checksum(record: Record) -> str:
+    return f"{crc32(msgspec.json.encode(record)):08x}"
+
+
+def read(disk: Disk) -> Record | None:
+    """Return the stored record; None if it is missing or damaged. Raises Mismatch or OSError.
+
+    Without a record, storage covers no mark, so the peers that have one reject it.
+    """
+    try:
+        file = read_versioned(disk, FILE, _File, FORMAT)
+        if file is None or file.checksum == _checksum(file.record):
+            return file.record if file else None
+    except Damaged:
+        pass
+    log.error("%s: %s is damaged, and is ignored", disk, FILE)
+    return None
+
+
+class Update(msgspec.Struct, frozen=True, array_like=True):
+    """What a node tells its peers. `founds_with` are the nodes that it would found a cluster with
+    after losing its disk.
+    """
+
+    cluster_id: str
+    mark: Mark
+    founds_with: Annotated[tuple[str, ...], msgspec.Meta(max_length=NODES_MAX)]
+
+
+class Lineage(Service):
+    """The history of one group's storage, and the marks of its peers."""
+
+    route = "/lineage"
+
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self.record: Record
+        self.marks: dict[str, Mark] = {}
+        self.updates = 0
+        self._heard: dict[str, tuple[bytes | None, int]] = {}  # the process, and `updates` then
+        self._founds_with: dict[str, tuple[str, ...]] = {}
+        self._sent: Update | None = None
+        self._sent_s = self._stored_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def mark(self) -> Mark:
+        """This storage's current mark."""
+        store, history = self.server.store, self.record.history
+        number = history.forgotten + len(history.runs) - 1
+        return Mark(history.born_ms, number, history.runs[-1][0], store.syncs, store.incarnation)
+
+    def last_heard(self, peer: str) -> int:
+        """Return a number that grows while `peer` keeps sending marks; 0 if it is not linked."""
+        process, updates = self._heard.get(peer, (None, 0))
+        return updates if process and process == self.server.transport.process_of(peer) else 0
+
+    def load(self) -> None:
+        store, config = self.server.store, self.server.config
+        record = read(store.disk) or Record(History(env.wall_ns() // 10**6, store.kind == "wiped"))
+        runs = (*record.history.runs, (env.token(6), store.syncs_recovered))
+        self.marks = dict(record.marks)
+        self._store(replace(record, history=replace(record.history, runs=runs).latest(RUNS_MAX)))
+        self._founds_with[config.node] = () if config.join else config.replicas
+
+    def start(self) -> None:
+        self._timer = self.server.host.loop.call_later(SEND_S, self._poll)
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._store_marks()
+
+    def link_up(self, peer: str) -> None:
+        if peer in self.server.nodes:
+            self._send([peer], self._update())
+
+    def receive(self, source: str, data: bytes) -> None:
+        server, update = self.server, decode(data, Update)
+        if source not in server.nodes or not "" != update.cluster_id == server.peers.record.id:
+            return
+        before, self.marks[source] = self.marks.get(source), update.mark
+        self.updates += 1
+        self._heard[source] = server.transport.process_of(source), self.updates
+        self._founds_with[source] = update.founds_with
+        if before is None or before.token != update.mark.token:
+            self._store_marks()
+
+    def status(self) -> dict[str, Any]:
+        linked = {peer: mark.token for peer, mark in self.marks.items() if self.last_heard(peer)}
+        return {"runs": {self.server.config.node: self.mark.token} | linked}
+
+    def warnings(self) -> list[str]:
+        members = set(self.server.members)
+        return [
+            f"{name} lists only {', '.join(listed)}, so after losing its disk it may found a "
+            f"second cluster; {Remedy.LIST_MORE}"
+            for name, listed in sorted(self._founds_with.items())
+            if listed and name in members and 2 * len(members.intersection(listed)) <= len(members)
+        ]
+
+    def condemn(self, why: str) -> None:
+        """Stop this replica, whose state is wrong. Its next start sets the storage aside."""
+        self.retire("diverged", Diverged(why))
+
+    def retire(self, verdict: Literal["outdated", "diverged"], error: ConcurError) -> None:
+        """Stop with `error`, and record that no node may run on this storage again."""
+        try:
+            self._store(replace(self.record, verdict=verdict, why=str(error)))
+        except OSError as failure:
+            error = SyncFailed(f"{error}; and writing {FILE} failed: {failure}")
+        self.server.halt(error)
+
+    def _update(self) -> Update:
+        server = self.server
+        return Update(server.peers.record.id, self.mark, self._founds_with[server.config.node])
+
+    def _send(self, peers: list[str], update: Update) -> None:
+        server, body = self.server, encode(update)
+        for peer in filter(server.transport.reaches, peers):
+            server.transport.send(
+                server.config.group + self.route, server.config.node, peer, "", body
+            )
+        server.transport.flush()
+
+    def _poll(self) -> None:
+        server, now_s, update = self.server, env.monotonic(), self._update()
+        if server.host.failed.done():
+            return
+        if update != self._sent or now_s >= self._sent_s + REPEAT_S:
+            self._sent, self._sent_s = update, now_s
+            self._send(list(server.nodes), update)
+        ended = [peer for peer in self._heard if not self.last_heard(peer)]
+        for peer in ended:
+            del self._heard[peer]
+        if ended or now_s >= self._stored_s + STORE_S:
+            self._store_marks()
+        self._timer = server.host.loop.call_later(SEND_S, self._poll)
+
+    def _store_marks(self) -> None:
+        self._stored_s = env.monotonic()
+        if self.marks != self.record.marks:
+            try:
+                self._store(self.record)
+            except OSError as error:  # older marks are weaker evidence, but never wrong
+                log.warning("%s: cannot write %s: %s", self.server.store.disk, FILE, error)
+
+    def _store(self, record: Record) -> None:
+        record = replace(record, marks=dict(self.marks))
+        data = msgspec.json.encode(_File(FORMAT, record, _checksum(record)))
+        disks.replace(self.server.store.disk, FILE, data + b"\n")
+        self.record = record

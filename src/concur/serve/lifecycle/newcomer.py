@@ -1,0 +1,191 @@
+"""Poll the other nodes, and answer their queries, until the table says more than to wait."""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from concur.errors import BadInput
+from concur.messages import decode, encode
+from concur.serve.description import Question, Report, ask
+from concur.serve.lifecycle.peers import REMEMBER_S
+from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.table import (
+    Action,
+    Situation,
+    Storage,
+    admits_restored,
+    decide,
+    disagreement,
+)
+from concur.serve.members import book as books
+from concur.serve.members.book import State
+from concur.serve.net.frames import Hello
+from concur.serve.net.query import NoAnswer
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = logging.getLogger("concur.serve")
+
+POLL_S, POLL_S_MAX = 0.02, 0.25
+LISTEN_S = 1.25
+"""How long a founder listens before it founds. The nodes of an existing cluster redial every
+second, and those that it does not list can only be found this way.
+"""
+
+
+class Newcomer:
+    """A node that does not know its cluster yet. It answers queries, and polls the other nodes."""
+
+    def __init__(self, server: "Server", situation: Situation) -> None:
+        config = server.config
+        self.server, self.config, self.situation = server, config, situation
+        self.report = situation.own
+        self.transport = server.make_transport(
+            (config.node,), answer=self._answer, receive=self._receive, gate=self
+        )
+        self._listening = {config.peers_address}
+        self._called_s: dict[str, float] = {}  # when each unlisted member last dialled
+        self._callers: dict[str, str] = {}  # and its address, if it has sent its book
+
+    async def run(self) -> Action:
+        """Poll until the table says more than to wait. Raises BadInput."""
+        config, situation, pause_s = self.config, self.situation, POLL_S
+        try:
+            await self.transport.listen(config.peers_address)
+            until_s = env.monotonic() + (0 if config.ephemeral else LISTEN_S)
+            while True:
+                before, listened = situation.tokens, env.monotonic() >= until_s
+                await self._round()
+                situation.settled = listened and situation.tokens == before
+                action, why = decide(situation)
+                if action is not Action.WAIT:
+                    return action
+                if why != self.server.waiting:
+                    self.server.waiting, pause_s = why, POLL_S
+                    log.info("%s: %s", config.node, why)
+                await asyncio.sleep(pause_s)
+                pause_s = min(1.2 * pause_s, POLL_S_MAX)
+        finally:
+            await self.transport.close()
+
+    def _addresses(self) -> dict[str, str]:
+        """Return the name, or "" if it is unknown, at each address to poll.
+
+        A caller may be left over from an earlier cluster, so `join` outranks it. With TLS, it may
+        hold a mere client's certificate.
+        """
+        config = self.config
+        if config.init:
+            return {}
+        listed = {at: name for name, at in config.nodes.items() if name != config.node}
+        trusted = {} if self.transport.server_tls else self._callers
+        return dict.fromkeys(config.join, "") | listed | {at: n for n, at in trusted.items()}
+
+    async def _round(self) -> None:
+        """Query the other nodes, and update the situation. A member's report ends that early."""
+        situation, own = self.situation, self.report
+        reports: list[Report] = []
+        missing: list[str] = []
+        question = Question(own, bool(self.config.join), ordinary=self.server.ordinary)
+
+        async def collect(address: str, name: str) -> None:
+            try:
+                report = await ask(address, question, self.transport.client_tls)
+            except NoAnswer as error:
+                missing.append(f"{name} at {address} ({error})" if name else f"{address} ({error})")
+                return
+            if self._is_unrestored(report):
+                missing.append(f"{report.node} at {address} (it is empty, and not restored)")
+            elif self._is_replaced(report):
+                reports.append(report)
+            elif why := disagreement(own, report):
+                situation.disagreement = why
+            elif report.token and name not in ("", report.node):
+                why = f"{address} is {report.node}, expected {name}; {Remedy.SAME_SETTINGS}"
+                situation.disagreement = why
+            else:
+                reports.append(report)
+
+        tasks = [asyncio.create_task(collect(*other)) for other in self._addresses().items()]
+        try:
+            for task in asyncio.as_completed(tasks):
+                await task
+                if any(not r.token and not self._is_replaced(r) for r in reports):
+                    break
+        finally:
+            for pending in tasks:
+                pending.cancel()
+        members = sorted((r for r in reports if not r.token), key=lambda report: report.node)
+        situation.member = min(members, key=self._is_replaced, default=None)
+        situation.tokens = {r.node: r.token for r in (own, *reports) if r.founds}
+        situation.missing = missing + [
+            f"{r.node} (empty, and not bootstrapping)" for r in reports if not r.founds
+        ]
+        for name, called_s in tuple(self._called_s.items()):
+            if not self.transport.reaches(name) and env.monotonic() > called_s + REMEMBER_S:
+                del self._called_s[name]
+                self._callers.pop(name, None)
+        situation.caller = min(self._called_s, default="")
+        if entry := situation.entry:
+            situation.reachable = await self._is_at(entry)
+
+    def _is_unrestored(self, theirs: Report) -> bool:
+        return bool(self.report.seed and theirs.token and not theirs.seed)
+
+    def _is_replaced(self, theirs: Report) -> bool:
+        """Return whether `theirs` is a node of a cluster that this node's restore replaces."""
+        restored = self.situation.storage is Storage.RESTORED
+        return restored and not theirs.token and not admits_restored(theirs, self.report)
+
+    def _receive(
+        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
+    ) -> None:
+        """Note a member that connects, unless `join` names a peer that its book has not removed."""
+        config = self.config
+        book = decode(bytes(message), books.Gossip).book if group == books.ROUTE else None
+        if book and source in book.nodes and config.node in book.nodes:
+            gone = {book.entries[name].address for name in book.named(State.REMOVED)}
+            if gone.issuperset(config.join) and (config.join or source not in config.nodes):
+                self._called_s[source], self._callers[source] = env.monotonic(), book.nodes[source]
+
+    def credentials(self, peer: str) -> bytes:
+        return b""
+
+    def vet(self, hello: Hello) -> str:
+        """Note a member that dials, even if it then rejects the link and never sends its book."""
+        name = hello.hosted[0]
+        if hello.credentials and not self.config.join and name not in self.config.nodes:
+            self._called_s[name] = env.monotonic()
+        return ""
+
+    def _answer(self, body: bytes, names: frozenset[str] | None) -> bytes:
+        """Report to the asker. If the two disagree, both stop, since either may be wrong."""
+        question = decode(body, Question)
+        if question.seed:
+            return b""
+        theirs = question.report
+        if theirs and theirs.node in self.config.nodes and (names is None or theirs.node in names):
+            why = "" if self._is_unrestored(theirs) else disagreement(self.report, theirs)
+            self.situation.disagreement = self.situation.disagreement or why
+        return encode(self.report)
+
+    async def _is_at(self, entry: books.Entry) -> bool:
+        """Return whether peers reach this process at the address of `entry`; note a namesake."""
+        config, address = self.config, entry.address
+        bound = address == config.nodes[config.node]
+        if entry.state == State.REMOVED or (bound and config.listen.peers is None):
+            return bound
+        if config.listen.peers is None and address not in self._listening:
+            with suppress(BadInput):  # it is another machine's address, or in use
+                await self.transport.listen(address)
+                self._listening.add(address)
+        try:
+            there = await ask(address, Question(), self.transport.client_tls)
+        except NoAnswer:
+            return bound
+        if there.node == config.node and there.token != self.report.token:
+            self.situation.namesake = address
+        return bound or there.token == self.report.token

@@ -1,0 +1,64 @@
+"""The errors that stop a node until an operator acts, and the advice that messages give.
+
+Every piece of advice is a `Remedy`, so that the lifecycle campaign can follow it.
+"""
+
+from enum import StrEnum
+
+from concur.serve.storage.disk import Mismatch
+
+
+class Remedy(StrEnum):
+    """What an operator should do. A message contains the text unchanged."""
+
+    START_MISSING = "start the missing nodes, with --bootstrap if they are empty"
+    BOOTSTRAP = "to found a cluster, start with --bootstrap"
+    SAME_SETTINGS = "give every node the same cluster, protocol, machine, members and [nodes]"
+    JOIN = "give `join` the peer address of a current member"
+    ADD = "run concur admin add"
+    """Followed by the node's name and address, as is `MOVE`."""
+    MOVE = "run concur admin move"
+    NEW_NAME = "to use this machine again, join with a new name and an empty directory"
+    OMIT_INIT = "start without --init"
+    REJOIN = (
+        "move this node's storage away and start it with --bootstrap, or with --join and the "
+        "address of a member; it then recovers from the others"
+    )
+    STOP_ONE = (
+        "keep one of the two stopped; to test with the data, restore a backup under another "
+        "cluster name"
+    )
+    RESTORE_ALL = (
+        "stop every node of the old cluster, move its storage away and restore the same backup "
+        "on each"
+    )
+    LIST_ALL = "list all nodes of the new cluster in [nodes] on each of them, without `join`"
+    LIST_MORE = "list the other nodes in its [nodes], or give it `join`"
+    STOP_STRAY = "stop the nodes of the cluster that you do not want, and keep them stopped"
+    RECOVER = (
+        "start the missing nodes with their storage; if it is gone, use concur recover on the "
+        "survivors, or restore a backup"
+    )
+
+
+class WrongCluster(Mismatch):
+    """This node's storage does not belong to the cluster of its peers."""
+
+
+class Removed(WrongCluster):
+    """This node was removed from its cluster."""
+
+
+class Outdated(WrongCluster):
+    """This node's storage is a copy or an older state of the one that its peers have seen."""
+
+
+class AlreadyRunning(WrongCluster):
+    """Another process is running as this node."""
+
+
+def removed(node: str, cluster: str) -> Removed:
+    """Return the error that stops a removed node."""
+    return Removed(
+        f"{node} was removed from cluster {cluster}, and cannot return; {Remedy.NEW_NAME}"
+    )

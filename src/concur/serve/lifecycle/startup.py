@@ -1,0 +1,209 @@
+"""Gather the facts that `concur.serve.lifecycle.table` needs, and carry out its decision."""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from concur.errors import BadInput, DefiniteError
+from concur.messages import decode, encode
+from concur.serve import cluster_id
+from concur.serve.backup import seed
+from concur.serve.description import Question, ask
+from concur.serve.lifecycle import lineage
+from concur.serve.lifecycle.newcomer import Newcomer
+from concur.serve.lifecycle.table import (
+    Action,
+    Situation,
+    Storage,
+    admits_restored,
+    decide,
+    disagreement,
+)
+from concur.serve.members import book as books
+from concur.serve.members.book import Book, Stored
+from concur.serve.net.query import NoAnswer
+from concur.serve.net.tls import client_context
+from concur.serve.storage import identity, layout
+from concur.serve.storage.disk import Damaged, Disk, Missing
+from concur.serve.storage.store import Store
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = logging.getLogger("concur.serve")
+
+
+class Arrival(NamedTuple):
+    """How a node without storage enters its cluster: as wiped, above `incarnation`."""
+
+    incarnation: int
+
+
+def is_empty(disk: Disk) -> bool:
+    """Return whether no node has ever run on the files in `disk`."""
+    if layout.IDENTITY in disk.names():
+        return identity.is_initialising(disk)
+    return not any(layout.is_own(n) and not n.endswith(".part") for n in disk.names())
+
+
+def answer(server: "Server", body: bytes, names: frozenset[str] | None) -> bytes:
+    """Answer a query at a running node, and add the asker if it wants to join.
+
+    With TLS, only the operator adds nodes, because a client's certificate must not yield a vote.
+    """
+    question, report = decode(body, Question), server.report()
+    if question.seed:
+        return server.seed.chunk(question.seed, question.offset) if server.seed else b""
+    if question.ordinary and (why := server.needs_program()):
+        return encode(replace(report, refusal=why))
+    asker = question.report
+    if asker is None:
+        return encode(report)
+    entry = asker.book.entries.get(asker.node)
+    fits = not disagreement(report, asker) and (not asker.seed or admits_restored(report, asker))
+    if question.join and names is None and fits and entry and asker.node not in report.book.entries:
+        try:
+            server.changes.begin_add(asker.node, entry.address)
+        except (BadInput, DefiniteError) as error:
+            return encode(replace(report, refusal=str(error)))
+    mark = server.lineage.marks.get(asker.node)
+    return encode(replace(server.report(), incarnation=mark.incarnation if mark else 0))
+
+
+async def prepare(server: "Server") -> Arrival | None:
+    """Find the node's cluster, and leave `server` ready to open its storage.
+
+    This may wait for other nodes for any time. Raises BadInput or OSError.
+    """
+    config = server.config
+    disk = Disk(config.path(config.directory))
+    asks = config.bootstrap or bool(config.join) or not config.numbered
+    if config.init:  # a sole founder would serve before any peer could object
+        asks = len(config.founders) == 1
+    situation = Situation(config, server.protocol, server.report(), Storage.EMPTY)
+    stored: Stored | None = None
+    try:
+        with suppress(Missing):
+            disk.prepare(create=asks)
+            stored = _survey(server, disk, situation, asks)
+        if stored:
+            situation.namesake = await _find_namesake(server, stored)
+        action, _ = decide(situation)
+        if action is Action.WAIT:
+            action = await Newcomer(server, situation).run()
+        if member := situation.member:
+            stored = Stored(member.book, disks=member.disks)
+        elif action is Action.FOUND:
+            log.info("%s: every node is empty; founding %s", config.node, config.cluster)
+            book = replace(Book.of(config), id=seed.new_id(situation.own.seed))
+            stored = Stored(book, disks=situation.tokens)
+        if stored and (member or action is Action.FOUND):
+            books.write(disk, stored)
+        if stored and action in (Action.FOUND, Action.FOLLOW):
+            cluster_id.write(disk, cluster_id.Record("new", stored.book.id, founded=True))
+    finally:
+        disk.release()
+    if action is Action.INITIALISE:
+        server.make_store()
+        stored = None
+    server.load_book(stored or Stored(Book.of(config)))
+    if action in (Action.FOUND, Action.FOLLOW):
+        _create_storage(server)
+    arrival = Arrival(member.incarnation) if member and action is Action.RECOVER else None
+    server.seed = await seed.obtain(server, disk, arrival is not None)
+    if arrival or not (disk.directory / layout.IDENTITY).exists():
+        # Its incarnation will be the time in seconds, which the lost disk may have used.
+        await asyncio.sleep(1.01 - env.wall_s() % 1)
+    return arrival
+
+
+def _survey(server: "Server", disk: Disk, situation: Situation, asks: bool) -> Stored | None:
+    """Describe the locked `disk` in `situation`, and return its address book if it has one."""
+    config, stored = server.config, None
+    try:
+        stored = books.read(disk)
+    except Damaged:
+        log.error("%s: %s is damaged, and will be fetched from the peers", disk, layout.NODES)
+    if not is_empty(disk):
+        lost = stored is None and (config.join or layout.NODES in disk.names())  # or it is older
+        situation.asks = bool(lost) and (asks or layout.SEED in disk.names())
+        situation.storage = Storage.UNLISTED if situation.asks else Storage.INTACT
+        situation.own = replace(situation.own, token=env.token())
+        _read_verdict(disk, situation)
+        return stored
+    backup = seed.find(disk.directory)
+    situation.asks = asks or (not config.init and (backup is not None or identity.has_token(disk)))
+    token = identity.token(disk, server.identity) if situation.asks else ""
+    founds = (config.bootstrap or backup is not None) and not config.join
+    situation.own = replace(situation.own, token=token, founds=founds)
+    if backup is not None:
+        seed.check_fits(backup, server.protocol, config.machine, bool(config.groups))
+        situation.own = replace(situation.own, seed=backup.digest)
+        # A restore removes the address book. With one, the node fetched the backup as it recovered.
+        if stored is None or stored.disks.get(config.node) == token:
+            situation.storage = Storage.RESTORED
+    return None
+
+
+def _read_verdict(disk: Disk, situation: Situation) -> None:
+    record = lineage.read(disk)
+    if record and record.verdict:
+        situation.storage, situation.problem = Storage(record.verdict), record.why
+
+
+async def _find_namesake(server: "Server", stored: Stored) -> str:
+    """Return the address at which the node that this storage was copied from runs, or ""."""
+    config = server.config
+    entry, files = stored.book.entries.get(config.node), config.tls_files()
+    if entry is None or config.ephemeral:
+        return ""
+    addresses = {entry.address, stored.nodes.get(config.node, entry.address)}
+    if config.listen.peers is None:  # binding the address tests it
+        addresses.discard(stored.with_config(config).nodes.get(config.node, ""))
+    for address in sorted(addresses):
+        with suppress(NoAnswer):
+            there = await ask(address, Question(), client_context(*files) if files else None)
+            same = (there.cluster, there.node, there.token) == (config.cluster, config.node, "")
+            if same and len({there.book.id, stored.book.id} - {""}) < 2:
+                return address
+    return ""
+
+
+def _create_storage(server: "Server") -> None:
+    """Create the storage of a founding node. That of the first group commits, so it is last."""
+    for other in server.others:
+        disk = Disk(other._storage[0])
+        if not disk.directory.exists() or is_empty(disk):
+            Store.make(*other._storage)
+    Store.make(*server._storage)
+
+
+def open_store(server: "Server", arrival: Arrival | None) -> Store:
+    """Open the storage of one group, as wiped if the table says so. Raises BadInput or Damaged."""
+    config, storage = server.config, server._storage
+    if arrival:
+        log.info("%s has no storage, and fetches the state from the others", config.node)
+        now_s = max(int(env.wall_s()), arrival.incarnation + 1)
+        return Store.open(*storage, wiped=True, wall_s=lambda: now_s)
+    situation = Situation(
+        replace(config, init=False), server.protocol, server.report(), Storage.INTACT
+    )
+    with suppress(FileNotFoundError, NotADirectoryError):
+        _read_verdict(Disk(storage[0]), situation)
+    if decide(situation)[0] is Action.RESTART:
+        try:
+            return Store.open(*storage, durable=server.protocol.tags.durable)
+        except Damaged as error:
+            situation.storage, situation.problem = Storage.DAMAGED, str(error)
+            missing = isinstance(error, Missing)
+        decide(situation)
+        if missing:
+            log.warning("if the whole cluster is new: stop, move %s away, and start with --init",
+                        storage[0])  # fmt: skip
+    log.error("%s", situation.problem.removesuffix(f"; {identity.ADVICE}"))  # it follows the advice
+    log.error("%s begins as wiped, and recovers from the others", config.node)
+    return Store.open(*storage, wiped=True)

@@ -1,0 +1,358 @@
+"""What a starting node does, given its storage, its configuration and what its peers say.
+
+`RULES` is the whole decision: the first rule that applies wins. It performs no I/O, and
+docs/lifecycle.md shows the same rows.
+
+Starting as `new` is safe only for a disk that has never voted in that cluster. So an empty disk
+first stores a random *token*, which lasts until its storage is created, and the node then polls the
+listed nodes for their `Report`.
+
+* **One node founds**: the first by name. It needs two successive rounds in which every listed node
+  reports the same token. Between those rounds all disks were empty at once, so no earlier cluster
+  was left; a single round could mix reports from before and after another founding. The founder
+  draws the cluster ID, and stores it with the tokens.
+* **The others follow** any node that reports a cluster. A node whose token is among the founding
+  tokens starts as `new`, however often it has crashed while it waited. Any other disk came later,
+  so the node starts as `wiped`.
+
+Creating the storage replaces the token atomically, and a node reports a cluster only after that. A
+crash at any point therefore leaves either an empty node with its token, or a member.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import NamedTuple
+
+from concur.base import Protocol
+from concur.errors import BadInput
+from concur.serve.cluster_id import seed_of
+from concur.serve.config import NodeConfig
+from concur.serve.description import Report
+from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy, removed
+from concur.serve.members.book import Entry, State
+from concur.serve.topology import in_order
+
+
+class Storage(Enum):
+    """What a node finds in its directory."""
+
+    EMPTY = "empty"
+    RESTORED = "restored"
+    """Empty, apart from the backup that `concur restore` or `concur recover` put there."""
+    INTACT = "intact"
+    UNLISTED = "without its address book"
+    DAMAGED = "damaged"
+    """This shows when the storage is opened, after which the node consults the table again."""
+    DIVERGED = "diverged"
+    OUTDATED = "outdated"
+
+
+class Action(Enum):
+    """What a node does next."""
+
+    STOP = "stops"
+    WAIT = "waits"
+    RESTART = "starts from its storage"
+    RECOVER = "starts as wiped"
+    FOUND = "founds the cluster"
+    FOLLOW = "starts as a founder"
+    INITIALISE = "creates its storage"
+
+
+@dataclass
+class Situation:
+    """The facts. Those from `member` on are the result of the last round of queries."""
+
+    config: NodeConfig
+    protocol: Protocol
+    own: Report
+    storage: Storage
+    asks: bool = False
+    """Whether the node needs its peers' reports in order to start."""
+    problem: str = ""
+    """Why the storage is damaged, diverged or outdated."""
+    namesake: str = ""
+    """The address at which another process is running as this node."""
+    member: Report | None = None
+    """The report of a node that is in a cluster."""
+    caller: str = ""
+    """An unlisted node that has connected, and counts this one as a node of its cluster."""
+    reachable: bool = False
+    """Whether the address that `member` has for this node leads to this process."""
+    disagreement: str = ""
+    missing: list[str] = field(default_factory=list)
+    """Each node that is not ready to found the cluster, and why."""
+    tokens: dict[str, str] = field(default_factory=dict)
+    settled: bool = False
+    """Whether the round before had the same `tokens`, and any `caller` has had time to connect."""
+
+    @property
+    def entry(self) -> Entry | None:
+        """This node in the address book of `member`."""
+        return self.member.book.entries.get(self.config.node) if self.member else None
+
+    @property
+    def is_founder(self) -> bool:
+        """Whether the cluster of `member` was founded with this disk."""
+        return bool(self.member and self.member.disks.get(self.config.node) == self.own.token)
+
+
+Applies = Callable[[Situation], "bool | str | BadInput | None"]
+"""Returns a false value if a rule does not apply, and otherwise True or the reason to give."""
+
+
+class Rule(NamedTuple):
+    """One row: if `condition` holds, which `applies` tests, the node takes `action`."""
+
+    condition: str
+    action: Action
+    applies: Applies
+
+
+RULES: list[Rule] = []
+
+
+def _rule(condition: str, action: Action) -> Callable[[Applies], None]:
+    return lambda applies: RULES.append(Rule(condition, action, applies))
+
+
+def decide(situation: Situation) -> tuple[Action, str]:
+    """Return what the node does, and why it waits. Raises BadInput if it stops."""
+    action, reason = next((r.action, why) for r in RULES if (why := r.applies(situation)))
+    if action is Action.STOP:
+        raise reason if isinstance(reason, BadInput) else BadInput(str(reason))
+    return action, str(reason) if action is Action.WAIT else ""
+
+
+def disagreement(ours: Report, theirs: Report) -> str:
+    """Return why two nodes cannot belong to one cluster, or "" if they can."""
+    compared: list[tuple[str, ...]] = [
+        ("the cluster name", ours.cluster, theirs.cluster),
+        ("the protocol", ours.protocol, theirs.protocol),
+        ("the machine", ours.machine, theirs.machine),
+    ]
+    if ours.founds and theirs.founds:
+        compared += [
+            ("the nodes", *(", ".join(in_order(r.book.entries)) for r in (ours, theirs))),
+            ("the first voters", ", ".join(ours.book.founders), ", ".join(theirs.book.founders)),
+            ("the groups", ", ".join(ours.groups), ", ".join(theirs.groups)),
+            ("the restored backup", ours.seed or "none", theirs.seed or "none"),
+        ]
+    for what, one, other in compared:
+        if one != other:
+            remedy = Remedy.RESTORE_ALL if "backup" in what else Remedy.SAME_SETTINGS
+            return (
+                f"{ours.node} and {theirs.node} disagree on {what}: {ours.node} has {one!r}, but "
+                f"{theirs.node} has {other[:500]!r}; {remedy}"
+            )
+    return ""
+
+
+def admits_restored(member: Report, own: Report) -> bool:
+    """Return whether the cluster of `member` is the one that the restore of `own` was meant for.
+
+    The same backup does not prove that: it may have started an earlier cluster too, whose later
+    writes the restore is to discard.
+    """
+    book, entry = member.book, member.book.entries.get(own.node)
+    if member.disks.get(own.node) == own.token:
+        return True
+    is_new = entry is None or entry.state == State.JOINING
+    return seed_of(book.id) == own.seed and not own.founds and is_new
+
+
+# --- the node has storage -------------------------------------------------------------------------
+
+
+@_rule("another process answers under its name", Action.STOP)
+def _namesake(s: Situation) -> BadInput | None:
+    why = f"{s.config.node} is already running at {s.namesake}; {Remedy.STOP_ONE}"
+    return AlreadyRunning(why) if s.namesake else None
+
+
+@_rule("`--init` is given, but the directory has storage or a restored backup", Action.STOP)
+def _initialised(s: Situation) -> str | bool:
+    what = "was restored from a backup" if s.storage is Storage.RESTORED else "already initialised"
+    directory = s.config.path(s.config.directory)
+    return s.config.init and s.storage is not Storage.EMPTY and (
+        f"{directory}: {what}; {Remedy.OMIT_INIT}"
+    )  # fmt: skip
+
+
+@_rule("a peer has shown that the storage is a copy or an older state", Action.STOP)
+def _outdated(s: Situation) -> BadInput | None:
+    return Outdated(s.problem) if s.storage is Storage.OUTDATED else None
+
+
+@_rule("the storage is damaged or has diverged, and the protocol cannot recover", Action.STOP)
+def _beyond_repair(s: Situation) -> str | bool:
+    lost = s.storage in (Storage.DAMAGED, Storage.DIVERGED)
+    return lost and not s.protocol.tags.recovers_wiped and s.problem
+
+
+@_rule("the storage is damaged or has diverged; its files are set aside", Action.RECOVER)
+def _damaged(s: Situation) -> bool:
+    return s.storage in (Storage.DAMAGED, Storage.DIVERGED)
+
+
+@_rule("the storage is intact", Action.RESTART)
+def _intact(s: Situation) -> bool:
+    return s.storage is Storage.INTACT
+
+
+# --- it is told not to ask ------------------------------------------------------------------------
+
+
+@_rule("`--init` is given, but a node of an existing cluster has connected", Action.STOP)
+def _initialised_again(s: Situation) -> str | bool:
+    return s.config.init and bool(s.caller) and (
+        f"{s.caller} counts {s.config.node} as a node of its cluster; {Remedy.REJOIN}. For a new "
+        f"cluster, {Remedy.STOP_STRAY}"
+    )  # fmt: skip
+
+
+@_rule("`--init` is given", Action.INITIALISE)
+def _initialise(s: Situation) -> bool:
+    return s.config.init and (s.settled or not s.asks)
+
+
+@_rule("it is empty, the nodes are r1 to rN, and no option is given", Action.RECOVER)
+def _lost_disk(s: Situation) -> bool:
+    return not s.asks and s.protocol.tags.recovers_wiped
+
+
+@_rule("the same, but the protocol cannot recover", Action.STOP)
+def _lost_for_good(s: Situation) -> str | bool:
+    return not s.asks and (
+        f"{s.config.path(s.config.directory)}: no such directory, or empty; expected the storage "
+        f"of {s.config.node}, which {s.protocol.label} cannot recover; {Remedy.BOOTSTRAP}"
+    )
+
+
+# --- a node of an existing cluster has answered ---------------------------------------------------
+
+
+@_rule("it is restored, and a peer runs a cluster that the restore is to replace", Action.WAIT)
+def _old_cluster(s: Situation) -> str | None:
+    if s.member and s.storage is Storage.RESTORED and not admits_restored(s.member, s.own):
+        return (
+            f"waiting for {s.member.node}, which runs another cluster. To restore, "
+            f"{Remedy.RESTORE_ALL}. To keep that cluster instead, {Remedy.REJOIN}"
+        )
+    return None
+
+
+@_rule("a member refuses it", Action.STOP)
+def _refused(s: Situation) -> str | None:
+    if s.member and s.member.refusal:
+        return f"{s.member.node} refuses {s.config.node}: {s.member.refusal:.500}"
+    return None
+
+
+@_rule("the cluster does not list it, and it has no `join` or cannot be added", Action.STOP)
+def _unknown(s: Situation) -> str | None:
+    config, grows = s.config, s.protocol.tags.membership
+    if not s.member or s.entry or (config.join and grows):
+        return None
+    why = f"{config.node} is not a node of cluster {config.cluster}, which has "
+    why += ", ".join(s.member.book.nodes)
+    if grows:
+        return f"{why}; to add it, {Remedy.JOIN}"
+    return f"{why}, and {config.protocol} never changes its members"
+
+
+@_rule("the cluster has not added it yet", Action.WAIT)
+def _not_added(s: Situation) -> str | None:
+    name = s.config.node
+    why = f"waiting to be added: {Remedy.ADD} {name} {s.config.nodes[name]}"
+    return why if s.member and not s.entry else None
+
+
+@_rule("the cluster has removed it", Action.STOP)
+def _removed(s: Situation) -> BadInput | None:
+    gone = s.entry and s.entry.state == State.REMOVED
+    return removed(s.config.node, s.config.cluster) if gone else None
+
+
+@_rule("the cluster has it at another address", Action.WAIT)
+def _not_moved(s: Situation) -> str | None:
+    if not s.entry or s.reachable:
+        return None
+    name = s.config.node
+    return (
+        f"waiting to be moved: the cluster has {name} at {s.entry.address}; {Remedy.MOVE} {name} "
+        f"{s.config.nodes[name]}"
+    )
+
+
+@_rule("it lacked only its address book, and takes the member's", Action.RESTART)
+def _relisted(s: Situation) -> bool:
+    return bool(s.member) and s.storage is Storage.UNLISTED
+
+
+@_rule("the cluster was founded with this disk", Action.FOLLOW)
+def _founder(s: Situation) -> bool:
+    return s.is_founder
+
+
+@_rule("the cluster exists, and the protocol cannot recover a lost disk", Action.STOP)
+def _too_late(s: Situation) -> str | bool:
+    return bool(s.member) and not s.protocol.tags.recovers_wiped and (
+        f"{s.config.path(s.config.directory)}: empty, but the cluster exists, and "
+        f"{s.protocol.label} cannot recover a node that has lost its storage"
+    )  # fmt: skip
+
+
+@_rule("the cluster exists", Action.RECOVER)
+def _late(s: Situation) -> bool:
+    return bool(s.member)
+
+
+# --- no cluster has answered ----------------------------------------------------------------------
+
+
+@_rule("a listed node has other settings, or another backup", Action.STOP)
+def _disagrees(s: Situation) -> str:
+    return s.disagreement
+
+
+@_rule("an unlisted node of an existing cluster has connected", Action.WAIT)
+def _called(s: Situation) -> str | bool:
+    return bool(s.caller) and (
+        f"{s.caller} counts {s.config.node} as a node of its cluster; to return there, "
+        f"{Remedy.JOIN}. For a new cluster, {Remedy.STOP_STRAY}"
+    )
+
+
+@_rule("it has `join` or lacks `--bootstrap`, or a listed node is missing", Action.WAIT)
+def _incomplete(s: Situation) -> str | None:
+    if s.config.init or s.tokens.keys() == s.config.nodes.keys():
+        return None
+    if s.config.join:
+        advice = f"if that node is gone, {Remedy.JOIN}"
+        if s.storage is Storage.RESTORED:
+            advice += f". If no restored node can found the cluster, {Remedy.LIST_ALL}"
+    elif s.storage is Storage.RESTORED:
+        advice = Remedy.RESTORE_ALL
+    else:
+        advice = Remedy.START_MISSING if s.own.founds else Remedy.BOOTSTRAP
+    return f"waiting for {', '.join(sorted(s.missing)) or 'another node'}; {advice}"
+
+
+@_rule("all listed nodes are empty, and it is not the first by name", Action.WAIT)
+def _not_first(s: Situation) -> str | bool:
+    first = s.config.founders[0]
+    return not s.config.init and s.config.node != first and (
+        f"waiting for {first} to found the cluster"
+    )  # fmt: skip
+
+
+@_rule("all listed nodes were empty twice in a row, and no other has connected", Action.FOUND)
+def _found(s: Situation) -> bool:
+    return s.settled
+
+
+@_rule("otherwise", Action.WAIT)
+def _unsettled(s: Situation) -> str:
+    return "listening for nodes of an existing cluster"

@@ -1,0 +1,49 @@
+"""Describe a running node for `/status`."""
+
+from typing import TYPE_CHECKING, Any
+
+from concur.serve.members import book
+from concur.serve.ops import profiler
+from concur.serve.switching import chain_status
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+
+def status_of(server: "Server") -> dict[str, Any]:
+    """Return the facts that need no probe. The admin endpoint adds readiness and timings."""
+    return {
+        "cluster": server.config.cluster,
+        "cluster_id": server.peers.record.id,
+        "restored": server.restored,
+        "ignored_peers": server.peers.ignored,
+        "group": server.config.group,
+        "node": server.config.node,
+        "role": server.host.slots[server.config.node].role.name,
+        "protocol": server.protocol.label,
+        "consistency": server.protocol.tags.consistency,
+        "ordering": server.protocol.tags.ordering,
+        "parameters": server.protocol.get_params(deep=False),
+        "machine": server.config.machine,
+        "nodes": server.nodes,
+        "founders": server.topology.members,
+        "joining": server.directory.book.named(book.State.JOINING),
+        "leaving": server.directory.book.named(book.State.LEAVING),
+        "removed": server.directory.book.named(book.State.REMOVED),
+        "replica": server.config.node in server.topology.universe,
+        "members": server.members,
+        "addresses": server.addresses,
+        "began": server.replica.began,
+        "incarnation": server.replica.incarnation,
+        "leader": server.replica_status().leader or "",
+        "executed": server.replica.executed,
+        "journal_bytes": server.store.bytes_on_disk,
+        "journal_segments": server.store.segments,
+        "counters": dict(sorted(server.host.counters.items())),
+        "cpu_s": dict(sorted(profiler.cpu_s.items())),
+        "failed": server.host.failed.done(),
+        "warnings": [line for service in server.services for line in service.warnings()],
+        "alarms": [line for service in server.services for line in service.alarms()],
+        **{key: value for each in server.services for key, value in each.status().items()},
+        **chain_status(server),
+    }

@@ -1,0 +1,75 @@
+"""Check what a node's configuration asks for, before anything is opened or written."""
+
+from collections.abc import Iterator
+
+from concur.base import Protocol, Role
+from concur.errors import BadInput
+from concur.node import Config
+from concur.serve.config import NodeConfig, check_sharing
+from concur.serve.net.tls import check_exposure
+from concur.serve.storage.store import Identity
+from concur.serve.topology import (
+    processes,
+)
+
+
+def identity_of(config: NodeConfig, founders: int = 0) -> Identity:
+    """Return the owner of a node's storage. `founders` is their number, if the book has it."""
+    cluster = f"{config.cluster}/{config.group}" if config.group else config.cluster
+    members = config.members or founders or len(config.replicas)
+    return Identity(cluster, config.node, config.protocol, config.machine, members)
+
+
+def protocol_warnings(protocol: Protocol, machine: str = "") -> Iterator[str]:
+    """Yield one line for each way in which `protocol` is less than a durable, linearizable log."""
+    label, tags = protocol.label, protocol.tags
+    if not tags.durable:
+        yield (
+            f"{label} keeps data in memory only: it is lost when a majority of the nodes stops "
+            "at once"
+        )
+    if not tags.runs_machine:
+        yield f"{label} decides a single value, so only one write is ever executed"
+    if tags.consistency != "linearizable":
+        yield f"{label} is not linearizable: it declares {tags.consistency} consistency"
+    if protocol.serves is not None and machine in protocol.serves:
+        names = ", ".join(protocol.serves[machine])
+        yield f"{label} serves only these commands of the {machine} machine: {names}"
+
+
+def roles_of(config: NodeConfig, topology: Config) -> list[tuple[str, Role]]:
+    """Return the id and role of each protocol node in this process: replica, client, operator."""
+    if len(topology.universe) < len(config.replicas):
+        raise BadInput(
+            f"protocol {config.protocol}: {len(config.replicas)} nodes, expected "
+            f"{', '.join(topology.universe)}"
+        )
+    protocol = config.make_protocol()
+    for role in protocol.roles():
+        if role.place == "network":
+            raise BadInput(
+                f"protocol {config.protocol}: role {role.name} runs inside the network, which a "
+                "cluster on TCP does not support; it can only be simulated"
+            )
+    check_sharing(config, protocol, topology)
+    process = processes(protocol, topology, config.nodes)
+    every = ((id, role) for role in protocol.roles() for id in topology.role(role.name))
+    return [(id, role) for id, role in every if process[id] == config.node]
+
+
+def check_security(first: NodeConfig) -> None:
+    """Raise BadInput if a secret is missing, or a listener is exposed without protection.
+
+    This runs before anything is written to disk.
+    """
+    for config in (first, *first.others()):
+        security, tls = config.security, bool(config.tls_files())
+        password, token = map(config.secret, (security.password_file, security.token_file))
+        for server, address, secret, needs in (
+            ("peers", first.peers_address, True, "mutual TLS"),
+            ("listen.redis", config.listen.redis, password, "TLS and a password_file"),
+            ("admin", config.listen.admin, token, "TLS and a token_file"),
+        ):
+            if address:
+                guarded, insecure = tls and bool(secret), security.insecure
+                check_exposure(address, guarded, server=server, needs=needs, insecure=insecure)

@@ -1,0 +1,83 @@
+"""Pass the frames and link events of a process's transport to the group that they are for."""
+
+from typing import TYPE_CHECKING
+
+from concur.effects import LinkDown, LinkUp
+from concur.errors import BadInput
+from concur.messages import Message, encode
+from concur.serve.direct import DIRECT_SUFFIX, LOCAL_CODEC, Nodes, ReadRequest, WhoIsThere
+from concur.serve.members import book
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+
+class Router:
+    """The transport's callbacks. `first` is the server of the first group."""
+
+    def __init__(self, first: "Server") -> None:
+        self.first, self.groups, self.directory = first, first.groups, first.directory
+        self._services = {
+            name + service.route: service
+            for name, server in self.groups.items()
+            for service in server.services
+        }
+
+    def on_link(self, id: str, up: bool) -> None:
+        self.directory.on_link(id, up)
+        for server in self.groups.values():
+            for service in server.services if up else ():
+                service.link_up(id)
+            server.host.notify_link(LinkUp(id) if up else LinkDown(id))
+
+    def admit(
+        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
+    ) -> None:
+        """Handle side channels, drop the frames of other clusters, and pass on the rest."""
+        server, ignored = self.groups.get(group), self.directory.ignored
+        if group == book.ROUTE:
+            self.directory.receive(source, bytes(message))
+            return
+        if ignored and source.partition("/")[0] in ignored:
+            self.first.transport.counters["dropped: other cluster"] += 1
+            return
+        if server is None:
+            if service := self._services.get(group):
+                peers = service.server.peers
+                if service is peers or source not in peers.blocked:
+                    service.receive(source, bytes(message))
+                return
+        elif server.peers.blocked and source.partition("/")[0] in server.peers.blocked:
+            self.first.transport.counters["dropped: other cluster"] += 1
+            return
+        self.receive(group, source, target, path, message)
+
+    def receive(
+        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
+    ) -> None:
+        server = self.groups.get(group)
+        if server is not None:
+            server.host.receive(source, target, path, server.codec.decode(message))  # type: ignore[arg-type]
+            return
+        server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
+        if server is not None:
+            _handle_direct(server, source, LOCAL_CODEC.decode(message))  # type: ignore[arg-type]
+        else:  # the sender was configured with a new group before this node
+            self.first.transport.counters["dropped: no such group"] += 1
+
+
+def _handle_direct(server: "Server", source: str, request: Message) -> None:
+    """Answer a local read or a node-discovery request, bypassing the protocol."""
+    if type(request) is WhoIsThere:
+        reply_direct(server, source, Nodes(tuple(server.nodes.items())))
+    elif isinstance(request, ReadRequest) and not server.host.failed.done():
+        if server.config.node not in server.topology.universe:
+            raise BadInput("local read: this node is not a replica")
+        server.reads.handle(source, request)
+
+
+def reply_direct(server: "Server", to: str, reply: Message) -> None:
+    """Send the answer to a direct request."""
+    group = server.config.group + DIRECT_SUFFIX
+    server.transport.send(group, server.config.node, to, "", encode(reply))
+    server.transport.flush()
