@@ -1,5 +1,7 @@
 """`concur status`: query the nodes of a running cluster and print one row for each."""
 
+from collections.abc import Iterator
+from itertools import combinations
 from typing import Any
 
 from concur.cli.cluster.endpoints import (
@@ -21,7 +23,7 @@ concur status --dir ./data
 
 concur status 127.0.0.1:8001 127.0.0.1:8002 --json
 
-Exit status: 0 if all nodes are ready, 1 if any is not ready or is down, 2 for bad input."""
+Exit status: 0 if the nodes are one ready cluster without alarms, 1 if not, 2 for bad input."""
 
 THREADS_MAX = 16
 
@@ -44,9 +46,10 @@ def status(
     endpoints = find_endpoints(addresses, directory, token_file, authority)
     with ThreadPoolExecutor(THREADS_MAX) as pool:
         nodes = list(pool.map(fetch_status, endpoints))
-    ready = all(node["state"] == "ready" for node in nodes)
+    alarms, warnings = [*splits(nodes), *_lines(nodes, "alarms")], _lines(nodes, "warnings")
+    ready = not alarms and all(node["state"] == "ready" for node in nodes)
     if json:
-        print_json({"ready": ready, "nodes": nodes})
+        print_json({"ready": ready, "nodes": nodes, "alarms": alarms, "warnings": warnings})
         return 0 if ready else 1
     first = next((node for node in nodes if "cluster" in node), None)
     if first is not None:
@@ -65,7 +68,43 @@ def status(
         for change in ("joining", "leaving"):
             if names := first.get(change):
                 out().print(plain(f"{change}: {', '.join(map(str, names))}"), soft_wrap=True)
+    for kind, lines in (("warning", warnings), ("ALARM", alarms)):
+        for line in lines:
+            err().print(plain(f"concur: {kind}: {line}"), soft_wrap=True)
     return 0 if ready else 1
+
+
+def splits(nodes: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield the evidence that the nodes which have answered do not form one cluster."""
+    from concur.serve.lifecycle.remedies import Remedy
+
+    answered = [node for node in nodes if "cluster" in node]
+    reasons = (_why_apart(a, b) or _why_apart(b, a) for a, b in combinations(answered, 2))
+    for why in dict.fromkeys(filter(None, reasons)):
+        yield f"these are different clusters: {why}; {Remedy.STOP_STRAY}"
+
+
+def _why_apart(one: dict[str, Any], other: dict[str, Any]) -> str:
+    a, b = (f"{node['node']} at {node['address']}" for node in (one, other))
+    if one["cluster"] != other["cluster"]:
+        return f"{a} is in {one['cluster']}, but {b} is in {other['cluster']}"
+    if one.get("group") != other.get("group"):
+        return ""
+    first, second = sorted((node.get("cluster_id", ""), at) for node, at in ((one, a), (other, b)))
+    if first[0] not in ("", second[0]):
+        return f"{first[1]} has the ID {first[0]}, but {second[1]} has {second[0]}"
+    name = other["node"]
+    seen, actual = (node.get("runs", {}).get(name) for node in (one, other))
+    if seen and actual and seen != actual:
+        return f"{a} {'is' if name == one['node'] else 'is linked to'} another {name} than {b}"
+    if one["state"] == other["state"] == "ready" and name not in one.get("nodes", [name]):
+        return f"{a} does not know {b}"
+    return ""
+
+
+def _lines(nodes: list[dict[str, Any]], key: str) -> list[str]:
+    """Return the nodes' warnings or alarms, each once."""
+    return list(dict.fromkeys(str(line) for node in nodes for line in node.get(key, ())))
 
 
 def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
