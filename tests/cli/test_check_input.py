@@ -216,13 +216,13 @@ def test_python_warns_of_an_empty_history():
     Path("h").write_text("")
     with pytest.warns(InputWarning, match="h: no operations"):
         history = read_history("h")
-    with pytest.warns(InputWarning, match="no operations to check"):
-        assert assert_consistent(history, "kv").operations == 0
+    with pytest.raises(AssertionError, match="no operation succeeded"):
+        assert_consistent(history, "kv")
 
 
 def test_a_discarded_event_is_not_read():
     Path("h").write_text("{:process 0 :type :invoke :f :read} #_ #op{:process 0 :type :ok}")
-    assert checked()["operations"] == 1
+    assert checked(status=3)["operations"] == 1
 
 
 @pytest.mark.parametrize(

@@ -158,3 +158,9 @@ def _lie(chance: Stream, told: list[Call]) -> list[Call]:
     elif one.f == "cas" and one.type == "fail":
         told[a] = replace(one, type="ok", error=None)
     return told
+
+
+def verdict_for(history: History, valid: bool) -> bool | str:
+    """Return the right verdict on a history that an oracle finds `valid` or not."""
+    succeeded = any(op.type == "ok" for op in history.operations())
+    return valid if succeeded or not valid else "unknown"

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from concur.histories import History, check, model
+from concur.histories.check import linearize
 from concur.histories.stream import check_stream
 from concur.histories.weaker import check_consistency
 from tests.histories.helpers import Call, history_of
@@ -43,7 +44,8 @@ def test_mismatch_is_evidence_only_for_compare_and_set(
     name: str, f: str, key: Any, value: Any
 ) -> None:
     refused = Call(0, f, key, value, 0, 10, "fail", value, "mismatch")
-    assert verdicts(history_of([refused]), name) == [True] * 4
+    assert verdicts(history_of([refused]), name) == ["unknown"] * 4
+    assert linearize(history_of([refused]), model(name), 60.0, 1000).valid is True
 
 
 def test_a_failed_write_is_dropped() -> None:

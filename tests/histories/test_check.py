@@ -20,7 +20,7 @@ from concur.machines.counter import Counter
 from concur.machines.kv import KeyValue
 from concur.machines.queue import Queue
 from concur.machines.register import Register
-from tests.histories.helpers import Call, brute_force, history_of, random_calls
+from tests.histories.helpers import Call, brute_force, history_of, random_calls, verdict_for
 from tests.scale import scaled
 
 KEYS = ("x", "y")
@@ -100,11 +100,11 @@ def test_check_agrees_with_brute_force(name: str) -> None:
         history = small_history(name, seed)
         valid = brute_force(history, machine)
         verdict = check(history, machine, budget_s=1e9, certificate=True)
-        assert verdict.valid is valid, (seed, str(verdict), history.operations())
+        assert verdict.valid == verdict_for(history, valid), (seed, history.operations())
         assert bool(verdict.anomaly) is not valid
         if verdict.certificate is not None:
             assert verify(history, machine, verdict.certificate) == []
-        assert (verdict.certificate is not None) is valid
+        assert (verdict.certificate is not None) is (verdict.valid is True)
         answers.add((valid, verdict.algorithm))
     assert {valid for valid, _ in answers} == {True, False}
     assert name in ONLY_SEARCHED or any("zones" in algorithm for _, algorithm in answers)
@@ -151,7 +151,8 @@ def test_check_agrees_with_brute_force_on_arbitrary_outcomes(drawn: list[Any]) -
         if type_ in ("info", "open"):
             number[slot], fresh = fresh, fresh + 1
     history = history_of(calls)
-    assert check(history, Register(), budget_s=1e9).valid is brute_force(history, Register())
+    right = verdict_for(history, brute_force(history, Register()))
+    assert check(history, Register(), budget_s=1e9).valid == right
 
 
 def test_zones_and_search_agree_on_unique_writes() -> None:
@@ -467,10 +468,11 @@ def test_process_order_holds_at_entangled_instants() -> None:
     assert check(history_of(calls), KeyValue()).valid is True
 
 
-def test_history_without_evidence_is_valid() -> None:
+def test_history_without_evidence_is_undecided() -> None:
     verdict = check(History(), Register())
-    assert (verdict.valid, verdict.operations, verdict.algorithm) == (True, 0, "none")
-    assert check(history_of([Call(0, "read", None, None, 0, 1, "info")]), Register()).valid is True
+    assert (verdict.valid, verdict.operations, verdict.algorithm) == ("unknown", 0, "none")
+    timed_out = history_of([Call(0, "read", None, None, 0, 1, "info")])
+    assert check(timed_out, Register()).valid == "unknown"
 
 
 def test_operation_that_the_machine_does_not_know_is_bad_input() -> None:

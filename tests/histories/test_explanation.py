@@ -11,6 +11,7 @@ import pytest
 
 from concur._internal.rng import Stream
 from concur.histories import History, Operation, Specification, check
+from concur.histories.check import linearize
 from concur.histories.explanation import (
     Explanation,
     explain,
@@ -461,11 +462,11 @@ class Clock:
 
         def checks(history: History, *rest: Any, **options: Any) -> Any:
             self.now += 1e-4 * len(history)
-            return check(history, rest[0], 60.0, *rest[2:], **options)
+            return linearize(history, rest[0], 60.0, *rest[2:], **options)
 
         monkeypatch.setattr(questions, "forgotten", forgets)
         for module in (questions, stuck):
-            monkeypatch.setattr(module, "check", checks)
+            monkeypatch.setattr(module, "linearize", checks)
         for module in (questions, reduction, stuck, explanation):
             monkeypatch.setattr(module, "perf_counter", self)
 

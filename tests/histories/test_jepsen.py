@@ -10,7 +10,7 @@ from concur.errors import BadInput
 from concur.histories import History
 from concur.histories.jepsen import counter, queue_, set_, set_full, total_queue, unique_ids
 from concur.histories.linearizability.timeline import strict
-from tests.histories.helpers import Call, history_of, precedes
+from tests.histories.helpers import Call, history_of, precedes, verdict_for
 from tests.scale import scaled
 
 
@@ -52,7 +52,8 @@ def test_set_counts_lost_recovered_and_unexpected_elements() -> None:
         "  process 5: read() -> (1, 3, 4, 9), 0.0000001s to 0.00000011s (events 9-10)",
     )
     assert str(tally).endswith(
-        "attempts 5, acknowledged 3, ok 2, lost 1, unexpected 2, recovered 1"
+        "attempts 5, acknowledged 3, ok 2, lost 1, unexpected 2, recovered 1\n"
+        "4 of 6 operations succeeded"
     )
 
 
@@ -299,8 +300,9 @@ def test_counter_agrees_with_its_definition() -> None:
             valid = valid and low <= r.result <= high
         found = counter(history).valid
         # `loose` may forget an order within one instant, and so allow more
-        assert found is valid or (found is True and strict(operations).entangled), seed
-        answers.add(found)
+        right = verdict_for(history, valid)
+        assert found == right or (found is True and strict(operations).entangled), seed
+        answers.add(found is not False)
     assert answers == {True, False}
 
 
@@ -320,8 +322,9 @@ def test_queue_agrees_with_its_definition() -> None:
         valid = matched(sources)
         found = queue_(history).valid
         # `loose` may forget an order within one instant, and so allow more
-        assert found is valid or (found is True and strict(operations).entangled), seed
-        answers.add(found)
+        right = verdict_for(history, valid)
+        assert found == right or (found is True and strict(operations).entangled), seed
+        answers.add(found is not False)
     assert answers == {True, False}
 
 

@@ -132,10 +132,10 @@ def test_the_default_workloads_suit_the_declared_model(seeds):
     assert done.exit_code == 0, done.output
 
 
-def test_a_check_warns_of_an_undecided_history():
+def test_a_check_fails_on_an_undecided_history():
     verdict = Simulation(Gossip(), clients=3).run("mixed", seconds=0.2).verdict_
-    with pytest.warns(UserWarning, match="unchecked: not applicable"):
-        assert not Subject(Gossip()).is_violated(verdict)
+    with pytest.raises(AssertionError, match="unknown: not applicable"):
+        Subject(Gossip()).is_violated(verdict)
 
 
 def test_a_walk_rejects_a_machine_that_the_model_does_not_cover():

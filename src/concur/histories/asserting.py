@@ -4,10 +4,9 @@ The failure is an ordinary AssertionError, so pytest is not required. Under pyte
 is shown instead of a traceback through Concur.
 """
 
-import warnings
 from typing import Any
 
-from concur.errors import BadInput, InputWarning
+from concur.errors import BadInput
 from concur.histories.check import check, steps_within
 from concur.histories.formats.base import plain
 from concur.histories.history import History
@@ -32,7 +31,7 @@ def assert_consistent(
     Parameters
     ----------
     history : History
-        The operations to check. An empty history passes, with an InputWarning.
+        The operations to check.
     model : Specification or str, optional
         The sequential specification, or its name in `concur.histories.models`. Default:
         `history.model`.
@@ -55,7 +54,8 @@ def assert_consistent(
     Raises
     ------
     AssertionError
-        If the history is not consistent, or the check is undecided within `budget_s`.
+        If the history is not consistent, if the check is undecided within `budget_s`, or if no
+        operation succeeded.
     BadInput
         If no model is named, or the model does not define one of the operations.
 
@@ -68,8 +68,6 @@ def assert_consistent(
     True
     """
     __tracebackhide__ = True
-    if not history:
-        warnings.warn("the history has no operations to check", InputWarning, stacklevel=2)
     found: Specification | str
     if isinstance(model, str) and (model or history.model) in TRANSACTION_MODELS:
         found = model or history.model
@@ -103,5 +101,5 @@ def assert_consistent(
     known = "not" if verdict.valid is False else "not known to be"
     claim = f"the history of {len(history)} operations is {known} {verdict.consistency}"
     name = found if isinstance(found, str) else found.name
-    report = [f"{claim} ({name})", plain(verdict.headline), *map(plain, lines)]
+    report = [f"{claim} ({name})", plain(verdict.headline), *map(plain, lines), verdict.basis]
     raise AssertionError("\n".join(report))

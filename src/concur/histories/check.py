@@ -42,7 +42,7 @@ from concur.histories.models.nondeterministic import StepFailed, TooManyStates
 from concur.histories.models.queue import QueueModel
 from concur.histories.polynomial import DECIDERS, Decision
 from concur.histories.transactions.levels import TRANSACTION_MODELS
-from concur.histories.verdict import Valid, Verdict
+from concur.histories.verdict import Valid, Verdict, completed_in
 from concur.machines.queue import Queue
 
 STEPS_MAX = 5_000_000
@@ -55,7 +55,6 @@ def steps_within(budget_s: float) -> int:
     return max(STEPS_MAX, int(min(budget_s, 1e9) * STEPS_PER_S))
 
 
-@gc_paused()
 def check(
     history: History,
     machine: Specification | str = "",
@@ -69,7 +68,8 @@ def check(
 
     A history is linearizable if some total order of its operations respects real time and gives
     every recorded outcome. The verdict is "unknown", and names the limit, if the search exceeds
-    `budget_s`, `steps_max` or two million stored configurations.
+    `budget_s`, `steps_max` or two million stored configurations. It is also "unknown" if no
+    operation succeeded, as when the database was down throughout.
 
     Parameters
     ----------
@@ -106,7 +106,6 @@ def check(
     >>> check(history).valid
     False
     """
-    started = perf_counter()
     if isinstance(machine, str):
         if (machine or history.model) in TRANSACTION_MODELS:
             from concur.histories.transactions.checker import check_transactions
@@ -114,6 +113,21 @@ def check(
             level = "strict-serializable"
             return check_transactions(history, machine, level, budget_s, steps_max, witness=witness)
         machine = model(machine or history.model)
+    verdict = linearize(history, machine, budget_s, steps_max, witness, certificate)
+    return verdict.resting_on(completed_in(history))
+
+
+@gc_paused()
+def linearize(
+    history: History,
+    machine: Specification,
+    budget_s: float,
+    steps_max: int,
+    witness: Sequence[int] = (),
+    certificate: bool = False,
+) -> Verdict:
+    """Like `check`, for a part of a history: a part in which nothing succeeded is valid."""
+    started = perf_counter()
     anomaly: Sequence[str] = ()
     core: Sequence[int] = ()
     order: Sequence[int] | None = None

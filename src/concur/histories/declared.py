@@ -6,7 +6,9 @@ from concur.histories.check import check
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.verdict import Verdict
-from concur.histories.weaker import check_consistency, parse
+from concur.histories.weaker.budget import Budget
+from concur.histories.weaker.catalogue import Task, parse
+from concur.histories.weaker.checker import STEPS_MAX, check_model
 
 WITHOUT_TIME = {"eventual": "monotonic-writes", "bounded-staleness": "writes-follow-reads"}
 """For each model with a deadline, the strongest model without one that it implies."""
@@ -26,7 +28,7 @@ def check_declared(
     checked = consistency
     if consistency == "eventual" or not timed:
         checked = WITHOUT_TIME.get(consistency.partition("=")[0], consistency)
-    verdict = check_consistency(history, machine, checked, budget_s)
+    verdict = check_model(Task(history, machine), parse(checked), Budget(budget_s, STEPS_MAX))
     if checked != consistency and verdict.valid is True:
         verdict = replace(verdict, reason="no read contradicts the writes")
     return replace(verdict, consistency=consistency)

@@ -116,7 +116,7 @@ class _Report:
             anomaly=tuple(self.anomaly),
             consistency=self.name,
             figures=figures,
-        )
+        ).resting_on(sum(op.type == "ok" for op in self.operations))
 
     def by_key(self) -> list[list[Operation]]:
         parts: dict[Any, list[Operation]] = {}

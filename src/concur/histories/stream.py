@@ -43,7 +43,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.check import LINEARIZABLE, STEPS_MAX, check
+from concur.histories.check import LINEARIZABLE, STEPS_MAX, check, linearize
 from concur.histories.explain import on_key
 from concur.histories.formats.base import TIME_MIN
 from concur.histories.formats.reading import history_of
@@ -136,7 +136,7 @@ def check_stream(
         steps=stream.steps,
         seconds=perf_counter() - started,
         anomaly=tuple(anomaly),
-    )
+    ).resting_on(stream.completed)
 
 
 def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
@@ -206,7 +206,7 @@ class _Stream:
         self.steps_max = steps_max
         self.piece_min = piece_min
         self.algorithms: set[str] = set()
-        self.count = 0
+        self.count = self.completed = 0
         self.steps = 0
         self.first: Ends = ((machine.initial(), frozenset()),)
         self.open: dict[int, _Open] = {}
@@ -252,6 +252,7 @@ class _Stream:
             self.add_pending(call)
             return
         call.obj.returned_ns = event.time
+        self.completed += event.type == "ok"
         kept = None
         if not dropped(event):
             kept = _Buffered(_operation(call, event, index), call.command, call.chained)
@@ -460,9 +461,9 @@ class _Object:
             self.sure_ends = ()
 
     def check(self, history: History) -> Verdict:
-        """Run `check` within the remaining budgets."""
+        """Run `linearize` within the remaining budgets."""
         stream = self.stream
-        verdict = check(
+        verdict = linearize(
             history,
             stream.machine,
             max(0.0, stream.seconds_left()),

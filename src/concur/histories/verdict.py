@@ -1,10 +1,19 @@
 """`Verdict`: the result of a consistency check."""
 
-from typing import Literal
+from typing import Literal, Self
 
 import msgspec
 
+from concur.histories.history import History
+
 Valid = bool | Literal["unknown"]
+
+NOTHING_COMPLETED = "undecided: no operation succeeded, so the history proves nothing"
+
+
+def completed_in(history: History) -> int:
+    """Return the number of operations that ended with "ok"."""
+    return history._types.count("ok")
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -20,6 +29,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         The algorithms that decided, joined by "+".
     operations : int
         The number of operations in the history.
+    completed : int
+        How many of them succeeded ("ok"). If none did, the verdict is never valid.
     steps : int
         The number of search steps, which is the same on every computer.
     seconds : float
@@ -33,6 +44,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         A linearization as operation numbers, if one was requested or a witness was accepted.
     consistency : str
         The consistency model that was checked.
+    caveat : tuple of str
+        Lines that say why a valid verdict means less than it seems to, if it does.
     """
 
     valid: Valid
@@ -45,6 +58,21 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     core: tuple[int, ...] = ()
     certificate: tuple[int, ...] | None = None
     consistency: str = "linearizable"
+    completed: int = 0
+    caveat: tuple[str, ...] = ()
+
+    def resting_on(self, completed: int) -> Self:
+        """Return the verdict with `completed` set. A valid one becomes "unknown" if that is 0."""
+        if completed or self.valid is not True:
+            return msgspec.structs.replace(self, completed=completed)
+        return msgspec.structs.replace(
+            self, valid="unknown", reason=NOTHING_COMPLETED, certificate=None
+        )
+
+    @property
+    def basis(self) -> str:
+        """The number of operations that the verdict rests on, in words."""
+        return f"{self.completed:,} of {self.operations:,} operations succeeded"
 
     @property
     def headline(self) -> str:
@@ -54,7 +82,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
     def details(self) -> tuple[str, ...]:
         """Return the lines to print after the headline."""
-        return self.anomaly
+        return self.anomaly + self.caveat
 
     def __str__(self) -> str:
-        return "\n".join((self.headline, *self.details()))
+        return "\n".join((self.headline, *self.details(), self.basis))

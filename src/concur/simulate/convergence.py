@@ -64,6 +64,8 @@ def check_convergence(
                 number = final.invoke(process, f, key, None, sent_ns)
                 final.complete(number, "ok", value, world.now)
         verdict = check_consistency(final, machine, "eventual")
+        if not writes:
+            return replace(verdict, valid=True, reason="nothing was written")
         if verdict.valid is True and len(clients) < (replicas := len(world.config.members)):
             caveat = f"only {len(clients)} of {replicas} replicas may have been read"
             return replace(verdict, reason=f"{verdict.reason} ({caveat}; use more clients)")

@@ -17,7 +17,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.protocols import as_protocol
 from concur.testing.checks import crashes, hash_seeds, model_check, simulation, static, walks, wire
-from concur.testing.checks.subject import CheckFailed, Inapplicable, Places, Subject
+from concur.testing.checks.subject import CheckFailed, CheckUndecided, Inapplicable, Places, Subject
 from concur.testing.mutants import Mutant, alarms, caught_with, hunt
 
 Check = Callable[[Subject], None]
@@ -95,6 +95,8 @@ class Report(msgspec.Struct, frozen=True):
         The `paper=` marks that appear only on unreached handlers.
     killed : dict of str to str
         The seed or check that killed each mutant.
+    completed : int
+        The number of successful operations in the histories that were checked.
     """
 
     passed: tuple[str, ...]
@@ -102,6 +104,7 @@ class Report(msgspec.Struct, frozen=True):
     unreached: tuple[str, ...]
     unreached_marks: tuple[str, ...] = ()
     killed: dict[str, str] = {}
+    completed: int = 0
 
 
 def check_protocol(
@@ -143,7 +146,8 @@ def check_protocol(
     Raises
     ------
     CheckFailed
-        An AssertionError that lists every failed check, or names a surviving mutant.
+        An AssertionError that lists every failed check, or names a surviving mutant. A check
+        also fails if one of its histories is undecided, or has no successful operation.
     BadInput
         If the protocol or a check is unknown, `effort` is not positive, or a path has no
         transcript.
@@ -189,6 +193,7 @@ def check_protocol(
         tuple(map(str, reached.missing(subject.protocol))) if reached else (),
         reached.missing_marks(subject.protocol) if reached else (),
         {mutant.name: _killed(subject, mutant) for mutant in mutants},
+        subject.completed,
     )
 
 
@@ -211,7 +216,7 @@ def killed_by(mutant: Mutant, *, effort: float = 1.0, first: bool = False) -> tu
     for check in (*BEHAVIOUR_CHECKS, *STEP_CHECKS):
         try:
             check(subject)
-        except Inapplicable:
+        except (Inapplicable, CheckUndecided):
             continue
         except AssertionError:
             killers.append(check.__name__)

@@ -60,7 +60,7 @@ def simulate(request: pytest.FixtureRequest) -> "Callable[..., Simulation]":
         simulation = Simulation(**defaults | options).run(program, faults=faults, seconds=seconds)
         for violation in simulation.violations_:
             pytest.fail(f"{simulation!r}: {violation.property}: {violation.reason}")
-        if simulation.verdict_.valid is not True:
+        if simulation.verdict_.valid is not True and simulation.history_:  # it may call nothing
             pytest.fail(f"{simulation!r}: {simulation.verdict_}")
         return simulation
 

@@ -11,7 +11,7 @@ from concur.histories import History, assert_consistent, check
 from concur.histories.models import UNKNOWN, Asked, Nondeterministic, model, nondeterministic
 from concur.histories.stream import check_stream
 from concur.histories.weaker import check_consistency
-from tests.histories.helpers import Call, history_of
+from tests.histories.helpers import Call, history_of, verdict_for
 from tests.histories.models.plain import precedes
 
 
@@ -121,11 +121,16 @@ def agree(kind: type[Nondeterministic], seeds: range) -> None:
         history = random_history(seed, ASKS[kind], [0, 1, 2, None])
         right = some_run(history, kind())
         verdict = check(history, kind(), budget_s=1e9)
-        if verdict.valid == "unknown":  # of keys that are machines of their own
+        if verdict.valid == "unknown" and verdict.completed:  # keys are machines of their own
             assert kind.per_key
             assert "several processes go on at equal times" in verdict.reason
             continue
-        assert verdict.valid is right, (seed, right, str(verdict), history.operations())
+        assert verdict.valid == verdict_for(history, right), (
+            seed,
+            right,
+            str(verdict),
+            history.operations(),
+        )
         answers.add(right)
     assert answers == {True, False}
 

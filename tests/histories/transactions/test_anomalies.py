@@ -91,6 +91,8 @@ def test_a_cycle_justifies_each_edge_and_each_inferred_order():
         "    T0 -wr-> T3: T3 read y = 1 from T0",
         "  T0 wrote y before T2, since:",
         "    T0 -wr-> T2: T2 read x = 1 from T0",
+        "Anomalies found: 1 G2-item",
+        "4 of 4 operations succeeded",
     ]
 
 

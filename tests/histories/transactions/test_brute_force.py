@@ -7,12 +7,17 @@ import pytest
 
 from concur.histories import check_transactions, isolation_levels
 from concur.histories.transactions import polygraph
+from concur.histories.transactions.core import violation_among
 from concur.histories.transactions.levels import LEVELS
+from concur.histories.transactions.reads import Reads
 from concur.histories.transactions.transaction import Transactions
 from concur.histories.transactions.validator import defects
+from concur.histories.weaker.budget import Budget
 from tests.histories.transactions.brute import RULES, levels_of_order, levels_that_hold
 from tests.histories.transactions.generate import history_of, random_transactions
 from tests.scale import scaled
+
+RW_EDGES = {"G0": [0], "G1c": [0], "G-single": [1], "G2-item": range(2, 9)}
 
 
 @pytest.mark.parametrize(
@@ -37,6 +42,9 @@ def test_every_level_agrees_with_brute_force(lists, repeats, pruned, histories, 
         for name, level in LEVELS.items():
             verdict = check_transactions(history, consistency=name)
             outcomes[name, verdict.valid] += 1
+            if not verdict.completed:
+                assert verdict.valid == together[name] == "unknown"
+                continue
             if lists and repeats and verdict.valid == "unknown":
                 assert "more than once" in verdict.reason
                 continue
@@ -47,7 +55,15 @@ def test_every_level_agrees_with_brute_force(lists, repeats, pruned, histories, 
                 assert all(weak.name in expected for weak in LEVELS.values() if level.implies(weak))
             else:
                 assert verdict.anomalies, (seed, name)
-                for cycle in (anomaly.cycle for anomaly in verdict.anomalies):
+                assert verdict.counts.keys() == {anomaly.name for anomaly in verdict.anomalies}
+                for anomaly in verdict.anomalies:
+                    cycle, kind = anomaly.cycle, anomaly.name.split("-process")[0].split("-real")[0]
+                    assert [e.kind for e in cycle].count("rw") in RW_EDGES.get(kind, range(9))
+                    if cycle and not repeats:  # its transactions and their sources suffice
+                        reads, named = Reads(Transactions(history)), anomaly.transactions
+                        sources = {writer for n in named for _, writer, _ in reads.of[n]}
+                        numbers = sorted({*named, *sources} - {-1})
+                        assert violation_among(reads, numbers, level, Budget(60, 10**6)), seed
                     assert all(cycle[at - 1].target == edge.source for at, edge in enumerate(cycle))
     assert all(outcomes[name, valid] > histories / 50 for name in RULES for valid in (True, False))
 

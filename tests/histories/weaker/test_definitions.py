@@ -7,6 +7,7 @@ import pytest
 from concur.histories import History
 from concur.histories.weaker import CONSISTENCIES, check_consistency, implies, parse, spectrum
 from concur.machines.kv import KeyValue
+from tests.histories.helpers import verdict_for
 from tests.histories.weaker.brute import DEFINITIONS, Small
 from tests.histories.weaker.generate import small_history, written
 from tests.scale import scaled
@@ -21,6 +22,9 @@ def agree(name: str, history: History) -> tuple[object, bool]:
     if verdict.valid != "unknown":
         assert verdict.valid is expected, (str(verdict), shown)
         assert bool(verdict.anomaly) is not expected
+    if verdict_for(history, expected) == "unknown":
+        assert verdict.valid == "unknown"
+        return expected, expected
     return verdict.valid, expected
 
 

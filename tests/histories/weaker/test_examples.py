@@ -63,6 +63,7 @@ def test_a_causal_violation_is_explained_by_a_path() -> None:
         "  process 2: get('y') -> 2, 0.00000003s to 0.000000035s (events 6-7)",
         "    was followed in its process by",
         "  process 2: get('x') -> None, 0.00000004s to 0.000000045s (events 8-9)",
+        "5 of 5 operations succeeded",
     ]
 
 
@@ -196,6 +197,7 @@ def test_reading_both_own_writes_is_explained() -> None:
         "  process 0: put('x', 2) -> ok, 0.00000001s to 0.000000015s (events 2-3)",
         "  process 0: get('x') -> 2, 0.00000002s to 0.000000025s (events 4-5)",
         "  process 0: get('x') -> 1, 0.00000003s to 0.000000035s (events 6-7)",
+        "4 of 4 operations succeeded",
     ]
 
 

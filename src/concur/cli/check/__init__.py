@@ -165,8 +165,9 @@ def check(
     """Check that a history is linearizable, or meets another model, and explain any violation.
 
     Exit status: 0 if it is valid, 1 if it is invalid, 2 if the file is malformed or empty, 3 if it
-    is undecided within the budget. With --consistency spectrum, the status is that of
-    linearizability. For transactions without --consistency, it is that of the strongest level.
+    is undecided within the budget or no operation succeeded. With --consistency spectrum, the
+    status is that of linearizability. For transactions without --consistency, it is that of the
+    strongest level.
     """
     from concur.cli.check.modes import LINEARIZABLE, Mode, Options, choose_mode
     from concur.cli.check.run import Case, run

@@ -16,6 +16,7 @@ from concur.histories.formats.values import from_json, json_text
 from concur.histories.initial import find_initial
 from concur.histories.jepsen import CHECKERS
 from concur.histories.models import DROPPED, UNSET, model
+from concur.histories.verdict import completed_in
 from concur.histories.weaker import Spectrum, check_consistency, parse, spectrum
 
 LINEARIZABLE = "linearizable"
@@ -120,7 +121,7 @@ class VerifyCertificate(Mode):
             steps=len(order),
             seconds=perf_counter() - started,
             anomaly=tuple(faults),
-        )
+        ).resting_on(completed_in(history))
 
 
 class Weaker(Mode):
@@ -150,6 +151,7 @@ class AllModels(Mode):
             reason=strongest.reason,
             algorithm=SPECTRUM,
             operations=self.spectrum.operations,
+            completed=self.spectrum.completed,
             steps=0,
             seconds=self.spectrum.seconds,
             anomaly=() if broken is None or broken.verdict is None else broken.verdict.anomaly,

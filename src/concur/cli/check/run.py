@@ -4,12 +4,15 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from itertools import chain, islice
 from pathlib import Path
 from time import perf_counter
+from typing import TypeVar
 
 import typer
+from msgspec import to_builtins
+from msgspec.structs import replace
 
 from concur._internal.output import check_target, write_whole
 from concur.cli.check.modes import LINEARIZABLE, Mode
@@ -19,7 +22,7 @@ from concur.histories import Event, Explanation, History, Verdict
 from concur.histories.formats import Source, format_of, open_history, plain, reading, writer
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.stream import check_stream
-from concur.histories.transactions.anomaly import TransactionVerdict
+from concur.histories.transactions.anomaly import Anomaly, TransactionVerdict
 
 UNDECIDED = 3
 INTERRUPTED = 130
@@ -29,6 +32,8 @@ HELD_EVENTS_MAX = 4_000_000
 CHUNK_EVENTS = 4096
 
 PROCESS = re.compile(r"process (-?[0-9]{1,20})")
+
+Evidence = TypeVar("Evidence", Verdict, Explanation, Anomaly)
 
 
 def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
@@ -60,6 +65,7 @@ def run(case: "Case", html: Path | None, write: Path | None, json: bool) -> int:
     if not json:
         _headline(case, verdict)
     explanation = case.explain(verdict)
+    verdict, explanation = case.located(verdict), explanation and case.located(explanation)
     if html is not None:
         if explanation is not None:
             write_whole("explanation", html, explanation.html())
@@ -99,8 +105,23 @@ class Case:
         """The reader's notes on input that it ignored or guessed."""
         return [] if self.source is None else self.source.report()
 
+    def opened(self) -> AbstractContextManager[tuple[Source, Iterator[Event]]]:
+        return open_history(self.file, self.format, keyed=self.keyed, model=self.mode.model)
+
+    def located(self, evidence: Evidence) -> Evidence:
+        """Return a verdict, an explanation or an anomaly that cites the file's indices or lines."""
+        if self.source is None:
+            return evidence
+        translate = self.source.places.translate
+        changes = {
+            name: tuple(self.located(one) if name == "anomalies" else translate(one) for one in old)
+            for name in ("anomaly", "caveat", "lines", "anomalies")
+            if (old := getattr(evidence, name, ()))
+        }
+        return replace(evidence, **changes)
+
     def run(self) -> Verdict:
-        with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
+        with self.opened() as (source, events):
             self.source = source
             found = format_of(source, self.format)
             self.format = found.name
@@ -154,13 +175,13 @@ class Case:
 
     def place(self, event: int) -> str:
         """Return the position of an event in the file, which is read again up to that event."""
-        if self.file == "-":
-            return f"standard input, event {event}"
-        if not Path(self.file).is_file():  # a pipe cannot be read again
-            return f"{self.file}, event {event}"
-        with open_history(self.file, self.format, keyed=self.keyed) as (source, events):
+        assert self.source is not None
+        if self.file == "-" or not Path(self.file).is_file():  # a pipe cannot be read again
+            return "{}, {} {}".format(self.source.name, *self.source.places.of(event))
+        with self.opened() as (source, events):
             next(islice(events, event, None), None)
-            return f"{self.file}, line {source.line} (event {event})"
+            noun, place = source.places.of(event)
+            return f"{self.file}, line {source.line} (event {place if noun == 'event' else event})"
 
     def explain(self, verdict: Verdict) -> Explanation | None:
         """Return the explanation of a violation, and set `valid_initial`.
@@ -239,7 +260,7 @@ def _details(case: Case, verdict: Verdict, explanation: Explanation | None) -> N
         lines.append("Events are ordered as in the file, and times are their positions in it.")
     if source.nemesis_events:
         lines.append(f"Nemesis events skipped: {source.nemesis_events:,}.")
-    for line in lines:
+    for line in (*lines, f"{verdict.basis}."):
         console.print(line, soft_wrap=True)
     how = "including reading" if case.streamed else f"after {case.read_seconds:.2f} s of reading"
     noun = "transaction" if isinstance(verdict, TransactionVerdict) else "operation"
@@ -259,6 +280,8 @@ def _print_json(case: Case, verdict: Verdict, explanation: Explanation | None) -
         "valid": verdict.valid,
         "reason": verdict.reason,
         "operations": verdict.operations,
+        "completed": verdict.completed,
+        "caveat": list(verdict.caveat),
         "seconds": verdict.seconds,
         "read_seconds": case.read_seconds,
         "algorithm": verdict.algorithm,
@@ -271,10 +294,14 @@ def _print_json(case: Case, verdict: Verdict, explanation: Explanation | None) -
         report["nemesis_events"] = case.source.nemesis_events
         report["file_order"] = case.source.file_order
         report["process_names"] = case.source.process_names
-    if explanation is not None:
+    if case.source is not None and explanation is not None:
+        places = [case.source.places.of(one.op.index) for one in explanation.shown]
         report["explanation"] = {
             "lines": explanation.lines,
             "events": [one.op.index for one in explanation.shown],
+            "places": [{"line" if noun == "line" else "index": place} for noun, place in places],
             "complete": explanation.complete,
         }
+    if isinstance(verdict, TransactionVerdict):
+        report["anomalies"] = to_builtins(verdict.anomalies)
     print_json(report | ({} if case.interrupted else case.mode.keys()))

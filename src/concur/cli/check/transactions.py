@@ -4,8 +4,6 @@ import sys
 from time import perf_counter
 from typing import Any
 
-import msgspec
-
 from concur.cli.check.modes import SPECTRUM, Mode, Options, parse_initial
 from concur.errors import BadInput
 from concur.histories import Explanation, History, Verdict, explain
@@ -20,8 +18,13 @@ from concur.histories.transactions.checker import (
 )
 from concur.histories.transactions.levels import LIST_APPEND, level_named
 from concur.histories.transactions.transaction import READ, Transactions
+from concur.histories.verdict import completed_in
 
 STATUS = {True: "holds", False: "broken", "unknown": "unknown"}
+REPEATABLE_READ = (
+    "repeatable-read differs from serializable only for predicates, so that is checked; "
+    "PostgreSQL's REPEATABLE READ is snapshot-isolation"
+)
 
 
 class Transactional(Mode):
@@ -34,6 +37,8 @@ class Transactional(Mode):
         self.options = options
         self.model = options.model
         self.level = None if consistency in (None, SPECTRUM) else level_named(str(consistency))
+        if consistency == "repeatable-read":
+            print(f"concur: {REPEATABLE_READ}", file=sys.stderr)
         initial = parse_initial(options.initial)
         self.initial = None if initial is UNSET else initial
         if options.failed_cas != DROPPED:
@@ -76,7 +81,7 @@ class Transactional(Mode):
             seconds=perf_counter() - started,
             anomaly=tuple(faults),
             consistency=level,
-        )
+        ).resting_on(completed_in(history))
 
     def valid_initial(self, history: History, verdict: Verdict) -> str | None:
         """Try the value that is read but never written, if there is exactly one."""
@@ -98,7 +103,9 @@ class Transactional(Mode):
         width = max(map(len, verdict.levels))
         words = STATUS | {False: "violated"}
         rows = [f"{name:<{width}}  {words[valid]}" for name, valid in verdict.levels.items()]
-        if "strict-serializable" not in verdict.levels:
+        if "causal" not in verdict.levels:
+            rows.append("The levels with sessions or times do not apply: there are no processes.")
+        elif "strict-serializable" not in verdict.levels:
             rows.append("The levels that respect real time do not apply: the file has no times.")
         return [
             *rows,
@@ -110,7 +117,10 @@ class Transactional(Mode):
 
     def keys(self) -> dict[str, Any]:
         verdict = self.verdict
-        found: dict[str, Any] = {"anomalies": msgspec.to_builtins(verdict.anomalies)}
+        found: dict[str, Any] = {
+            "counts": verdict.counts,
+            "counts_complete": verdict.counts_complete,
+        }
         if verdict.valid == "unknown" and verdict.anomaly:
             found["defects"] = verdict.anomaly
         if isinstance(verdict, IsolationVerdict):

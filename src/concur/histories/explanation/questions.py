@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from concur.histories.check import check
+from concur.histories.check import linearize
 from concur.histories.explanation.masked import Masked, masked
 from concur.histories.explanation.registers import OneRegister
 from concur.histories.history import History, Operation
@@ -173,7 +173,7 @@ class SubsetChecker:
         if self.out_of_time():
             return _undecided()
         history = Admitted.of(operations)
-        verdict = check(history, machine or self.machine, left, steps_max, certificate=True)
+        verdict = linearize(history, machine or self.machine, left, steps_max, certificate=True)
         self.inconclusive = self.inconclusive or verdict.valid == "unknown"
         return verdict
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from concur.histories.check import check
+from concur.histories.check import linearize
 from concur.histories.explain import PHRASE_CHARS_MAX
 from concur.histories.explanation import phrases
 from concur.histories.explanation.masked import Masked, masked
@@ -89,7 +89,7 @@ def _enumerate(
         left = deadline - perf_counter()
         if left <= 0:
             raise _Unknown
-        verdict = check(history, specification, left, STEPS_MAX, certificate=True)
+        verdict = linearize(history, specification, left, STEPS_MAX, certificate=True)
         if verdict.valid == "unknown":
             raise _Unknown
         if verdict.valid is False:

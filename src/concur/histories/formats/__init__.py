@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from concur.errors import BadInput
 from concur.histories.formats.base import Format, Source, opened, plain
 from concur.histories.formats.edn import EdnWriter, edn_events, looks_like_edn, read_edn, write_edn
+from concur.histories.formats.elle import as_transactions
 from concur.histories.formats.json_array import json_array_events, looks_like_json_array
 from concur.histories.formats.jsonl import (
     JsonlWriter,
@@ -29,18 +30,20 @@ from concur.histories.formats.porcupine import (
 )
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.transactions import (
+    COBRA_LOG,
     awdit_events,
     cobra_events,
-    cobra_logs,
     dbcop_events,
     looks_like_awdit,
     looks_like_cobra,
     looks_like_dbcop,
     looks_like_plume,
+    names_in,
     plume_events,
 )
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, History
+from concur.histories.transactions.levels import TRANSACTION_MODELS
 
 __all__ = [
     "FORMATS",
@@ -94,7 +97,8 @@ def read_history(
     format : str, optional
         A name in `FORMATS`. Default: detected from the content.
     model : str, optional
-        Becomes `History.model`.
+        Becomes `History.model`. Elle's short forms of transactions are read only if it is
+        "list-append", "rw-register" or not given.
     keyed : bool, optional
         Whether values are `[key value]` pairs. Default: guessed in Jepsen's formats.
 
@@ -107,29 +111,32 @@ def read_history(
     --------
     >>> check(read_history("store/latest/history.edn"), "register")  # doctest: +SKIP
     """
-    with open_history(path, format, keyed=keyed) as (source, events):
+    with open_history(path, format, keyed=keyed, model=model) as (source, events):
         format_of(source, format).require_model(source.name, model)
         return whole(source, events, model)
 
 
 @contextmanager
 def open_history(
-    path: str, format: str = "", *, keyed: bool | None = None
+    path: str, format: str = "", *, keyed: bool | None = None, model: str = ""
 ) -> Iterator[tuple[Source, Iterator[Event]]]:
     """Open a history file for streaming, as a context manager that gives `(source, events)`.
 
-    `path`, `format` and `keyed` are as in `read_history`. `source.report()` lists what was ignored
-    or guessed. Raises BadInput if the file is unreadable or malformed.
+    The arguments are as in `read_history`. `source.report()` lists what was ignored or
+    guessed. Raises BadInput if the file is unreadable or malformed.
     """
     if path != "-" and os.path.isdir(path):
-        if format not in ("", "cobra") or not cobra_logs(path):
+        if format not in ("", "cobra") or not any(map(COBRA_LOG.fullmatch, names_in(path))):
             raise BadInput(plain(f"{path}: is a folder, expected a history file"))
         source = Source(path, io.BytesIO())
         source.is_folder = True
         yield source, cobra_events(source)
         return
     with opened(path, keyed) as source:
-        yield source, admitted(source, events_of(source, format))
+        events = events_of(source, format)
+        if model in ("", *TRANSACTION_MODELS):
+            events = as_transactions(source, events)
+        yield source, admitted(source, events)
 
 
 def events_of(source: Source, format: str = "") -> Iterator[Event]:

@@ -22,6 +22,7 @@ import msgspec
 
 from concur._internal.inputs import encoding_of
 from concur.errors import BadInput
+from concur.histories.formats.places import Places
 from concur.histories.history import Event
 from concur.histories.transactions.levels import RW_REGISTER
 
@@ -73,6 +74,10 @@ class Source:
         Whether positions in the file are used as times.
     process_names : dict of int to str
         The original name of each process that was assigned a number.
+    indexed : bool
+        Whether the file numbers its events. A reader gives those numbers as `Event.index`.
+    places : Places
+        Where the events that have been admitted are in the file.
     """
 
     def __init__(self, name: str, file: BinaryIO, keyed: bool | None = None) -> None:
@@ -83,6 +88,8 @@ class Source:
         self.nemesis_events = 0
         self.file_order = False
         self.process_names: dict[int, str] = {}
+        self.indexed = True
+        self.places = Places()
         self._notes: dict[str, int] = {}
         self._raw = file
         self._size = _size(file)

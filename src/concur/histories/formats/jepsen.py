@@ -11,7 +11,7 @@
   backwards within one process is replaced by the previous time.
 * `:error` may be any value and is kept as text. An `info` whose value is a keyword, such as
   `:timed-out` in old logs, has that keyword as its error, unless there is a `:key`.
-* `:index` is not used, since the file has its own order. Other members are ignored, with a note.
+* `:index` only names an event in the evidence. Other members are ignored, with a note.
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,15 +20,20 @@ from typing import Any
 from concur.errors import BadInput
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source
 from concur.histories.formats.keys import guess_keys
-from concur.histories.formats.members import STANDARD, TIMES_IGNORED, Members, needs_value
+from concur.histories.formats.members import (
+    NO_PROCESS,
+    STANDARD,
+    TIMES_IGNORED,
+    Members,
+    needs_value,
+)
 from concur.histories.formats.values import SCALARS, Form, from_edn, from_json
 from concur.histories.history import Event, EventType
 
 ERROR_CHARS_MAX = 200
 TYPES: dict[Any, EventType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
 TYPES |= {f":{name}": kind for name, kind in TYPES.items()}
-USED = {name: f":{name}" for name in STANDARD if name != "index"}
-NO_PROCESS = Form("none")
+USED = {name: f":{name}" for name in STANDARD}
 ABSENT: Any = object()
 
 
@@ -88,6 +93,9 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
             raise source.bad(str(wrong)) from None
         if f == "txn":
             value = _transaction(value)
+        number = members.get(":index")
+        if type(number) is not int or not 0 <= number <= TIME_MAX:
+            number, source.indexed = index + source.nemesis_events, False
         yield Event(
             process=process,
             type=kind,
@@ -95,7 +103,7 @@ def _events(source: Source, maps: Iterable[dict[str, Any]]) -> Iterator[Event]:
             key=key,
             value=value,
             time=time,
-            index=index,
+            index=number,
             error=None if error is None else _error(error),
         )
         index += 1

@@ -28,7 +28,13 @@ from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
 from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
 from concur.histories.formats.keys import split_keys
-from concur.histories.formats.members import STANDARD, TIMES_IGNORED, Members, needs_value
+from concur.histories.formats.members import (
+    NO_PROCESS,
+    STANDARD,
+    TIMES_IGNORED,
+    Members,
+    needs_value,
+)
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
@@ -47,13 +53,13 @@ _Time = Annotated[int, msgspec.Meta(ge=TIME_MIN, le=TIME_MAX)]
 class _Line(msgspec.Struct, kw_only=True, omit_defaults=True):
     """One line of a file. `value` is always written, `key` and `error` only if they are set."""
 
-    process: int | str
+    process: int | str = NO_PROCESS
     type: EventType
     f: str
     key: Any = None
     value: Any = msgspec.UNSET
     time: _Time | None = None
-    index: int | None = None
+    index: _Time | None = None
     error: str | None = None
 
 
@@ -187,9 +193,11 @@ def _events(source: Source) -> Iterator[Event]:
             time = count
         elif time is None:
             raise source.bad("expected a time as in the events before, found none")
-        if event.index is not None:
-            if event.index <= last:
-                raise source.bad(f"expected an index above {last}, found {event.index}")
+        if event.index is None:
+            source.indexed = False
+        elif event.index <= last:
+            raise source.bad(f"expected an index above {last}, found {event.index}")
+        else:
             last = event.index
         yield Event(
             process=process,
@@ -198,7 +206,7 @@ def _events(source: Source) -> Iterator[Event]:
             key=event.key if type(event.key) in SCALARS else _value(source, event.key),
             value=value if type(value) in SCALARS else _value(source, value),
             time=time,
-            index=count,
+            index=last if source.indexed else count + source.nemesis_events,
             error=event.error,
         )
         count += 1

@@ -7,6 +7,8 @@ from typing import Any
 
 from concur.histories.formats.base import NAME_CHARS_MAX, Source
 
+NO_PROCESS = -1 << 63
+"""The process of an event that names none. Only `formats.elle` accepts it."""
 NEMESIS = ("nemesis", ":nemesis")
 STANDARD = ("process", "type", "f", "key", "value", "time", "index", "error")
 ANNOTATIONS = frozenset({"node", "exception", "debug", "final?"})
@@ -35,7 +37,7 @@ class Members:
         self.prefix = prefix
         self.seen = {prefix + name for name in STANDARD}
         """Member names that need no further report."""
-        self.numbers: dict[int | str, int] = {}
+        self.numbers: dict[int | str, int] = {NO_PROCESS: NO_PROCESS}
         """The number of each client process so far."""
         self._taken: set[int] = set()
         self._largest = -1
@@ -69,10 +71,11 @@ class Members:
     def ignore(self, names: Collection[str]) -> None:
         """Report the unknown ones among the members of an event.
 
-        Raises BadInput for one that looks like a misspelt `key`, `time` or `value`: without
-        those the history would have another meaning.
+        Raises BadInput for one that looks like a misspelt `process`, `key`, `time` or `value`:
+        without those the history would have another meaning.
         """
-        absent = [name for name in ("key", "time", "value") if self.prefix + name not in names]
+        needed = "process", "key", "time", "value"
+        absent = [name for name in needed if self.prefix + name not in names]
         for name in names:
             if name in self.seen:
                 continue

@@ -11,6 +11,7 @@ import msgspec
 
 from concur.errors import BadInput, InputWarning
 from concur.histories.formats.base import NAME_CHARS_MAX, Source, plain
+from concur.histories.formats.members import NO_PROCESS
 from concur.histories.formats.values import short_json
 from concur.histories.history import Event, History, filled
 from concur.histories.identity import identity
@@ -39,6 +40,8 @@ class Rules:
                 f"from {self.clock[process]} to {time}"
             )
         self.clock[process] = time
+        if process == NO_PROCESS:
+            raise bad("expected an integer or a name as :process, found none")
         if process in self.gone:
             raise bad(
                 f"expected no further event of process {self.name(process)} after "
@@ -81,15 +84,22 @@ class Rules:
 def admitted(source: Source, events: Iterable[Event]) -> Iterator[Event]:
     """Yield the events, and raise BadInput at the first that violates the `Rules` of processes.
 
-    If all events have the same time, their positions in the file become their times.
+    If all events have the same time, their positions in the file become their times. The events
+    are renumbered from 0, and `source.places` keeps their indices or lines in the file.
     """
     head, events = peeked(source, iter(events), lambda event, first: event.time != first.time)
     if head and head[-1].time == head[0].time and len({event.process for event in head}) > 1:
         events = _in_file_order(source, events, head[0].time)
     del head
     rules = Rules(source)
-    for event in events:
+    line, crowded = 0, False  # lines do not identify the events of a file that has many in one
+    for position, event in enumerate(events):
         rules.admit(event)
+        crowded = crowded or (source.line == line and event.type == "invoke")
+        line, by_line = source.line, not (source.indexed or crowded)
+        source.places.add(position, line if by_line else event.index, by_line)
+        if event.index != position:
+            msgspec.structs.force_setattr(event, "index", position)  # a copy is slower
         yield event
 
 

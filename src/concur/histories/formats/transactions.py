@@ -2,7 +2,7 @@
 
 Each session becomes a process, and each transaction a `txn` operation, in the order of the file.
 The events get times at which all transactions overlap, so that only sessions order them. The value
-0 stands for a key's initial value, and is read as null.
+0 stands for a key's initial value and is read as null, unless some transaction writes 0 to the key.
 """
 
 import os
@@ -23,8 +23,10 @@ STEPS_MAX = 10_000_000
 STRING_BYTES_MAX = 1 << 20
 
 COBRA = re.compile(rb"S.{8}[WRC]", re.DOTALL)
-COBRA_LOG = re.compile(r"T(\d{1,18})\.log")
+COBRA_LOG = re.compile(r".+\.log(\.gz)?", re.IGNORECASE)
 COBRA_INITIAL = (0, 0xDEADBEEF, 0xBEBEEBEE)
+COBRA_GC = (0x23332333, 0x66666666)
+"""The write ids of the flag of Cobra's garbage collector, whose writes are in no log."""
 PLUME = re.compile(rb"\s*([rw])\((-?\d{1,20}), *(-?\d{1,20}), *(\d{1,18}), *(-?\d{1,20})\)\s*")
 AWDIT = re.compile(rb"\s*(?:([rw]) +(\d{1,20}) +(\d{1,20})|-{3,}|={3,})\s*")
 
@@ -32,7 +34,8 @@ AWDIT = re.compile(rb"\s*(?:([rw]) +(\d{1,20}) +(\d{1,20})|-{3,}|={3,})\s*")
 class _Transaction(msgspec.Struct, gc=False):
     session: int
     outcome: CompletionType
-    steps: list[tuple[str, int, int]] = []
+    line: int
+    steps: list[tuple[str, int, int | None]] = []
 
 
 class _File:
@@ -45,10 +48,10 @@ class _File:
 
     def begin(self, session: int, outcome: CompletionType = "ok") -> _Transaction:
         self._count()
-        self.transactions.append(_Transaction(session, outcome))
+        self.transactions.append(_Transaction(session, outcome, self.source.line))
         return self.transactions[-1]
 
-    def add(self, transaction: _Transaction, kind: str, key: int, value: int) -> None:
+    def add(self, transaction: _Transaction, kind: str, key: int, value: int | None) -> None:
         self._count()
         transaction.steps.append((kind, key, value))
 
@@ -59,11 +62,11 @@ class _File:
             raise BadInput(plain(f"{self.source.name}: {problem}"))
 
     def events(self) -> Iterator[Event]:
-        # Some files open with a transaction that writes the zeros. Those are then ordinary values.
-        opening = self.transactions[0].steps if self.transactions else []
-        sets_up = all(kind == "w" and value == 0 for kind, _, value in opening)
-        written = {key for _, key, _ in opening if sets_up and self.transactions[0].outcome == "ok"}
+        self.source.indexed = False
+        live = (one.steps for one in self.transactions if one.outcome != "fail")
+        written = {key for steps in live for kind, key, value in steps if (kind, value) == ("w", 0)}
         for number, transaction in enumerate(self.transactions):
+            self.source.line = transaction.line
             steps = tuple(
                 (kind, key, value if value or key in written else None)
                 for kind, key, value in transaction.steps
@@ -194,10 +197,10 @@ def looks_like_cobra(head: bytes) -> bool:
     return COBRA.match(head) is not None
 
 
-def cobra_logs(folder: str) -> list[str]:
-    """Return the names of Cobra's logs in a folder, by session. Raises BadInput."""
+def names_in(folder: str) -> list[str]:
+    """Return the names in a folder, with T9.log before T10.log. Raises BadInput."""
     try:
-        names = filter(COBRA_LOG.fullmatch, os.listdir(folder))
+        names = os.listdir(folder)
     except OSError as error:
         raise BadInput(plain(f"{folder}: {error.strerror}, expected a readable folder")) from None
     return sorted(names, key=lambda name: (len(name), name))
@@ -209,7 +212,12 @@ def cobra_events(source: Source) -> Iterator[Event]:
         problem = "one of Cobra's logs holds only one session, expected the folder with all of them"
         raise BadInput(plain(f"{source.name}: {problem}"))
     file = _File(source)
-    for session, name in enumerate(cobra_logs(source.name)):
+    names = names_in(source.name)
+    skipped = (name for name in names if not COBRA_LOG.fullmatch(name))
+    if others := dict.fromkeys("*.debug" if name.endswith(".debug") else name for name in skipped):
+        source.note(f"skipped, since only *.log files are read: {', '.join(others)}", counted=False)
+    for session, name in enumerate(filter(COBRA_LOG.fullmatch, names)):
+        source.process_names[session] = name
         with opened(os.path.join(source.name, name)) as log:
             _read_cobra_log(file, session, _Binary(log))
     yield from file.events()
@@ -233,4 +241,8 @@ def _read_cobra_log(file: _File, session: int, binary: _Binary) -> None:
             if tag not in (b"R", b"W"):
                 raise binary.bad(f"expected the record R, W or C, found {tag!r}")
             write, key = binary.unpack(">8x2Q8x" if tag == b"R" else ">2Q8x", "a whole record")
-            file.add(transaction, tag.decode().lower(), key, 0 if write in COBRA_INITIAL else write)
+            if tag == b"R" and write in COBRA_GC:
+                file.source.note("skipped reads of the garbage collector's flag")
+                continue
+            value = None if write in COBRA_INITIAL else write
+            file.add(transaction, tag.decode().lower(), key, value)

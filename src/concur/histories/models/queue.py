@@ -10,16 +10,15 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.histories.linearizability.lookahead import is_empty_dequeue
-from concur.histories.models.base import Model, name_of, values_of
-from concur.machines.base import scalar_error
-from concur.machines.queue import VALUE_LENGTH_MAX, Items, Queue, QueueCommand, QueueState
+from concur.histories.models.base import Model, is_storable, name_of, values_of
+from concur.machines.queue import Enqueue, Items, Queue, QueueCommand, QueueState
 from concur.values import Map
 
 
 class QueueModel(Model, Queue):
     """A FIFO queue: `enqueue` with a value, `dequeue`, `peek` and `length`.
 
-    `initial` is a list of scalars, oldest first, by default empty. See `Model` for the parameters.
+    `initial` is a list of values, oldest first, by default empty. See `Model` for the parameters.
     """
 
     name = "queue"
@@ -28,10 +27,16 @@ class QueueModel(Model, Queue):
     observes = staticmethod(is_empty_dequeue)
 
     def starting(self, initial: Any) -> tuple[Any, ...]:
-        values = values_of(self, initial)
-        if any(scalar_error(value, VALUE_LENGTH_MAX) for value in values):
-            raise self.wrong_initial(initial, "a list of scalars")
-        return values
+        return values_of(self, initial)
+
+    def validate(self, command: QueueCommand) -> None:
+        """Accept any value of a history but null, where the served machine takes only scalars."""
+        if (
+            not isinstance(command, Enqueue)
+            or command.value is None
+            or not is_storable(command.value)
+        ):
+            super().validate(command)
 
     def initial(self) -> QueueState:
         if not self.start:

@@ -8,7 +8,7 @@ A check passes through these modules:
 3. Snapshot isolation and serializability also depend on the order of each key's writes. `polygraph`
    infers what it can of that order, and `search` finds the rest.
 4. `validator` replays the resulting order, or `evidence` describes the cycle. Where no short cycle
-   explains a violation, `core` reduces the history.
+   explains a violation, `core` reduces the history. `census` counts the other anomalies.
 
 `checker` has the entry points, which `concur.histories` exports, and `levels` the names.
 """

@@ -120,7 +120,13 @@ class TransactionVerdict(Verdict, frozen=True, kw_only=True):
     sources : tuple of (int, int, int)
         The rest of the certificate, if values were written more than once: a reader, the position
         of a read among its steps, and the writer whose value it read (-1 for the initial value).
+    counts : dict of str to int
+        For a violation, how many anomalies of each name were found. `anomalies` has examples.
+    counts_complete : bool
+        False if the budget ran out while counting.
     """
 
     anomalies: tuple[Anomaly, ...] = ()
     sources: tuple[tuple[int, int, int], ...] = ()
+    counts: dict[str, int] = {}
+    counts_complete: bool = True

@@ -8,14 +8,22 @@ from typing import Any, NamedTuple
 from concur._internal.gc_pause import gc_paused
 from concur.histories.history import History
 from concur.histories.transactions.anomaly import Anomaly, TransactionVerdict, Violation, anomaly_of
+from concur.histories.transactions.census import Census
 from concur.histories.transactions.core import core, violation_among
 from concur.histories.transactions.dependencies import Choice, Dependencies, committed
-from concur.histories.transactions.levels import LEVELS, Isolation, Level, Ordering, level_named
+from concur.histories.transactions.levels import (
+    LEVELS,
+    ON_REQUEST,
+    Isolation,
+    Level,
+    Ordering,
+    level_named,
+)
 from concur.histories.transactions.ordering import commit_order
 from concur.histories.transactions.reads import Ambiguous, Reads
 from concur.histories.transactions.transaction import Transactions, show, show_key
 from concur.histories.transactions.validator import defects
-from concur.histories.verdict import Valid
+from concur.histories.verdict import Valid, completed_in
 from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 STEPS_MAX = 20_000_000
@@ -31,6 +39,8 @@ POLYNOMIAL = tuple(
     )
 )
 """The levels that need no search. The first is cheap, and decides the next three if it holds."""
+NEVER_ALLOWED = ("G0", "garbage-read", "duplicate-elements")
+"""The anomalies of single reads that even read uncommitted forbids."""
 
 
 class IsolationVerdict(TransactionVerdict, frozen=True, kw_only=True):
@@ -76,6 +86,7 @@ def check_transactions(
     budget_s : float, default 10.0
         The time limit of the search, in seconds. Reducing a violation to its evidence may take as
         long again. So may looking for violations of weaker levels, if the search gives up.
+        Counting the anomalies of a violation gets a quarter of it.
     steps_max : int, default 20,000,000
         The same limit in steps of the algorithm, which does not depend on the computer's speed.
     initial : optional
@@ -87,8 +98,8 @@ def check_transactions(
     -------
     TransactionVerdict
         With a validated commit order as its `certificate`, or with `anomalies`. It is "unknown",
-        with the reason, if the budget runs out, if repeated elements make a list ambiguous, or if
-        the history needs the `transactions` extra and that is not installed.
+        with the reason, if nothing committed, if the budget runs out, if repeated elements make a
+        list ambiguous, or if the history needs the `transactions` extra and that is missing.
 
     Raises
     ------
@@ -117,7 +128,7 @@ def check_transactions(
     if checker.known(level).valid == "unknown" and level not in POLYNOMIAL:
         checker.fall_back(level)
     anomalies = checker.evidence(level) if checker.known(level).valid is False else ()
-    return TransactionVerdict(**checker.fields(level, anomalies))
+    return TransactionVerdict(**checker.fields(level, anomalies)).resting_on(completed_in(history))
 
 
 @gc_paused()
@@ -160,8 +171,8 @@ def isolation_levels(
     (('causal',), ('snapshot-isolation',))
     """
     checker = _Checker(history, model, initial, budget_s, steps_max)
-    real_time = real_time and checker.transactions.allows(LEVELS["strict-serializable"])
     levels = [one for one in LEVELS.values() if real_time or one.ordering < Ordering.REAL_TIME]
+    levels = list(filter(checker.transactions.allows, levels))
     # Most databases provide one of these two, which decides most other levels. Then go upwards, so
     # that a hard level cannot use up the budget of the easy ones. The second pass spends the rest.
     likely = levels[-1], [one for one in levels if one.isolation == Isolation.SNAPSHOT][-1]
@@ -171,7 +182,8 @@ def isolation_levels(
                 checker.decide(level, budget)
     checker.extend_violations(levels)
     checker.fall_back(levels[-1])
-    status = {level: checker.known(level).valid for level in levels}
+    completed = completed_in(history)
+    status = {level: checker.known(level).valid if completed else "unknown" for level in levels}
     holding = [level for level in levels if status[level] is True]
     violated = [level for level in levels if status[level] is False]
     strongest = [a for a in holding if not any(b != a and b.implies(a) for b in holding)]
@@ -185,7 +197,7 @@ def isolation_levels(
         levels={level.name: valid for level, valid in status.items()},
         strongest=tuple(level.name for level in strongest),
         weakest_violated=tuple(level.name for level in weakest),
-    )
+    ).resting_on(completed)
 
 
 class _Outcome(NamedTuple):
@@ -217,6 +229,8 @@ class _Checker:
             self.algorithms.add("reads")
             weakest = LEVELS["read-committed"]
             self.outcomes[weakest] = _Outcome(False, anomalies=tuple(self.reads.anomalies))
+        if worst := tuple(one for one in self.reads.anomalies if one.name in NEVER_ALLOWED):
+            self.outcomes[ON_REQUEST["read-uncommitted"]] = _Outcome(False, anomalies=worst)
 
     @cached_property
     def reserve(self) -> Budget:
@@ -225,7 +239,7 @@ class _Checker:
 
     def known(self, level: Level) -> _Outcome:
         """Return what the outcomes so far imply for a level, preferring the weakest violation."""
-        for other in LEVELS.values():
+        for other in (*LEVELS.values(), *ON_REQUEST.values()):
             outcome = self.outcomes.get(other)
             if outcome is not None and (
                 (outcome.valid is True and other.implies(level))
@@ -283,6 +297,9 @@ class _Checker:
             found = (
                 Dependencies(reads, committed(reads, choices), choices) if chosen else self.found
             )
+            if level.isolation == Isolation.READ_UNCOMMITTED:  # being read proves no commit here
+                certain = zip(found.numbers, found.ops, strict=True)
+                found = Dependencies(reads, [number for number, op in certain if op.type == "ok"])
             writers = pending.pop()
             try:
                 order = commit_order(found, level, budget, self.algorithms)
@@ -298,6 +315,8 @@ class _Checker:
             if defect is None:
                 return _Outcome(True, tuple(order), sources)
             left = [at for at in range(len(reads.ambiguous)) if at not in writers]
+            if level.isolation == Isolation.READ_UNCOMMITTED:
+                raise Undecided(f"the order of the writes is unclear: {defect[1]}")
             if not left:
                 assert reads.repeated and self.transactions.lists, defect  # noqa: PT018
                 raise Undecided(self._repetition())
@@ -365,6 +384,10 @@ class _Checker:
         reason = f"undecided: {outcome.reason}"
         if outcome.valid != "unknown":
             reason = f"{level.name} holds" if outcome.valid else _violated([level], anomalies)
+        census, found = Census(self.reads, self.found, level, anomalies), []
+        if anomalies:
+            census.take(Budget(self.limits[0] / 4, self.limits[1] // 4))
+            anomalies, found = tuple(census.examples), [str(census)]
         return {
             "valid": outcome.valid,
             "reason": reason,
@@ -372,12 +395,14 @@ class _Checker:
             "operations": len(self.transactions.all),
             "steps": self.budget.steps + self.reserve.steps,
             "seconds": self.clock.seconds_spent,
-            "anomaly": tuple(line for anomaly in anomalies for line in anomaly.lines),
+            "anomaly": (*(line for anomaly in anomalies for line in anomaly.lines), *found),
             "core": tuple(sorted({n for anomaly in anomalies for n in anomaly.transactions})),
             "certificate": outcome.order,
             "consistency": level.name,
             "anomalies": anomalies,
             "sources": outcome.sources,
+            "counts": dict(census.counts),
+            "counts_complete": census.complete,
         }
 
 

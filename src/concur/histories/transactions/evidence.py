@@ -7,7 +7,7 @@ named after the most general of their classes (Adya, "Weak consistency", 1999, c
 
 from collections.abc import Iterable, Sequence
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from concur.histories.transactions.anomaly import Anomaly, Edge, anomaly_of
 from concur.histories.transactions.dependencies import Dependencies
@@ -18,6 +18,16 @@ from concur.histories.transactions.transaction import show, show_key
 PREMISES_MAX = 8
 """With more premises, a minimal set of transactions is the better evidence."""
 CLASSES = ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
+
+
+class _Premise(NamedTuple):
+    """`first` wrote `key` before `second`, as cycle number `user` assumes and `path` may show."""
+
+    first: str
+    second: str
+    key: Any
+    user: int
+    path: list[Edge]
 
 
 class Evidence:
@@ -32,28 +42,36 @@ class Evidence:
     def cycle(self, hops: list[Hop]) -> Anomaly | None:
         """Return the anomaly of a dependency cycle; None if it needs too many premises."""
         cycles = [self._edges(hops)]
-        argument = list(map(str, cycles[0]))
-        pending, explained = list(hops), set()
+        premises: dict[int, _Premise] = {}  # by the cycle that the opposite order closes
+        pending, explained = [(0, hop) for hop in hops], set()
         while pending:
-            _, _, (_, key, round_, pair) = pending.pop(0)
+            user, (_, _, (_, key, round_, pair)) = pending.pop(0)
             if not round_ or pair in explained:
                 continue
             explained.add(pair)
             if len(explained) > PREMISES_MAX:
                 return None
             opposite = self._opposite(pair[0], pair[1], round_)
-            pending += opposite
+            pending += [(len(cycles), hop) for hop in opposite]
+            path = self._edges(opposite[:-1]) if opposite[-1][2][0] == WW else []
+            first, second = map(self._chain, pair)
+            premises[len(cycles)] = _Premise(first, second, key, user, path)
             cycles.append(self._edges(opposite))
-            first, second = (self._chain(chain) for chain in pair)
-            premise = f"{first} wrote {show_key(key)} before {second}"
-            if opposite[-1][2][0] == WW:
-                argument += _indented(f"{premise}, since:", self._edges(opposite[:-1]))
-            else:
-                argument += _indented(f"{premise}, or this would be a cycle:", cycles[-1])
         name = max(map(_class_of, cycles), key=CLASSES.index)
+        # Lead with the cycle that gives the name. The premises on the way to it are then reversed.
+        at = shown = list(map(_class_of, cycles)).index(name)
+        argument = list(map(str, cycles[shown]))
+        while at:
+            first, second, key, at, _ = premises.pop(at)
+            claim = f"{second} wrote {show_key(key)} before {first}"
+            argument += _indented(f"{claim}, or this would be a cycle:", cycles[at])
+        for at, (first, second, key, _, path) in premises.items():
+            claim = f"{first} wrote {show_key(key)} before {second}"
+            claim += ", since:" if path else ", or this would be a cycle:"
+            argument += _indented(claim, path or cycles[at])
         kinds = {edge.kind for cycle in cycles for edge in cycle}
         suffix = next((f"-{kind}" for kind in (REALTIME, PROCESS) if kind in kinds), "")
-        return self._anomaly(name + suffix, argument, cycles[0])
+        return self._anomaly(name + suffix, argument, cycles[shown])
 
     def missed_write(
         self, writer: int, key: Any, reader: int, causal: bool, newer: Sequence[Hop] = ()

@@ -80,6 +80,32 @@ class Graph:
                     order.append(path.pop())
         return order
 
+    def components(self) -> list[int]:
+        """Return a label for each node: the same for the nodes of a strongly connected component.
+
+        This is Kosaraju's algorithm: search against the edges, then along them from the last node.
+        """
+        onto: list[list[int]] = [[] for _ in self.into]
+        finished, seen = [], set()
+        path = [(-1, iter(range(len(onto))))]
+        while path:
+            node = next((node for node in path[-1][1] if node not in seen), None)
+            if node is None:
+                finished.append(path.pop()[0])
+                continue
+            seen.add(node)
+            path.append((node, iter(self.into[node])))
+            for source in self.into[node]:
+                onto[source].append(node)
+        labels = [-1] * len(onto)
+        for root in reversed(finished[:-1]):
+            pending = [root]
+            while pending:
+                if labels[node := pending.pop()] < 0:
+                    labels[node] = root
+                    pending += onto[node]
+        return labels
+
     def _short_cycle(self, members: list[int], acyclic: set[int]) -> list[Hop]:
         """Return the shortest cycle through one of some `members` of a cycle."""
         starts = [node for node in members if self.transaction(node) is not None]

@@ -16,13 +16,15 @@ UNTIMED_FIRST_NS, UNTIMED_NS = -1, 0
 """The times of the first event and of all others in a history that was recorded without times.
 
 All its transactions overlap, and a converted file keeps this mark. The first time differs because
-readers order events that all have one time by their position.
+readers order events that all have one time by their position. If the processes of its transactions
+are -1, -2 and so on, it has no sessions either.
 """
 
 
 class Isolation(IntEnum):
     """What a transaction may read, weakest first."""
 
+    READ_UNCOMMITTED = -1
     READ_COMMITTED = 0
     READ_ATOMIC = 1
     CAUSAL = 2
@@ -66,18 +68,58 @@ LEVELS: dict[str, Level] = {
         Level("strict-serializable", Isolation.SERIAL, Ordering.REAL_TIME),
     )
 }
-"""All levels by name. Each comes after those that it implies."""
+"""The levels that `isolation_levels` lists, by name. Each comes after those that it implies."""
+
+ON_REQUEST: dict[str, Level] = {
+    level.name: level
+    for level in (
+        Level("read-uncommitted", Isolation.READ_UNCOMMITTED, Ordering.NONE),
+        Level("strong-session-read-uncommitted", Isolation.READ_UNCOMMITTED, Ordering.SESSIONS),
+        Level("strong-read-uncommitted", Isolation.READ_UNCOMMITTED, Ordering.REAL_TIME),
+        Level("strong-read-committed", Isolation.READ_COMMITTED, Ordering.REAL_TIME),
+    )
+}
+"""The levels that are checked only by name."""
 
 ALIASES = {
     "transactional-causal": "causal",
     "process-ordered-serializable": "strong-session-serializable",
     "linearizable": "strict-serializable",
+    "strong-serializable": "strict-serializable",
+    "conflict-serializable": "serializable",
+    "repeatable-read": "serializable",  # they differ only for predicates
+    "causal-cerone": "causal",
+    "PL-1": "read-uncommitted",
+    "PL-2": "read-committed",
+    "PL-2.99": "serializable",
+    "PL-3": "serializable",
+    "PL-SI": "snapshot-isolation",
+    "PL-SS": "strict-serializable",
 }
+
+BETWEEN = {
+    "cursor-stability": ("read-committed", "snapshot-isolation"),
+    "monotonic-atomic-view": ("read-committed", "read-atomic"),
+    "monotonic-view": ("read-committed", "snapshot-isolation"),
+    "monotonic-snapshot-read": ("read-committed", "snapshot-isolation"),
+    "consistent-view": ("read-committed", "snapshot-isolation"),
+    "forward-consistent-view": ("read-committed", "snapshot-isolation"),
+    "update-serializable": ("read-committed", "serializable"),
+    "parallel-snapshot-isolation": ("read-atomic", "strong-session-snapshot-isolation"),
+    "prefix": ("read-atomic", "strong-session-snapshot-isolation"),
+}
+"""Elle's levels that Concur does not decide, each with a weaker and a stronger one that it does."""
 
 
 def level_named(name: str) -> Level:
     """Return the level with this name or alias. Raises BadInput if there is none."""
-    level = LEVELS.get(ALIASES.get(name, name))
+    if name in BETWEEN:
+        weaker, stronger = BETWEEN[name]
+        raise BadInput(
+            f"consistency {name}: not supported; check {stronger}, which implies it, or {weaker}, "
+            "which it implies"
+        )
+    level = (LEVELS | ON_REQUEST).get(ALIASES.get(name, name))
     if level is None:
         raise BadInput(f"consistency {name!r}: expected an isolation level: {', '.join(LEVELS)}")
     return level
@@ -88,4 +130,6 @@ def is_level(name: str) -> bool:
 
     "causal" and "linearizable" do not: they are also consistency models of single operations.
     """
-    return name not in ("causal", "linearizable") and (name in LEVELS or name in ALIASES)
+    return name not in ("causal", "linearizable") and any(
+        name in names for names in (LEVELS, ON_REQUEST, ALIASES)
+    )

@@ -1,5 +1,7 @@
 """Find a commit order that satisfies a level, given the writer of every read."""
 
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 from concur.histories.transactions import visibility
@@ -28,16 +30,17 @@ def commit_order(
     budget.spend(len(found))
     algorithms.add("graph")
     graph = Graph(len(found), split=level.isolation == Isolation.SNAPSHOT)
-    found.add_reads_from(graph)
+    if level.isolation >= Isolation.READ_COMMITTED:
+        found.add_reads_from(graph)
     found.add_list_orders(graph)
     try:
         graph.sort(found.by_completion)
     except Cyclic as cyclic:
         raise _information_cycle(found, graph, cyclic) from None
     if level.isolation >= Isolation.READ_ATOMIC:
-        _require_repeatable_reads(found)
+        _require_none(islice(non_repeatable_reads(found), 1))
     if level.isolation >= Isolation.SNAPSHOT:
-        _require_no_lost_update(found)
+        _require_none(islice(lost_updates(found), EXAMPLES_MAX))
     found.add_ordering(graph, level.ordering)
     try:
         if level.isolation >= Isolation.SNAPSHOT:
@@ -68,7 +71,13 @@ def _information_cycle(found: Dependencies, graph: Graph, cyclic: Cyclic) -> Vio
     return Violation(anomaly)
 
 
-def _require_repeatable_reads(found: Dependencies) -> None:
+def _require_none(anomalies: Iterable[Anomaly]) -> None:
+    if examples := list(anomalies):
+        raise Violation(*examples)
+
+
+def non_repeatable_reads(found: Dependencies) -> Iterator[Anomaly]:
+    """Yield an anomaly for each transaction that read two versions of a key."""
     for number, reads in zip(found.numbers, found.reads, strict=True):
         first: dict[Any, tuple[int, Any]] = {}
         for key, writer, value in reads:
@@ -76,16 +85,14 @@ def _require_repeatable_reads(found: Dependencies) -> None:
             if earlier != writer:
                 numbers = [number, *(found.numbers[w] for w in (earlier, writer) if w != INITIAL)]
                 argument = f"T{number} read {show_key(key)} as {show(before)} and as {show(value)}"
-                raise Violation(
-                    anomaly_of(
-                        found.transactions, "non-repeatable-read", numbers, [key], [argument]
-                    )
-                )
+                name = "non-repeatable-read"
+                yield anomaly_of(found.transactions, name, numbers, [key], [argument])
+                break
 
 
-def _require_no_lost_update(found: Dependencies) -> None:
+def lost_updates(found: Dependencies) -> Iterator[Anomaly]:
+    """Yield an anomaly for each transaction that updated a version that another had updated."""
     updaters: dict[tuple[Any, int], int] = {}
-    anomalies: list[Anomaly] = []
     for t, reads in enumerate(found.reads):
         for key, writer, _ in reads:
             if key in found.writes[t] and (other := updaters.setdefault((key, writer), t)) != t:
@@ -95,14 +102,8 @@ def _require_no_lost_update(found: Dependencies) -> None:
                     numbers.append(found.numbers[writer])
                     version = f"T{numbers[2]}'s version of {show_key(key)}"
                 argument = f"T{numbers[0]} and T{numbers[1]} both read {version}, and wrote to it"
-                anomalies.append(
-                    anomaly_of(found.transactions, "lost-update", numbers, [key], [argument])
-                )
+                yield anomaly_of(found.transactions, "lost-update", numbers, [key], [argument])
                 break
-        if len(anomalies) == EXAMPLES_MAX:
-            break
-    if anomalies:
-        raise Violation(*anomalies)
 
 
 def _order_visible(

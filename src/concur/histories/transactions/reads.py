@@ -44,7 +44,10 @@ class Reads:
     repeated : tuple or None
         A key and a value whose repetition made a read ambiguous.
     anomalies : list of Anomaly
-        Those that violate every level. If there are any, the other attributes are incomplete.
+        Examples of those that violate read committed. If there are any, the attributes above are
+        incomplete.
+    counts : Counter of str
+        The number of those anomalies, by name.
     """
 
     def __init__(self, transactions: Transactions) -> None:
@@ -55,10 +58,10 @@ class Reads:
         self.ambiguous: list[Ambiguous] = []
         self.repeated: tuple[Any, Any] | None = None
         self.anomalies: list[Anomaly] = []
-        self._counts = Counter[str]()
+        self.counts = Counter[str]()
         # By key and value: the transactions that wrote it and may have committed, or that aborted.
         self._writers: dict[Any, dict[Any, list[int]]] = {}
-        self._aborted: dict[tuple[Any, Any], int] = {}
+        self._aborted: dict[Any, dict[Any, int]] = {}
         for key, reads in self._external_reads().items():
             if transactions.lists:
                 self._resolve_list(key, reads)
@@ -66,8 +69,8 @@ class Reads:
                 self._resolve_register(key, reads)
 
     def _report(self, name: str, numbers: list[int], key: Any, argument: str) -> None:
-        self._counts[name] += 1
-        if self._counts[name] <= EXAMPLES_MAX:
+        self.counts[name] += 1
+        if self.counts[name] <= EXAMPLES_MAX:
             self.anomalies.append(anomaly_of(self.transactions, name, numbers, [key], [argument]))
 
     def _external_reads(self) -> dict[Any, list[tuple[int, int, Any, int]]]:
@@ -83,7 +86,7 @@ class Reads:
                 if kind != READ:
                     own.setdefault(key, []).append(value)
                     if aborted:
-                        self._aborted[key, value] = number
+                        self._aborted.setdefault(key, {})[value] = number
                     else:
                         self._writers.setdefault(key, {}).setdefault(value, []).append(number)
                 elif key not in own:
@@ -128,7 +131,7 @@ class Reads:
         if other is not None:
             argument = f"{read}, which was not the last write of T{other} to that key"
             self._report("G1b", [reader, other], key, argument)
-        elif (aborted := self._aborted.get((key, value))) is not None:
+        elif (aborted := self._aborted.get(key, {}).get(value)) is not None:
             self._report("G1a", [reader, aborted], key, f"{read} from T{aborted}, which aborted")
         elif writers:
             self._report("internal", [reader], key, f"{read} before it wrote that itself")
@@ -136,6 +139,13 @@ class Reads:
             self._report("garbage-read", [reader], key, f"{read}, which no transaction wrote")
 
     def _resolve_list(self, key: Any, reads: list[tuple[int, int, Any, int]]) -> None:
+        # Report the aborted elements and go on without them, to find what else the list shows.
+        if aborted := self._aborted.get(key, {}).keys() - self._writers.get(key, {}).keys():
+            for at, (reader, step, value, own) in enumerate(reads):
+                if not aborted.isdisjoint(value):
+                    first = next(element for element in value if element in aborted)
+                    self._unexplained(reader, key, first, f"{show(first)} in {show_key(key)}")
+                    reads[at] = reader, step, tuple(e for e in value if e not in aborted), own
         witness, _, longest, _ = max(reads, key=lambda read: len(read[2]))
         for reader, _, value, _ in reads:
             if value != longest[: len(value)]:

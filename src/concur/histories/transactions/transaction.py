@@ -14,6 +14,7 @@ from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.opaque import Opaque
 from concur.histories.transactions.levels import (
+    LEVELS,
     LIST_APPEND,
     RW_REGISTER,
     TRANSACTION_MODELS,
@@ -77,22 +78,24 @@ class Transactions:
             self._conform(transaction)
 
     def allows(self, level: Level) -> bool:
-        """Return False if `level` respects real time and the history is marked as having none."""
-        if level.ordering < Ordering.REAL_TIME or not self.all:
+        """Return False if `level` needs times or sessions, and the history is marked as without."""
+        if level.ordering == Ordering.NONE or not self.all:
             return True
-        return any(
+        timed = any(
             one.op.call_ns != (UNTIMED_NS if number else UNTIMED_FIRST_NS)
             or one.op.return_ns not in (UNTIMED_NS, None)
             for number, one in enumerate(self.all)
         )
+        named = any(one.op.process != -1 - number for number, one in enumerate(self.all))
+        return timed or (named and level.ordering == Ordering.SESSIONS)
 
     def require(self, level: Level) -> None:
         """Raise BadInput unless the history `allows` the level."""
         if not self.allows(level):
-            raise BadInput(
-                f"consistency {level.name}: the history has no times, expected a level without "
-                "real time, such as strong-session-serializable"
-            )
+            problem = "no times, expected a level without real time, such as strong-session-"
+            if not self.allows(LEVELS["causal"]):
+                problem = "no processes, expected a level without sessions or real time, such as "
+            raise BadInput(f"consistency {level.name}: the history has {problem}serializable")
 
     def _inferred_model(self) -> str:
         steps = [step for transaction in self.all for step in transaction.steps]
@@ -172,6 +175,8 @@ def _steps(op: Operation) -> list[Step]:
     steps = []
     for step in given:
         if type(step) is not tuple or len(step) != 3 or step[0] not in KINDS:
+            if not committed and _is_step(step):
+                continue  # a read without a place for its result
             raise _bad(op, f"step {phrase(step)}, expected [r, w or append, key, value]")
         kind, key, value = step
         kind = KINDS[kind]
@@ -184,11 +189,14 @@ def _steps(op: Operation) -> list[Step]:
 
 
 def _is_steps(value: Any) -> bool:
-    return (
-        type(value) is tuple
-        and bool(value)
-        and all(type(step) is tuple and len(step) == 3 and step[0] in KINDS for step in value)
-    )
+    return type(value) is tuple and bool(value) and all(map(_is_step, value))
+
+
+def _is_step(step: Any) -> bool:
+    """Accept `[kind, key, value]`, and `[r, key]` for a read whose result is not known."""
+    if type(step) is not tuple or not step or step[0] not in KINDS:
+        return False
+    return len(step) == 3 or (len(step) == 2 and KINDS[step[0]] == READ)
 
 
 def _length(value: Any) -> int:
@@ -196,11 +204,11 @@ def _length(value: Any) -> int:
 
 
 def _count_writes(steps: tuple[Step, ...]) -> int:
-    return sum(KINDS[kind] != READ for kind, _, _ in steps)
+    return sum(KINDS[step[0]] != READ for step in steps)
 
 
 def _has_reads(steps: tuple[Step, ...]) -> bool:
-    return any(KINDS[kind] == READ for kind, _, _ in steps)
+    return any(KINDS[step[0]] == READ for step in steps)
 
 
 def _bad(op: Operation, problem: str) -> BadInput:

@@ -45,7 +45,8 @@ def defects(
                 number,
                 f"T{number} is ordered before T{order[required[position]]}, which ended first",
             )
-        yield from replay.execute(position)
+        if level.isolation >= Isolation.READ_COMMITTED:
+            yield from replay.execute(position)
         if level.isolation >= Isolation.SNAPSHOT:
             # The snapshot must reach this far: a serializable one up to the transaction itself.
             reach = position - 1
@@ -55,8 +56,31 @@ def defects(
                 later = replay.writers.get(key, ())
                 if count < len(later) and later[count] <= reach:
                     yield _missed(order, position, later[count], key)
+    if level.isolation == Isolation.READ_UNCOMMITTED:
+        yield from _unwritten_reads(transactions, order)
     if Isolation.READ_COMMITTED < level.isolation < Isolation.SNAPSHOT:
         yield from _missed_observed_writes(replay, level)
+
+
+def _unwritten_reads(transactions: Transactions, order: Sequence[int]) -> Iterator[Defect]:
+    """Yield the reads that no write explains, and the lists that contradict the order."""
+    steps = [step for one in transactions.all for step in one.steps]
+    written = {(key, value) for kind, key, value in steps if kind != READ}
+    ordered: dict[Any, list[Any]] = {}
+    for number in order:
+        for kind, key, value in transactions.all[number].steps:
+            if kind != READ:
+                ordered.setdefault(key, []).append(value)
+    dirty = written - {(key, value) for key, values in ordered.items() for value in values}
+    for number in order:
+        for kind, key, value in transactions.all[number].steps:
+            if kind == READ and transactions.lists:
+                clean = [element for element in value if (key, element) not in dirty]
+                is_possible = clean == ordered.get(key, [])[: len(clean)]
+            else:
+                is_possible = (key, value) in written or value == transactions.initial
+            if not is_possible:
+                yield number, f"T{number} cannot read {show_key(key)} = {show(value)} in this order"
 
 
 def _missed(order: Sequence[int], reader: int, writer: int, key: Any) -> Defect:

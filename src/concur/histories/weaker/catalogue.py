@@ -13,11 +13,12 @@ from typing import NamedTuple
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.check import check
+from concur.histories.check import linearize
 from concur.histories.history import History
 from concur.histories.linearizability.admission import admitted
 from concur.histories.linearizability.specification import Specification
 from concur.histories.transactions.levels import is_level, level_named
+from concur.histories.verdict import completed_in
 from concur.histories.weaker import sessions
 from concur.histories.weaker.accesses import Accesses
 from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided
@@ -41,6 +42,7 @@ class Task:
     def __init__(self, history: History, machine: Specification) -> None:
         self.history = admitted(history, machine)
         self.machine = machine
+        self.completed = completed_in(history)
         self._accesses: Accesses | NotApplicable | None = None
         self._sequential: bool | None = None
 
@@ -115,7 +117,7 @@ class Consistency(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _linearizable(task: Task, _: int, budget: Budget) -> Answer:
-    verdict = check(task.history, task.machine, budget.seconds_left, max(1, budget.steps_left))
+    verdict = linearize(task.history, task.machine, budget.seconds_left, max(1, budget.steps_left))
     budget.steps += verdict.steps
     if verdict.valid == "unknown":
         raise Undecided(verdict.reason.removeprefix("undecided: "))
@@ -123,7 +125,7 @@ def _linearizable(task: Task, _: int, budget: Budget) -> Answer:
 
 
 def _sequential(task: Task, _: int, budget: Budget) -> Answer:
-    verdict = check(task.history, task.machine, budget.seconds_left / 3, budget.steps_left // 3)
+    verdict = linearize(task.history, task.machine, budget.seconds_left / 3, budget.steps_left // 3)
     budget.steps += verdict.steps
     if verdict.valid is True:
         return Answer([], verdict.algorithm)

@@ -14,6 +14,11 @@ from concur.histories.weaker.catalogue import Model, Task, parse
 STEPS_MAX = 20_000_000
 """The default limit on the steps of a check."""
 
+SESSION_GUARANTEES = (
+    "read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads",
+)  # fmt: skip
+"""Each alone may reorder a process's own writes, so it accepts more than its name suggests."""
+
 NOT_APPLICABLE = "not applicable: "
 """The prefix of an "unknown" verdict's reason if the model is not defined for the history."""
 
@@ -45,7 +50,9 @@ def check_consistency(
     Returns
     -------
     Verdict
-        `valid` is "unknown" if the budget runs out, or if the model is not defined for the history.
+        `valid` is "unknown" if the budget runs out, if the model is not defined for the history, or
+        if no operation succeeded. If a session guarantee holds and "pram" is found not to, `caveat`
+        has the witness.
 
     Raises
     ------
@@ -64,7 +71,14 @@ def check_consistency(
     >>> check_consistency(history, model("kv"), "linearizable").valid
     False
     """
-    return check_model(Task(history, machine), parse(consistency), Budget(budget_s, steps_max))
+    task, budget = Task(history, machine), Budget(budget_s, steps_max)
+    verdict = check_model(task, parse(consistency), budget)
+    if verdict.valid is True and consistency in SESSION_GUARANTEES:
+        pram = check_model(task, parse("pram"), budget)
+        if pram.valid is False:
+            but = f"But pram, which combines session guarantees, is violated: {pram.reason}."
+            return replace(verdict, caveat=(but, *pram.anomaly))
+    return verdict
 
 
 def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
@@ -96,7 +110,7 @@ def check_model(task: Task, model: Model, budget: Budget) -> Verdict:
         seconds=budget.seconds_spent,
         anomaly=tuple(anomaly),
         consistency=model.name,
-    )
+    ).resting_on(task.completed)
 
 
 def _check_isolation(task: Task, level: str, budget: Budget) -> Verdict:

@@ -18,7 +18,7 @@ Algorithm:
 
 from typing import Any, NamedTuple
 
-from concur.histories.check import check
+from concur.histories.check import linearize
 from concur.histories.history import History
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
@@ -35,7 +35,7 @@ def k_atomic(
     history: History, machine: Specification, accesses: Accesses, k: int, budget: Budget
 ) -> list[str]:
     """Return the lines that explain a violation of k-atomicity, or []."""
-    verdict = check(history, machine, budget.seconds_left, max(1, budget.steps_left))
+    verdict = linearize(history, machine, budget.seconds_left, max(1, budget.steps_left))
     budget.steps += verdict.steps
     if verdict.valid is True:
         return []
@@ -90,7 +90,9 @@ def _search(history: History, accesses: Accesses, k: int, budget: Budget) -> lis
         if INITIAL in accesses.candidates[read]:
             initial = accesses.operations[read].result
     machine = LastValues(k, initial)
-    verdict = check(_as_queries(history), machine, budget.seconds_left, max(1, budget.steps_left))
+    verdict = linearize(
+        _as_queries(history), machine, budget.seconds_left, max(1, budget.steps_left)
+    )
     budget.steps += verdict.steps
     if verdict.valid == "unknown":
         raise Undecided(verdict.reason.removeprefix("undecided: "))

@@ -56,11 +56,14 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
         The number of operations in the history.
     seconds : float
         The wall-clock time of all checks.
+    completed : int
+        How many operations succeeded. If none did, no model holds.
     """
 
     placements: tuple[Placement, ...]
     operations: int
     seconds: float
+    completed: int = 0
 
     def __getitem__(self, consistency: str) -> Placement:
         """Return a model's result by name, with or without its parameter. Raises KeyError."""
@@ -108,7 +111,9 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
         broken = self.first_broken
         if broken is not None and broken.verdict is not None:
             lines += ["", f"{broken.consistency} is broken:", *broken.verdict.anomaly]
-        return "\n".join(lines)
+        return "\n".join(
+            [*lines, f"{self.completed:,} of {self.operations:,} operations succeeded"]
+        )
 
 
 def spectrum(
@@ -178,6 +183,7 @@ def spectrum(
         placements=tuple(found[model.name] for model in models),
         operations=len(history),
         seconds=whole.seconds_spent,
+        completed=task.completed,
     )
 
 

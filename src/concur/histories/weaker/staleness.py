@@ -19,7 +19,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from concur.histories.check import check
+from concur.histories.check import linearize
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
 from concur.histories.identity import holds_bool
@@ -103,7 +103,7 @@ def _check(
         for i, call in calls.items()
     }
     history = Moved(machine.name, list(moved.values()))
-    verdict = check(history, machine, budget.seconds_left, max(1, budget.steps_left))
+    verdict = linearize(history, machine, budget.seconds_left, max(1, budget.steps_left))
     budget.steps += verdict.steps
     if not verdict.anomaly:
         return verdict, []

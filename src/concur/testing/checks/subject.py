@@ -1,7 +1,6 @@
 """The argument of every check: the protocol under test, the effort, and shared random walks."""
 
 import unittest
-import warnings
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, NoReturn
@@ -38,6 +37,10 @@ REPLICAS_TRIED = (3, 1, 2, 4, 5)
 
 class CheckFailed(AssertionError):
     """A protocol failed a check. The message names the rule, the observation and a fix."""
+
+
+class CheckUndecided(CheckFailed):
+    """A history was neither valid nor invalid, so its check has not passed."""
 
 
 class Inapplicable(unittest.SkipTest):
@@ -78,6 +81,8 @@ class Subject:
         self.effort = effort
         self.transcripts = None if transcripts is None else transcripts_in(transcripts)
         self.unreachable = dict(unreachable or {})
+        self.completed = 0
+        self.undecided_walk: CheckUndecided | None = None
         self._replicas = replicas
         self._step_checker: StepChecker | None = None
         self._broken: dict[str, str] = {}
@@ -123,9 +128,10 @@ class Subject:
         return [machine(preferred)] if machine(preferred) in served else served[:1]
 
     def is_violated(self, verdict: Verdict) -> bool:
-        """Return whether a history is invalid. Warn if it is undecided, which proves nothing."""
+        """Return whether a history is invalid. Raises CheckUndecided if that is unknown."""
+        self.completed += verdict.completed
         if verdict.valid == "unknown":
-            warnings.warn(f"{self.name}: a history went unchecked: {verdict.reason}", stacklevel=2)
+            raise CheckUndecided(f"{self.name}: {verdict.headline} ({verdict.basis})")
         return verdict.valid is False
 
     def times(self, count: int) -> int:
@@ -215,6 +221,8 @@ class Subject:
                         )
             except Violated as broken:
                 self._record_violation(broken.property, str(broken), walk, tight)
+            except CheckUndecided as undecided:  # the walks also serve checks without a history
+                self.undecided_walk = undecided
 
     def _record_violation(self, property: str, why: str, walk: Walk, tight: bool) -> None:
         where = f"random walk, seed {walk.seed}, step {walk.cluster.steps}"

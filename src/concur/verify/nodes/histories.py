@@ -30,6 +30,7 @@ import msgspec
 from concur.effects import Complete, Decide, Definite, Invoke, Observe, Ok
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared
+from concur.histories.verdict import NOTHING_COMPLETED
 from concur.machines import Machine
 from concur.properties import Broken, LeaderUniqueness, Property
 from concur.runtime.tolerance import Tier, is_tolerated
@@ -165,7 +166,7 @@ class Checker(Observer):
         if value.out_of_scope:
             return None
         verdict = self.verdict(value.clients)
-        if verdict.valid is True:
+        if verdict.valid is True or verdict.reason == NOTHING_COMPLETED:
             return None
         name = guarantee(self.consistency)
         if verdict.valid is not False:

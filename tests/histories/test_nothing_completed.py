@@ -1,0 +1,93 @@
+"""No checker passes a history in which nothing succeeded, and each says what it rests on."""
+
+import pytest
+
+from concur.faults.catalogue import Loss
+from concur.faults.schedule import Schedule
+from concur.histories import (
+    History,
+    assert_consistent,
+    check,
+    check_transactions,
+    isolation_levels,
+    model,
+)
+from concur.histories.jepsen import CHECKERS
+from concur.histories.stream import check_stream
+from concur.histories.weaker import CONSISTENCIES, check_consistency, spectrum
+from concur.simulate.simulation import Simulation
+from concur.testing import CheckFailed, check_protocol
+from concur.testing.walk import Walk
+from tests.cli.helpers import concur, concur_json
+
+OUTCOMES = [(), ("info", "info"), ("fail", "fail"), ("fail", "info", None)]
+
+
+def down(outcomes, f="write", value=1, name="register"):
+    history = History(name)
+    for process, outcome in enumerate(outcomes):
+        op = history.invoke(process, f, None, value, process)
+        if outcome:
+            history.complete(op, outcome, value, 10)
+    return history
+
+
+@pytest.mark.parametrize("outcomes", OUTCOMES)
+def test_every_checker_answers_unknown(outcomes):
+    history, register = down(outcomes), model("register")
+    transactions = down(outcomes, "txn", [("w", "x", 1)], "rw-register")
+    verdicts = [
+        check(history, certificate=True),
+        check_stream(history.events(), register),
+        *(check_consistency(history, register, name) for name in CONSISTENCIES),
+        check(transactions),
+        check_transactions(transactions, consistency="read-uncommitted"),
+        isolation_levels(transactions),
+        CHECKERS["unique-ids"](down(outcomes, "generate", None)),
+        CHECKERS["counter"](down(outcomes, "add")),
+        CHECKERS["queue"](down(outcomes, "enqueue")),
+    ]
+    assert {(one.valid, one.completed, one.certificate) for one in verdicts} == {
+        ("unknown", 0, None)
+    }
+    assert not spectrum(history, register).strongest
+    assert set(isolation_levels(transactions).levels.values()) == {"unknown"}
+    for one in (history, transactions):
+        with pytest.raises(AssertionError, match=f"0 of {len(one)} operations succeeded"):
+            assert_consistent(one)
+
+
+@pytest.mark.parametrize("mode", [(), ("--consistency", "spectrum"), ("--consistency", "pram")])
+def test_the_command_shows_how_many_operations_succeeded(mode, tmp_path):
+    path = str(tmp_path / "h.jsonl")
+    for outcomes, status, completed in ((("fail", "info"), 3, 0), (("ok", "info"), 0, 1)):
+        down(outcomes).write_jsonl(path)
+        arguments = "check", path, "--model", "register", *mode
+        assert concur_json(*arguments, status=status)["completed"] == completed
+        assert f"{completed} of 2 operations succeeded." in concur(*arguments).stdout
+
+
+def test_a_simulated_cluster_that_is_down_throughout_is_undecided():
+    outage = Schedule((Loss(at_s=0.0, for_s=1e4, rate=1.0),), 1e4)
+    run = Simulation("unreplicated", replicas=1, liveness_s=0).run(seconds=1.0, faults=outage)
+    assert (run.verdict_.valid, run.verdict_.completed) == ("unknown", 0)
+    assert run.verdict_.operations > 0
+
+
+def test_check_protocol_does_not_pass_an_undecided_history(monkeypatch):
+    options = {"effort": 0.01, "only": ["histories_of_walks_are_linearizable"]}
+    assert check_protocol("unreplicated", **options).completed > 0
+    monkeypatch.setattr(Walk, "judge", lambda walk: check(down(("info",))))
+    with pytest.raises(CheckFailed, match="unknown: undecided: no operation succeeded"):
+        check_protocol("unreplicated", **options)
+
+
+def test_a_session_guarantee_that_holds_shows_a_violation_of_pram():
+    history = History()
+    for at, (f, value) in enumerate([("write", 10), ("write", 20), ("read", 10)]):
+        op = history.invoke(0, f, None, value if f == "write" else None, 2 * at)
+        history.complete(op, "ok", value, 2 * at + 1)
+        verdict = check_consistency(history, model("register"), "read-your-writes")
+        assert (verdict.valid, bool(verdict.caveat)) == (True, f == "read")
+    assert "But pram" in str(verdict)
+    assert "read() -> 10" in str(verdict)

@@ -1,0 +1,227 @@
+"""What other tools write is read as they mean it, and the evidence points into their files."""
+
+import json
+from itertools import count, permutations
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from concur.histories import check_transactions, isolation_levels, read_history
+from concur.histories.formats.places import Places
+from tests.cli.helpers import concur, concur_json, refused
+from tests.histories.transactions.generate import history_of, random_transactions, written
+from tests.histories.transactions.test_command import cobra, dbcop
+from tests.scale import scaled
+
+LISTS, REGISTERS = ("--model", "list-append"), ("--model", "rw-register")
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+
+
+def edn(*events):
+    """Write events such as `0 ok [[:r :x 1]]` to h.edn. The process `-` is left out."""
+    lines = []
+    for event in events:
+        process, kind, value = event.split(" ", 2)
+        named = "" if process == "-" else f":process {process} "
+        lines.append(event if process[0] == "{" else f"{{{named}:type :{kind} :value {value}}}")
+    Path("h.edn").write_text("\n".join(lines))
+    return "check", "h.edn"
+
+
+def as_awdit(sessions):
+    def text(steps):
+        return "\n".join(f"{f} {key} {value}" for f, key, value in steps)
+
+    return "\n===\n".join("\n---\n".join(map(text, session)) for session in sessions).encode()
+
+
+def as_plume(sessions):
+    return "\n".join(
+        f"{f}({key},{value},{number},{at})"
+        for number, session in enumerate(sessions)
+        for at, steps in enumerate(session)
+        for f, key, value in steps
+    ).encode()
+
+
+def as_dbcop(sessions):
+    return dbcop([[step for steps in session for step in steps] for session in sessions])
+
+
+@pytest.mark.parametrize("encode", [as_awdit, as_plume, as_dbcop])
+def test_no_verdict_depends_on_the_order_of_sessions(encode):
+    seen = set()
+    for seed in range(scaled(25, 500)):
+        random, values = Random(seed), [count(seed % 2), count(0)]
+
+        def step(random=random, values=values):
+            key = random.randrange(2)
+            writes = random.random() < 0.6
+            return ("w", key, next(values[key])) if writes else ("r", key, random.randrange(2))
+
+        sessions = [
+            [[step() for _ in range(random.randint(1, 2))] for _ in range(random.randint(1, 2))]
+            for _ in range(3)
+        ]
+        verdicts = set()
+        for order in permutations(sessions):
+            Path("h").write_bytes(encode(order))
+            verdicts.add(tuple(isolation_levels(read_history("h")).levels.values()))
+        assert len(verdicts) == 1, sessions
+        seen |= verdicts
+    assert len(seen) > 2
+
+
+def test_a_written_zero_is_not_the_initial_value():
+    Path("h").write_text("r 1 7\nr 2 0\n---\nr 1 0\n===\nw 1 0\nw 2 0\nw 3 4\n---\nw 1 7")
+    found = concur_json("check", "h", *REGISTERS, "--consistency", "causal", status=1)
+    assert "(process 0, line 4)" in "\n".join(found["anomalies"][0]["lines"])
+
+
+def test_every_log_of_a_cobra_folder_is_read_and_other_files_are_named():
+    Path("logs").mkdir()
+    Path("logs/T1.log").write_bytes(cobra([("r", 1, 0), ("w", 1, 5), ("r", 9, 0x66666666)]))
+    Path("logs/T2.log.old").write_bytes(cobra([("r", 1, 0), ("w", 1, 6), ("r", 9, 0x23332333)]))
+    assert "T2.log.old" in concur_json("check", "logs", *REGISTERS)["notes"][0]
+    Path("logs/T2.log.old").rename("logs/east-2.log")
+    found = concur_json("check", "logs", *REGISTERS, status=1)
+    assert found["counts"] == {"lost-update": 1}
+    assert found["notes"] == ["logs: skipped reads of the garbage collector's flag (2)"]
+
+
+def test_without_processes_only_the_levels_without_sessions_apply():
+    both, lost = "[[:append :a 1] [:append :b 1]]", "[[:append :c 1]]"
+    read = "- ok [[:r :a [1]] [:r :b nil] [:r :c [1]]]"
+    check = edn(f"- invoke {both}", f"- invoke {lost}", "- invoke [[:r :a]]", f"- ok {both}", read)
+    found = concur_json(*check, *LISTS, "--write", "copy.jsonl", status=1)
+    assert (found["strongest"], found["completed"]) == (["read-committed"], 2)
+    for file in ("h.edn", "copy.jsonl"):
+        assert "no processes" in refused("check", file, *LISTS, "--consistency", "causal")
+    assert ":process" in refused(*check, "--model", "multi-register")
+    assert "every event or in none" in refused(*edn(f"- ok {both}", f"1 ok {lost}"), *LISTS)
+
+
+def test_completions_alone_have_sessions_but_no_times():
+    setup = "{:process 0 :type :ok :f :init}"
+    check = edn(setup, "0 ok [[:w :x 1]]", "1 info [[:r :x] [:w :y 1]]", "0 ok [[:r :x nil]]")
+    found = concur_json(*check, *REGISTERS, status=1)
+    assert found["weakest_violated"] == ["strong-session-read-atomic"]
+    assert "h.edn: skipped events of the setup operation 'init' (1)" in found["notes"]
+    assert "no times" in refused(*check, *REGISTERS, "--consistency", "strong-serializable")
+    assert "cut off" in refused(*edn("0 ok [[:w :x 1]]", "0 invoke [[:w :x 2]]"), *REGISTERS)
+
+
+@pytest.mark.parametrize(("first_index", "place"), [(None, "line 4"), (70, "event 73")])
+@pytest.mark.parametrize(
+    "mode",
+    [REGISTERS, ("--model", "register"), ("--model", "register", "--consistency", "pram")],
+)
+def test_evidence_cites_the_index_or_the_line_of_the_file(mode, first_index, place):
+    rows = [("nemesis", "info", "start", None)] * 3 + [(0, "invoke", "write", "event 0")]
+    rows += [(0, "ok", "write", "event 0"), (0, "invoke", "read", None), (0, "ok", "read", None)]
+    events = [dict(zip(("process", "type", "f", "value"), row, strict=True)) for row in rows]
+    for at, event in enumerate(events if first_index else ()):
+        event["index"] = first_index + at
+    lines = list(map(json.dumps, events))
+    for text in ("\n".join(lines), "[" + ",\n".join(lines) + "]"):
+        Path("h").write_text(text)
+        shown = concur("check", "h", *mode, "--html", "why.html").stdout
+        for output in (
+            shown,
+            Path("why.html").read_text(),
+            concur("check", "h", *mode, "--json").stdout,
+        ):
+            assert place in output.replace("lines ", "line ").replace("events ", "event ")
+        assert "'event 0'" in shown
+
+
+def test_a_range_of_events_may_mix_lines_and_indices():
+    places = Places()
+    places.add(0, 5, True)
+    places.add(1, 9, False)
+    assert places.translate("T1's Event 0, events 0-1") == "T1's Line 5, line 5 and event 9"
+
+
+def test_a_stale_read_is_shown_by_its_anti_dependency():
+    history = written("0 ok 0-1: w x 10", "1 ok 2-3: w x 20", "2 ok 4-5: r x 10")
+    (anomaly,) = check_transactions(history, consistency="strong-serializable").anomalies
+    edges = [(edge.source, edge.kind, edge.target) for edge in anomaly.cycle]
+    assert (anomaly.name, edges) == ("G-single-realtime", [(1, "realtime", 2), (2, "rw", 1)])
+    assert "  T0 wrote x before T1, or this would be a cycle:" in anomaly.lines
+
+
+MANY = (
+    "7 fail 0-0: a a 1", *["r a [1]"] * 5,
+    "a b 1, r c [1]", "a c 1, r b [1]",
+    "a d 1, a e 1", "r d [1], r e []",
+    "r f [], a g 1", "r g [], a f 1", "r h [], a i 1", "r i [], a h 1",
+    "r j [], a j 1", "r j [], a j 2",
+    "a k 1, a l 2", "a k 2, a l 1", "r k [1 2]", "r l [1 2]",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("level", "counts"),
+    [
+        ("read-uncommitted", {"G0": 1}),
+        ("read-committed", {"G0": 1, "G1a": 5, "G1c": 1}),
+        ("read-atomic", {"G0": 1, "G1a": 5, "G1c": 1, "fractured-read": 1}),
+        ("snapshot-isolation", {"G0": 1, "G1a": 5, "G1c": 1, "G-single": 1, "lost-update": 1}),
+        ("repeatable-read",
+         {"G0": 1, "G1a": 5, "G1c": 1, "G-single": 1, "lost-update": 1, "G2-item": 2}),
+    ],
+)  # fmt: skip
+def test_every_kind_of_anomaly_that_a_level_forbids_is_counted(level, counts):
+    verdict = check_transactions(written(*MANY), consistency=level)
+    assert (verdict.counts, verdict.counts_complete) == (counts, True)
+    assert {anomaly.name for anomaly in verdict.anomalies} == counts.keys()
+
+
+def test_counts_say_when_the_budget_ran_out():
+    verdict = check_transactions(written(*MANY), steps_max=100)
+    assert (verdict.valid, verdict.counts_complete) == (False, False)
+    assert "Anomalies found within the budget: 5 G1a" in str(verdict)
+
+
+@pytest.mark.parametrize("lists", [False, True])
+def test_read_uncommitted_is_weaker_than_read_committed(lists):
+    pairs = set()
+    for seed in range(scaled(150, 3000)):
+        history = history_of(random_transactions(seed, lists), lists)
+        pairs.add(tuple(check_transactions(history, "", f"PL-{n}").valid for n in (1, 2)))
+    assert {(True, True), (True, False)} <= pairs
+    assert not {(False, True), ("unknown", True)} & pairs
+
+
+def test_read_uncommitted_allows_dirty_reads_but_no_garbage():
+    for lines, valid in (
+        (("1 fail 0-0: a x 1", "a x 2, a x 3", "r x [1 2]"), True),
+        (("1 fail 0-0: w x 1", "r x 1"), True),
+        (("w x 1", "r x 2"), False),
+    ):
+        assert check_transactions(written(*lines), consistency="read-uncommitted").valid is valid
+
+
+def test_an_unsupported_level_of_elle_is_refused_with_its_neighbours():
+    check = *edn("0 ok [[:w :x 1]]"), *REGISTERS, "--consistency", "monotonic-atomic-view"
+    assert "check read-atomic, which implies it" in refused(*check)
+
+
+@pytest.mark.parametrize("value", ['[1 "a"]', "{:a 1.5}", "#{1 2}", "1.5", "false", "[]", ":a"])
+@pytest.mark.parametrize(
+    ("name", "put", "take"),
+    [("queue", "enqueue", "dequeue"), ("stack", "push", "pop"), ("set", "add", "read")],
+)
+def test_any_value_can_be_an_element(name, put, take, value):
+    for taken, status in ((value, 0), ("[0 0]", 1)):
+        calls = (put, value, value), (take, "nil", f"[{taken}]" if name == "set" else taken)
+        check = edn(*(
+            f"{{:process 0 :type :{kind} :f :{f} :value {shown}}}"
+            for f, *values in calls for kind, shown in zip(("invoke", "ok"), values, strict=True)
+        ))  # fmt: skip
+        assert concur_json(*check, "--model", name, status=status)["completed"] == 2
