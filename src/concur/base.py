@@ -30,6 +30,7 @@ from concur.search_hints import RequestPath, SearchContext, SearchSpace
 if TYPE_CHECKING:
     from concur.messages import Message
     from concur.node import Config, Node
+    from concur.promises import Statement
 
 _UNSET: Any = object()
 
@@ -288,6 +289,13 @@ class Protocol(_Described):
             return (LeaderUniqueness(), ConflictOrder())
         return STANDARD if self.tags.ordering in ("total", "single") else (LeaderUniqueness(),)
 
+    def promises(self, message: "Message", /) -> "Iterable[Statement]":
+        """Return what sending `message` commits a node to (`concur.promises`); by default nothing.
+
+        In a run with faults, the simulator reports a node that contradicts itself.
+        """
+        return ()
+
     def crash_tolerance(self, replicas: int) -> int:
         """Return how many of `replicas` can be down or wiped while the cluster stays available.
 
@@ -313,6 +321,12 @@ class Protocol(_Described):
         then inject none. `replicas` is the size of the cluster.
         """
         return None
+
+    def wipe_tolerance(self, count: int) -> int:
+        """Return how many of a role's `count` servers may lose their disks at once, if that is more
+        than may be down. Commands may then wait for the recovery. The default is 0.
+        """
+        return 0
 
     def allows_thrifty(self, replicas: int) -> bool:
         """Return whether a driver may delay a proposal to the followers beyond a majority.

@@ -32,7 +32,7 @@ BUILDING_BLOCKS = (
     "concur.base", "concur.clocks", "concur._internal.gc_pause", "concur.effects", "concur.errors",
     "concur.logs", "concur.messages", "concur.node", "concur.ordering", "concur.parts",
     "concur.properties", "concur.quorums", "concur.search_hints", "concur.sessions",
-    "concur.status", "concur.values",
+    "concur.promises", "concur.status", "concur.values",
     "concur.numerics", "concur._internal.steps",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base", "concur.machines.batch"}

@@ -38,9 +38,10 @@ Workload = Annotated[
 Faults = Annotated[
     str,
     typer.Option(
-        help="none, all (a random schedule from the seed), steered, kind=count,... such as "
-        "leader-crash,partition=2 or region-down:tokyo, or a .json schedule (docs/faults.md). A "
-        "kind that a protocol does not support is rejected; a comparison omits it with a note.",
+        help="none, all (a random schedule from the seed), steered, reactive, kind=count,... "
+        "such as leader-crash,partition=2 or region-down:tokyo, or a .json schedule "
+        "(docs/faults.md). A kind that a protocol does not support is rejected; a comparison omits "
+        "it with a note.",
         rich_help_panel=WORLD,
         metavar="FAULTS",
     ),

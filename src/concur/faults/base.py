@@ -32,6 +32,10 @@ class FaultTarget(typing.Protocol):
     """Virtual time in ns."""
     on_observe: Callable[[Any, Any, int], None] | None
     """Called with (node slot, effect, time) when an observation or a decision becomes visible."""
+    on_transmit: Callable[[Any, str, Any, int, int], None] | None
+    """Called with (node slot, recipient, effect, size, time) when a message has left."""
+    places: dict[str, Any]
+    """The slot of each node, by id. All events reach a node through its slot's `arrive`."""
 
     def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
         """Schedule `action(argument)` for a virtual time in ns."""

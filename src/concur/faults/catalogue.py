@@ -15,6 +15,7 @@ import msgspec
 from concur.effects import Observe
 from concur.errors import BadInput
 from concur.faults.base import Fault, FaultTarget, resolve
+from concur.faults.reactive import Echo, Holdback, Interruption, Reactive, Repartition
 from concur.node import seconds
 from concur.parts.membership import Order
 from concur.parts.switching import SwitchOrder
@@ -703,13 +704,17 @@ AnyFault = (
     | ProtocolSwitch
     | Triggered
     | Lasting
+    | Interruption
+    | Repartition
+    | Holdback
+    | Echo
 )
 """The fault types that a schedule file may contain."""
 
 
 def hosts_of(fault: Fault) -> tuple[str, ...]:
     """Return the hosts that a fault names, including symbolic names such as `leader`."""
-    if isinstance(fault, RegionDown | ProtocolSwitch):
+    if isinstance(fault, RegionDown | ProtocolSwitch | Reactive):
         return ()
     if isinstance(fault, Triggered):
         return fault.beside

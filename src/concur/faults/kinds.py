@@ -84,6 +84,8 @@ class Topology(msgspec.Struct, frozen=True):
     """The `others` that are part of the network, such as sequencers."""
     tiers: tuple[Tier, ...] = ()
     """The `others` that belong to further server roles, such as acceptors, by role."""
+    wipe_tolerance: int = 0
+    """How many members may lose their disks at once, if that is more than `tolerance`."""
 
     @property
     def servers(self) -> tuple[str, ...]:
@@ -325,7 +327,9 @@ def _needs_disk(topology: Topology) -> str:
 def _needs_wipe_recovery(topology: Topology) -> str:
     if not topology.tags.recovers_wiped:
         return "a replica that lost its disk cannot come back"
-    return "" if topology.tolerance else "no replica may fail, so no disk may be lost"
+    if topology.tolerance or topology.wipe_tolerance:
+        return ""
+    return "no replica may fail, so no disk may be lost"
 
 
 def _needs_reconfiguration(topology: Topology) -> str:

@@ -6,6 +6,7 @@ A schedule specification is one of the following (docs/faults.md):
 * `all`, a random schedule;
 * `steered` or `steered:EPISODE`, a random schedule that aims at rare conditions
   (`concur.faults.episodes`);
+* `reactive`, random faults that strike at the nodes' own steps (`concur.faults.reactive`);
 * `kind[=count],...`, the named faults spread over the middle of the run, and then the lasting ones
   (`concur.faults.lasting`);
 * the path of a `.json` schedule file.
@@ -62,9 +63,10 @@ from concur.faults.catalogue import (
 from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
 from concur.faults.kinds import KINDS, REGION_DOWN, Kind, Topology, Window, kind_named
 from concur.faults.lasting import LASTING, lasting_obstacle, named_faults
+from concur.faults.reactive import Echo, Holdback, Interruption, Repartition
 from concur.runtime.tolerance import Tier, is_tolerated, tiers_of
 
-RANDOM = ("all", "steered", *(f"steered:{name}" for name in EPISODES))
+RANDOM = ("all", "reactive", "steered", *(f"steered:{name}" for name in EPISODES))
 """The specifications that draw from every fault kind that applies to the protocol."""
 COUNT_MAX = 100
 """The maximum count in `kind=count`."""
@@ -78,10 +80,18 @@ HEAL_FROM, HEAL_TO = 0.6, 0.7
 CORE_CHANCE = 0.3
 CHANGE = "membership-change"
 SWITCH = "protocol-switch"
+TRANSFER = "leadership-transfer"
 SPARES = 2
 """The default number of spare replicas (initially non-members) if the membership is to change."""
 TOUR_CHANCE = 0.4
 TOUR_KINDS = ("wipe", "torn-write", "torn-write", "crash")
+RATES = {
+    "message": (0.03, 0.1, 0.3),
+    "promise": (0.1, 0.3, 0.6),
+    "timeout": (0.1, 0.3),
+    "leader": (0.5, 0.9),
+}
+"""How often a reactive fault takes each kind of moment. An election has many messages."""
 
 
 class Schedule(msgspec.Struct, frozen=True):
@@ -105,7 +115,8 @@ class Schedule(msgspec.Struct, frozen=True):
     def tolerance(self, protocol: Protocol, members: int) -> int:
         """Return how many replicas may be without state at once, given the initial `members`."""
         sizes = [len(f.members) for f in self.faults if isinstance(f, MembershipChange)]
-        return min(map(protocol.crash_tolerance, (members, *sizes)))
+        counts = members, *sizes
+        return min(max(protocol.crash_tolerance(n), protocol.wipe_tolerance(n)) for n in counts)
 
     def delayed(self, by_s: float) -> "Schedule":
         """Return the same schedule for a load that starts `by_s` seconds into the run."""
@@ -187,9 +198,11 @@ def _schedule(
         return _validate(read_schedule(path), topology, f"faults file {path}")
     if text == "none":
         return Schedule()
-    if text in RANDOM and text != "all":
+    if text in RANDOM and text.startswith("steered"):
         return steered_schedule(seed, topology, world.protocol, seconds, text.partition(":")[2])
     reconfigured = _reconfigured(topology, world)
+    if text == "reactive":
+        return reactive_schedule(seed, reconfigured, world.protocol, seconds)
     if text == "all":
         return random_schedule(seed, topology, reconfigured, seconds)
     counts = parse(text)
@@ -219,6 +232,7 @@ def topology_of(world: Deployment, tags: Tags) -> Topology:
         others=tuple(h for h in servers if h not in members and h not in spares),
         clients=tuple(h for h in world.all_hosts() if h not in servers),
         tolerance=world.protocol.crash_tolerance(len(members)),
+        wipe_tolerance=world.protocol.wipe_tolerance(len(members)),
         tags=tags,
         switches=switches,
         tiers=tuple(t for t in tiers_of(world.protocol, world.config) if t.hosts),
@@ -255,7 +269,7 @@ def parse(spec: str) -> dict[str, int]:
         if name in ("none", *RANDOM) and spec.strip() != name:
             raise BadInput(f"faults {spec!r}: {name} cannot be combined, expected {_EXPECTED}")
         if name.startswith("steered:"):
-            raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(RANDOM[1:])}")
+            raise BadInput(f"faults {spec!r}: unknown episode, expected {', '.join(RANDOM[2:])}")
         if name.rstrip(": ") == REGION_DOWN:
             raise BadInput(f"faults {spec!r}: no region is named, expected {REGION_DOWN}:REGION")
         if name not in (*KINDS, *LASTING) and not name.startswith(f"{REGION_DOWN}:"):
@@ -274,7 +288,7 @@ def parse(spec: str) -> dict[str, int]:
     return counts
 
 
-_EXPECTED = "none, all, steered, a .json file or kind[=count],..."
+_EXPECTED = "none, all, steered, reactive, a .json file or kind[=count],..."
 
 
 def obstacles(spec: "str | Schedule", topology: Topology) -> dict[str, str]:
@@ -344,11 +358,14 @@ def _validate(found: Schedule, topology: Topology, where: str) -> Schedule:
     return found
 
 
+_LEAST = {"factor": 1.0, "offset_s": -1e9, "drift_ppm": -999_999.0, "period_s": 0.001}
+
+
 def _check_number(where: str, field: str, value: Any) -> None:
     if isinstance(value, bool) or not isinstance(value, int | float):
         return
-    least = {"factor": 1.0, "offset_s": -1e9, "drift_ppm": -999_999.0}.get(field, 0.0)
-    most = {"rate": 1.0, "drift_ppm": 999_999.0}.get(field, 1e9)
+    least = _LEAST.get(field, 0.0)
+    most = {"rate": 1.0, "share": 1.0, "drift_ppm": 999_999.0}.get(field, 1e9)
     if not least <= value <= most:
         raise BadInput(f"{where} {value}, expected a number from {least:g} to {most:g}")
 
@@ -433,7 +450,7 @@ def steered_schedule(
     heal = _ms(stream.uniform(0.7, 0.9) * seconds, least=0.001)
     faults = episodes(seed, topology, min(failover_s(protocol), heal / 5), heal, focus)
     tolerance = Schedule(tuple(faults)).tolerance(protocol, len(topology.members))
-    topology = msgspec.structs.replace(topology, tolerance=tolerance)
+    topology = msgspec.structs.replace(topology, tolerance=min(tolerance, topology.tolerance))
     core, topology = _core(seed, topology)
     if core:
         faults = [fault for fault in faults if not isinstance(fault, Wipe)]
@@ -446,6 +463,50 @@ def steered_schedule(
             faults.append(_random_fault(KINDS[SWITCH], index, seed, topology, seconds, heal, []))
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(tuple(faults), heal, core)
+
+
+def reactive_schedule(
+    seed: int, topology: Topology, protocol: Protocol, seconds: float
+) -> Schedule:
+    """Return a random subset of the reactive faults, for most of the run, and a few others."""
+    stream = Stream(seed, "fault", "reactive")
+    heal = _ms(0.9 * seconds, least=0.001)
+    period_s = _ms(min(failover_s(protocol), heal / 5), least=0.001)
+    tags = topology.tags
+    moments = ("message", "promise", "promise") if tags.durable else ("message",)
+    led = ("leader",) if tags.leader else ()
+
+    def can(kind: str, chance: float) -> bool:
+        return stream.chance(chance) and not KINDS[kind].obstacle(topology)
+
+    def at(*moments: str, scale: float = 1.0) -> dict[str, Any]:
+        on = stream.choice(moments)
+        rate = round(scale * stream.choice(RATES[on]), 3)
+        at_s, own = _ms(period_s * stream.uniform(0.0, 1.0)), stream.below(1000)
+        return {"at_s": at_s, "on": on, "rate": rate, "period_s": period_s, "seed": own}
+
+    faults: list[Fault] = []
+    if can("reordering", 0.5):
+        when = at(*moments, *led, "timeout")
+        faults.append(Holdback(**when, share=stream.choice((0.1, 0.2, 0.4))))
+    if can("partition", 0.5 if faults else 1.0):
+        faults.append(Repartition(**at(*moments, *led)))
+    if can("duplication", 0.5):
+        faults.append(Echo(**at(*moments, *led)))
+    hold_s = period_s * stream.choice((0.0, 0.0, 0.05, 1.5))
+    if can("crash", 0.6):
+        faults.append(Interruption(**at(*moments), action="crash", hold_s=_ms(hold_s)))
+    if can("wipe", 0.25):
+        faults.append(Interruption(**at(*moments, scale=0.3), action="wipe", hold_s=_ms(hold_s)))
+    if can("pause", 0.15):
+        when = at(*moments, *led, scale=0.3)
+        faults.append(Interruption(**when, action="pause", hold_s=2 * period_s))
+    for kind in KINDS.values():
+        share = 1.0 if kind.name == SWITCH else 0.4 if kind.name in (CHANGE, TRANSFER) else 0.1
+        for index in range(kind.count_max if can(kind.name, share) else 0):
+            faults.append(_random_fault(kind, index, seed, topology, seconds, heal, []))
+    faults.sort(key=lambda fault: fault.at_s)
+    return Schedule(tuple(faults), heal)
 
 
 def _random_fault(

@@ -79,6 +79,10 @@ class QuorumReads(Batching[B]):
         """Return whether no other leader can have been elected yet, so reads need no round."""
         return False
 
+    def serves_reads(self) -> bool:
+        """Return whether this replica is one that answers reads."""
+        return self.leads()
+
     # --- rounds ----------------------------------------------------------------------------------
 
     def begin_round(self) -> None:

@@ -265,3 +265,6 @@ class U2PC(CommitProtocol):
 
     def replicated_shards(self) -> int:
         return self.shards
+
+    def wipe_tolerance(self, count: int) -> int:
+        return min(1, count - 1)

@@ -15,14 +15,19 @@ class Tier(msgspec.Struct, frozen=True):
     tolerance: int
 
 
-def tiers_of(protocol: Protocol, config: Config) -> tuple[Tier, ...]:
-    """Return a tier for each role that has servers of its own, apart from the replicas."""
+def tiers_of(protocol: Protocol, config: Config, *, wiped: bool = False) -> tuple[Tier, ...]:
+    """Return a tier for each role that has servers of its own, apart from the replicas.
+
+    With `wiped`, the tolerances bound the lost disks instead of the servers that are down.
+    """
     _, *further = (role for role in protocol.roles() if role.place == "replica")
-    return tuple(
-        Tier(config.role(role.name), protocol.role_tolerance(role, len(config.role(role.name))))
-        for role in further
-        if not role.beside
-    )
+    tiers = []
+    for role in further:
+        hosts = config.role(role.name)
+        if not role.beside:
+            disks = protocol.wipe_tolerance(len(hosts)) if wiped else 0
+            tiers.append(Tier(hosts, max(protocol.role_tolerance(role, len(hosts)), disks)))
+    return tuple(tiers)
 
 
 def tier_hosts(tiers: Iterable[Tier]) -> tuple[str, ...]:

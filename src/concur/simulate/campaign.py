@@ -313,6 +313,7 @@ def required(case: Case) -> tuple[Needed, ...]:
         others=(),
         clients=("c1",),
         tolerance=case.protocol.crash_tolerance(case.replicas),
+        wipe_tolerance=case.protocol.wipe_tolerance(case.replicas),
         tags=tags,
         switches=tuple(f"{r.prefix}1" for r in case.protocol.roles() if r.place == "network"),
     )

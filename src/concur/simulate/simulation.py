@@ -21,11 +21,13 @@ from concur.machines.transactions import Transactions
 from concur.node import SECOND, seconds
 from concur.properties import STANDARD, Property, Violation
 from concur.protocols import as_protocol
+from concur.runtime.tolerance import tiers_of
 from concur.simulate.convergence import check_convergence
 from concur.simulate.costs import Costs
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
 from concur.simulate.metrics import OUTAGE_NS, Samples
+from concur.simulate.monitor import Monitor
 from concur.simulate.named_metrics import FRESHNESS, TRANSACTIONAL, metric
 from concur.simulate.networks import Network, network
 from concur.simulate.preload import preloaded
@@ -244,6 +246,8 @@ class Simulation:
         if recorder is not None:
             recorder.begin(self, requests, self.schedule_, seconds, warmup_s)
         world.crashes = bool(self.schedule_.faults or self.schedule_.core)
+        world.tiers = tiers_of(self.protocol, world.config, wiped=True)
+        monitor = Monitor(world) if self.schedule_.heal_at_s and self.check_every else None
         self._start(world)
         origin_ns, round_trip_ns = world.now, world.round_trip_max_ns()
         end_ns = origin_ns + round(seconds * SECOND)
@@ -268,6 +272,7 @@ class Simulation:
             wait_ns = bound_ns or round(LIVENESS_S * SECOND)
             converged = check_convergence(world, specification, self.history_, wait_ns)
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
+        self.violations_ += tuple(monitor.violations.values()) if monitor else ()
         self.verdict_ = self._check(specification, check)
         if converged is not None and self.verdict_.valid is True:
             self.verdict_ = structs.replace(converged, operations=self.verdict_.operations)

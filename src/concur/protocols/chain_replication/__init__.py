@@ -81,6 +81,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.protocols.chain_replication.client import ChainClient
 from concur.protocols.chain_replication.master import Master
+from concur.protocols.chain_replication.promises import promises
 from concur.protocols.chain_replication.replica import Replica
 from concur.search_hints import RequestPath
 
@@ -105,6 +106,7 @@ class ChainReplication(shared.BatchedProtocol):
     summary = "Writes pass from head to tail along a chain; the tail replies and serves reads."
     paper = "van Renesse and Schneider, Chain Replication, OSDI 2004"
     tags = Tags(leader=True)
+    promises = staticmethod(promises)
 
     chain_length: int | None = parameter(
         default=None,

@@ -77,6 +77,7 @@ from concur.parts import parameters as shared
 from concur.protocols.compartmentalized_paxos.acceptor import Acceptor
 from concur.protocols.compartmentalized_paxos.client import GridClient
 from concur.protocols.compartmentalized_paxos.leader import Leader
+from concur.protocols.compartmentalized_paxos.promises import promises
 from concur.protocols.compartmentalized_paxos.replica import Replica
 from concur.protocols.compartmentalized_paxos.stages import Batcher, ProxyLeader, Unbatcher
 from concur.search_hints import RequestPath
@@ -106,6 +107,7 @@ class CompartmentalizedPaxos(shared.HeartbeatProtocol):
     summary = "Multi-Paxos split into roles that scale separately; reads bypass the leader."
     paper = "Whittaker et al., Scaling Replicated State Machines with Compartmentalization, 2021"
     tags = Tags(leader=True)
+    promises = staticmethod(promises)
 
     leaders: int = parameter(
         default=2, at_least=1, at_most=SERVERS_MAX, doc="proposers; one leads, the others stand by"

@@ -79,6 +79,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.properties import Property
 from concur.protocols.epaxos.client import EPaxosClient
+from concur.protocols.epaxos.promises import promises
 from concur.protocols.epaxos.properties import InstanceAgreement, Visibility
 from concur.protocols.epaxos.replica import Replica
 from concur.search_hints import RequestPath
@@ -103,6 +104,7 @@ class EPaxos(shared.HeartbeatProtocol):
     summary = "Any replica commits in one round trip; only conflicting commands are ordered."
     paper = "Moraru, Andersen and Kaminsky, SOSP 2013; Ryabinin, Gotsman and Sutra, OPODIS 2025"
     tags = Tags(ordering="partial")
+    promises = staticmethod(promises)
 
     heartbeat_s: float = parameter(
         default=0.1, above=0, doc="interval at which replicas tell each other what is committed"

@@ -69,6 +69,7 @@ from typing import ClassVar
 from concur.base import Role, parameter
 from concur.node import Node
 from concur.protocols.fast_paxos.client import FastClient
+from concur.protocols.fast_paxos.promises import promises
 from concur.protocols.fast_paxos.replica import FastReplica
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.search_hints import RequestPath
@@ -106,6 +107,7 @@ class FastPaxos(MultiPaxos):
     )
 
     replica: ClassVar[type[Node[MultiPaxos]]] = FastReplica
+    promises = staticmethod(promises)
 
     def fast_quorum(self, replicas: int) -> int:
         """Return how many equal votes of `replicas` acceptors choose a value in a fast round.

@@ -71,6 +71,7 @@ from concur.errors import BadInput
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
+from concur.protocols.multi_paxos.promises import promises
 from concur.protocols.multi_paxos.replica import Replica
 from concur.quorums import QuorumSystem, flexible
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
@@ -102,6 +103,7 @@ class MultiPaxos(shared.HeartbeatProtocol):
     summary = "Paxos decides each slot of a log; a stable leader runs phase 1 once for all slots."
     paper = "Lamport, Paxos Made Simple, 2001; van Renesse and Altinbuken, 2015"
     tags = Tags(leader=True)
+    promises = staticmethod(promises)
 
     phase1_quorum: int | None = parameter(
         default=None,

@@ -116,6 +116,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
+from concur.protocols.raft.promises import promises
 from concur.protocols.raft.replica import Replica
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 
@@ -146,6 +147,7 @@ class Raft(shared.HeartbeatProtocol):
     summary = "A leader elected by majority replicates its log; commands commit in log order."
     paper = "Ongaro and Ousterhout, USENIX ATC 2014; Ongaro's dissertation, 2014"
     tags = Tags(leader=True, membership=True, learners=True)
+    promises = staticmethod(promises)
 
     reads: str = parameter(
         default="quorum",

@@ -130,6 +130,7 @@ from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.membership import OPERATOR
+from concur.protocols.viewstamped_replication.promises import promises
 from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
 
 
@@ -165,6 +166,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     summary = "Primary-backup with view changes; no disk, so a replica recovers from its peers."
     paper = "Liskov and Cowling, Viewstamped Replication Revisited, 2012"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, membership=True)
+    promises = staticmethod(promises)
 
     reads: str = parameter(
         default="quorum",

@@ -74,6 +74,7 @@ from concur.parts.switching import SPECIFICATION_CHARS_MAX, SWITCHING_OPERATOR
 from concur.properties import Property
 from concur.protocols import split_settings
 from concur.protocols.virtual_log.client import VirtualLogClient
+from concur.protocols.virtual_log.promises import promises
 from concur.protocols.virtual_log.properties import AgreementWhereOrdered, OneChain
 from concur.protocols.virtual_log.replica import LOGLETS, Replica
 from concur.search_hints import RequestPath
@@ -114,6 +115,7 @@ class VirtualLog(shared.HeartbeatProtocol):
     summary = "A chain of logs, each with its own protocol, which can be switched while it runs."
     paper = "Balakrishnan and others, Virtual Consensus in Delos, OSDI 2020"
     tags = Tags(leader=True, membership=True, ordering="partial", loglets=tuple(LOGLETS))
+    promises = staticmethod(promises)
 
     loglet: str = parameter(
         default="raft", doc="the protocol of the first segment, such as zab or raft:reads=lease"

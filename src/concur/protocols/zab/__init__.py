@@ -84,6 +84,7 @@ from concur.parts import parameters as shared
 from concur.properties import Property
 from concur.protocols.zab.client import ZabClient
 from concur.protocols.zab.ordering import FifoClientOrder
+from concur.protocols.zab.promises import promises
 from concur.protocols.zab.replica import Replica
 
 
@@ -108,6 +109,7 @@ class Zab(shared.HeartbeatProtocol):
     summary = "ZooKeeper's atomic broadcast: each client's pipelined commands keep their order."
     paper = "Junqueira, Reed and Serafini, Zab, DSN 2011"
     tags = Tags(leader=True)
+    promises = staticmethod(promises)
 
     reads: str = parameter(
         default="quorum",

@@ -1,0 +1,321 @@
+"""Faults that strike again and again, at moments that the nodes' own behaviour marks.
+
+Most bugs need a fault in the few microseconds after one particular step, which a fault at a random
+time misses. These faults watch for a *moment*, and know no protocol's messages by name:
+
+    message   a node sends a message
+    promise   a server sends its first message after a durable write
+    timeout   a timer fires
+    leader    a server reports that it leads, or that the members have changed
+
+Moments are grouped into kinds, by message class, written fields and timer name. A moment is taken
+with probability `rate`, but a kind that occurs more than once per `period_s` gets only that many
+chances. A rare vote is therefore hit as often as a heartbeat. All choices come from `seed`.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Hashable
+from functools import partial
+from typing import Any, Literal
+
+from concur._internal.rng import Stream
+from concur.effects import Observe, Start, Timer
+from concur.faults.base import LEADER, Fault, FaultTarget, resolve
+from concur.node import seconds
+
+ECHOES_MAX = 12
+"""The most old messages that an `Echo` keeps for one host."""
+
+
+class Reactive(Fault, frozen=True):
+    """The base class of the faults that act at the moments `on`."""
+
+    on: Literal["message", "promise", "timeout", "leader"]
+    rate: float
+    period_s: float
+    seed: int = 0
+
+    def end(self, cluster: FaultTarget, state: Any) -> None:
+        state.close()
+
+    def _when(self) -> str:
+        return f"on {self.on} ({self.rate:.0%} per {self.period_s:g} s, seed {self.seed})"
+
+
+class Interruption(Reactive, frozen=True, kw_only=True):
+    """The host that has just acted crashes, loses its disk or pauses, for up to `hold_s`."""
+
+    action: Literal["crash", "wipe", "pause"]
+    hold_s: float = 0.0
+
+    def begin(self, cluster: FaultTarget) -> object:
+        return _Interruptions(self, cluster)
+
+    def __str__(self) -> str:
+        return f"{self._when()}: {self.action} that host for up to {self.hold_s:g} s"
+
+
+class Repartition(Reactive, frozen=True):
+    """A new partition replaces the last, at each moment or after one to three periods without."""
+
+    def begin(self, cluster: FaultTarget) -> object:
+        return _Repartitions(self, cluster)
+
+    def __str__(self) -> str:
+        return f"{self._when()}: a new partition"
+
+
+class Holdback(Reactive, frozen=True, kw_only=True):
+    """The fraction `share` of message classes and links is held, until a moment at the recipient.
+
+    A change of leader is a moment everywhere. Every one to three periods, all messages are released
+    and others are selected.
+    """
+
+    share: float
+
+    def begin(self, cluster: FaultTarget) -> object:
+        return _Holdbacks(self, cluster)
+
+    def __str__(self) -> str:
+        return f"{self._when()}: release the {self.share:.0%} of the traffic that is held"
+
+
+class Echo(Reactive, frozen=True):
+    """A host receives some old messages again, at its moments and when it restarts."""
+
+    def begin(self, cluster: FaultTarget) -> object:
+        return _Echoes(self, cluster)
+
+    def __str__(self) -> str:
+        return f"{self._when()}: old messages arrive again"
+
+
+class _Reaction:
+    """The state of a reactive fault. It taps the cluster, and calls `react` at each moment."""
+
+    taps_messages = False
+
+    def __init__(self, fault: Any, cluster: FaultTarget) -> None:
+        self.fault, self.cluster = fault, cluster
+        self.stream = Stream(fault.seed, "reactive", type(fault).__name__)
+        self.period_ns = seconds(fault.period_s)
+        self.from_ns, self.until_ns = cluster.now, cluster.now + seconds(fault.for_s)
+        self.over = False
+        self.seen: Counter[Hashable] = Counter()
+        self.records = {id: slot.deltas[-1:] for id, slot in cluster.places.items()}
+        self.taps: list[tuple[Any, str, Any, Any]] = []
+        if fault.on == "leader":
+            self.tap(cluster, "on_observe", self.observe)
+        elif fault.on != "timeout":
+            self.tap(cluster, "on_transmit", self.transmit)
+        for slot in cluster.places.values() if fault.on == "timeout" or self.taps_messages else ():
+            self.tap(slot, "arrive", self.arrive)
+        self.start()
+
+    def start(self) -> None:
+        """Set up the state of a subclass."""
+
+    def react(self, host: str, peer: str) -> None:
+        """Act on a moment at `host`, in the middle of its step. `peer` is the recipient, if any."""
+
+    def undo(self) -> None:
+        """Undo all that is still in effect."""
+
+    def intercept(self, deliver: Callable[[Any], None], envelope: Any) -> None:
+        """Handle a message from another host that a datagram link is about to deliver."""
+        deliver(envelope)
+
+    def tap(self, owner: Any, name: str, hook: Callable[..., None]) -> None:
+        chained = getattr(owner, name)
+        self.taps.append((owner, name, chained, partial(hook, chained)))
+        setattr(owner, name, self.taps[-1][3])
+
+    def close(self) -> None:
+        self.over = True
+        self.undo()
+        for owner, name, chained, hook in self.taps:
+            if getattr(owner, name) is hook:  # otherwise a later tap still calls it
+                setattr(owner, name, chained)
+
+    def later(self, after_ns: int, action: Callable[[Any], None], argument: Any = None) -> None:
+        """Schedule `action(argument)`, which is dropped if the fault ends first."""
+        self.cluster.at(
+            self.cluster.now + after_ns, lambda _: None if self.over else action(argument)
+        )
+
+    def takes(self, kind: Hashable, rate: float) -> bool:
+        self.seen[kind] += 1
+        periods = 1 + (self.cluster.now - self.from_ns) / self.period_ns
+        return not self.over and self.stream.chance(rate * min(1.0, periods / self.seen[kind]))
+
+    def transmit(self, chained: Any, slot: Any, to: str, effect: Any, size: int, at: int) -> None:
+        if chained is not None:
+            chained(slot, to, effect, size, at)
+        kind: Any = type(effect.message)
+        if self.fault.on == "promise":
+            if not slot.deltas or slot.deltas[-1:] == self.records[slot.id]:
+                return
+            self.records[slot.id] = slot.deltas[-1:]
+            kind = kind, slot.deltas[-1].changes[0].field
+        peer = self.cluster.places.get(to.partition("/")[0], slot)
+        if self.takes(kind, self.fault.rate):
+            self.react(slot.host.name, peer.host.name)
+
+    def observe(self, chained: Any, slot: Any, effect: Any, at: int) -> None:
+        if chained is not None:
+            chained(slot, effect, at)
+        changed = type(effect) is Observe and effect.name in (LEADER, "members")
+        if changed and self.takes(effect.name, self.fault.rate):
+            self.react(slot.host.name, slot.host.name)
+
+    def arrive(self, chained: Callable[[Any], None], envelope: Any) -> None:
+        slot, event, _, source, _ = envelope
+        host = slot.host.name
+        if source and not self.over:
+            sender = self.cluster.places[source.partition("/")[0]]
+            if sender.host is not slot.host and not sender.stream:
+                self.intercept(chained, envelope)
+                return
+        chained(envelope)
+        if type(event) is Timer and self.fault.on == "timeout":
+            name = event.name if isinstance(event.name, str) else event.name[0]
+            if self.takes(name, self.fault.rate):
+                self.react(host, host)
+        elif type(event) is Start and self.taps_messages:
+            self.react(host, host)
+
+
+class _Interruptions(_Reaction):
+    def start(self) -> None:
+        self.down: list[str] = []
+
+    def react(self, host: str, peer: str) -> None:
+        self.later(0, self.strike, host)
+
+    def strike(self, host: str) -> None:
+        cluster, action = self.cluster, self.fault.action
+        hold_ns = round(seconds(self.fault.hold_s) * self.stream.uniform(0.0, 1.0))
+        if action != "crash" and host not in cluster.replica_hosts:
+            return
+        wiped = action == "wipe"
+        if action == "pause":
+            cluster.pause(host, min(hold_ns, self.until_ns - cluster.now))
+        elif cluster.may_lose(host, disk=wiped) and cluster.crash(host, wiped=wiped):
+            self.down.append(host)
+            self.later(hold_ns, self.restart, host)
+
+    def restart(self, host: str) -> None:
+        self.down.remove(host)
+        self.cluster.restart(host)
+
+    def undo(self) -> None:
+        for host in self.down:
+            self.cluster.restart(host)
+
+
+class _Repartitions(_Reaction):
+    def start(self) -> None:
+        self.blocked: list[tuple[str, str]] = []
+        self.half_cut = ""  # a server that is cut off from only some of the others
+        self.count = 0
+        self.expire(0)
+
+    def expire(self, count: int) -> None:
+        if count == self.count:
+            leader = self.cluster.leader and self.stream.chance(0.7)
+            self.cut(resolve(self.cluster, LEADER) if leader else "")
+
+    def react(self, host: str, peer: str) -> None:
+        stream = self.stream
+        victim = stream.choice((host, host, host, peer, self.cluster.leader, ""))
+        if self.half_cut and stream.chance(0.6):
+            victim = self.half_cut  # the others may be about to remove it
+        if stream.chance(0.6):
+            self.cut(victim)  # before the step's other messages leave
+        else:  # on any scale, down to a round trip on a LAN
+            self.later(self.period_ns >> stream.between(1, 11), self.cut, victim)
+
+    def cut(self, victim: str) -> None:
+        """Cut off `victim`, or any server, with a few others: fully, in part, or not at all."""
+        stream, cluster = self.stream, self.cluster
+        servers = cluster.replica_hosts
+        victim = victim if victim in servers else stream.choice(servers)
+        shape = stream.choice(("both",) * 5 + ("mute", "deaf", "some", "some", "none"))
+        shape = "both" if victim == self.half_cut else shape
+        share = stream.choice((0.0, 0.3, 0.5)) if len(servers) > 3 else 0.0
+        side = [host for host in servers if host == victim or stream.chance(share)]
+        rest = [host for host in servers if host not in side]
+        if shape == "some":
+            rest = stream.sample(rest, (len(rest) + 1) // 2)
+        elif stream.chance(0.4):  # otherwise the clients reach both sides
+            for client in cluster.all_hosts():
+                if client not in servers:
+                    stream.choice((side, rest)).append(client)
+        pairs = [(a, b) for a in side for b in rest if shape not in ("deaf", "none")]
+        pairs += [(b, a) for a in side for b in rest if shape not in ("mute", "none")]
+        cluster.block(pairs)
+        self.undo()
+        self.blocked, self.count = pairs, self.count + 1
+        self.half_cut = victim if shape in ("some", "mute") else ""
+        self.later(stream.between(self.period_ns, 3 * self.period_ns), self.expire, self.count)
+
+    def undo(self) -> None:
+        self.cluster.unblock(self.blocked)
+
+
+class _Holdbacks(_Reaction):
+    taps_messages = True
+
+    def start(self) -> None:
+        self.held: list[tuple[Callable[[Any], None], Any]] = []
+        self.select(None)
+
+    def select(self, _: None) -> None:
+        self.undo()
+        self.selected: dict[Hashable, bool] = {}
+        self.ignored = self.stream.below(4)  # the class, the sender, the recipient, or none
+        self.later(self.stream.between(self.period_ns, 3 * self.period_ns), self.select)
+
+    def intercept(self, deliver: Callable[[Any], None], envelope: Any) -> None:
+        slot, message, _, source, _ = envelope
+        traits = type(message), source, slot.id
+        key = traits[: self.ignored] + traits[self.ignored + 1 :]
+        if key not in self.selected:
+            self.selected[key] = self.stream.chance(self.fault.share)
+        if self.selected[key]:
+            self.held.append((deliver, envelope))
+        else:
+            deliver(envelope)
+
+    def react(self, host: str, peer: str) -> None:
+        self.later(0, self.undo, "" if self.fault.on == "leader" else host)
+
+    def undo(self, host: str = "") -> None:
+        """Release the messages to `host`, or all."""
+        held, self.held = self.held, []
+        for deliver, envelope in held:
+            if host in ("", envelope[0].host.name):
+                deliver(envelope)
+            else:
+                self.held.append((deliver, envelope))
+
+
+class _Echoes(_Reaction):
+    taps_messages = True
+
+    def start(self) -> None:
+        self.kept: dict[str, list[Any]] = {host: [] for host in self.cluster.all_hosts()}
+
+    def intercept(self, deliver: Callable[[Any], None], envelope: Any) -> None:
+        host = envelope[0].host.name
+        if self.takes((type(envelope[1]), host), 1.0):
+            kept = self.kept[host]
+            kept.append((deliver, envelope))
+            if len(kept) > ECHOES_MAX:
+                del kept[self.stream.below(ECHOES_MAX)]
+        deliver(envelope)
+
+    def react(self, host: str, peer: str) -> None:
+        for deliver, envelope in self.stream.shuffled(self.kept[host])[: ECHOES_MAX // 2]:
+            self.later(0, deliver, envelope)

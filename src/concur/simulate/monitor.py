@@ -1,0 +1,79 @@
+"""Check promises and leases, whose violation can take long to reach a client.
+
+Neither check stops the run, so the harm is reported too if it follows.
+"""
+
+from typing import Any
+
+from concur.effects import Decide, Multicast, Send
+from concur.parts.reads import QuorumReads
+from concur.promises import Ledger
+from concur.properties import Broken, Violation
+from concur.simulate.hosts import NodeSlot
+from concur.simulate.world import World
+
+PROMISES = "promises_are_kept"
+LEASES = "leases_are_respected"
+
+
+class Monitor:
+    """Watches a world from its creation on. `violations` has the first one of each property."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.violations: dict[str, Violation] = {}
+        self._durable = world.protocol.tags.durable
+        self._ledgers: dict[tuple[str, str], tuple[Any, Ledger]] = {}
+        self._sent: tuple[Any, Any] = None, None
+        self._next_transmit, self._next_observe = world.on_transmit, world.on_observe
+        if world.serving is None:  # thrifty sending holds messages back behind later ones
+            world.on_transmit = self._check_promises
+        world.on_observe = self._check_leases
+
+    def _report(self, name: str, reason: str, node: str) -> None:
+        violation = Violation(name, reason, node, self.world.now, self.world.steps)
+        self.violations.setdefault(name, violation)
+
+    def _check_promises(
+        self, slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at: int
+    ) -> None:
+        """No node contradicts an earlier message of its own (`concur.promises`)."""
+        if self._next_transmit is not None:
+            self._next_transmit(slot, to, effect, size, at)
+        message, path = effect.message, effect.path
+        if message is self._sent[0] and slot is self._sent[1]:
+            return  # the next recipient of a broadcast
+        self._sent = message, slot
+        sender = slot.node and slot.node.descendant_at(path)
+        for statement in sender.params.promises(message) if sender else ():
+            # A wipe replaces `stored`, and a restart replaces `node`.
+            memory = slot.stored if self._durable else slot.node
+            known = self._ledgers.get((slot.id, path))
+            if known is None or known[0] is not memory:
+                known = self._ledgers[slot.id, path] = memory, Ledger()
+            try:
+                known[1].enter(statement, type(message).__name__)
+            except Broken as broken:
+                self._report(PROMISES, f"{slot.id} contradicts itself: {broken}", slot.id)
+
+    def _check_leases(self, slot: NodeSlot, effect: Any, at: int) -> None:
+        """No replica executes an entry that the holder of a lease would leave out of a read."""
+        if self._next_observe is not None:
+            self._next_observe(slot, effect, at)
+        node = slot.node
+        if type(effect) is not Decide or not isinstance(node, QuorumReads):
+            return
+        for other in self.world.places.values():
+            holder, host = other.node, other.host
+            if other.role is not slot.role or other is slot or not isinstance(holder, QuorumReads):
+                continue
+            # An idle host's clock stands at its last step, so move it to the time of this one.
+            clock, host.clock = host.clock, max(host.clock, slot.host.clock, at)
+            leased = holder.holds_lease() and holder.serves_reads()
+            host.clock = clock
+            if leased and holder.read_index() < node.executed_index():
+                reason = (
+                    f"{slot.id} has executed index {node.executed_index()}, while {other.id} "
+                    f"holds a lease to serve reads at index {holder.read_index()}"
+                )
+                self._report(LEASES, reason, other.id)
