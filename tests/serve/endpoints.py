@@ -26,6 +26,9 @@ class Transport:
     counters = Counter({"bytes sent": 7, "dropped: queue full": 3, "dropped: no link": 2})
     links = [Link("r2", "up", 5, 0.001), Link("r3", "dialling", 0, None), Link("c9", "up", 0, None)]
 
+    def reaches(self, id: str) -> bool:
+        return id == "r2"
+
 
 class Store:
     bytes_on_disk = 2_000_000
@@ -72,6 +75,7 @@ class InMemoryServers:
 
         made = Server(replace(self.config, node=f"r{at + 1}"))
         made.host = self.cluster.hosts[at]
+        made.services = (made.peers,)  # the others need real storage
         made.store = Store()  # type: ignore[assignment]
         made.transport = Transport()  # type: ignore[assignment]
         return made

@@ -15,8 +15,10 @@ from concur.serve.server import Server
 class Nodes:
     """The nodes of a cluster in `directory`: started, crashed and started again one by one."""
 
-    def __init__(self, directory: Path, protocol: Protocol, replicas: int, machine: str) -> None:
-        self.configs = make(directory, protocol, replicas, machine, 0)
+    def __init__(
+        self, directory: Path, protocol: Protocol, replicas: int, machine: str, spares: int = 0
+    ) -> None:
+        self.configs = make(directory, protocol, replicas, machine, 0, spares)
         self.servers: dict[str, Server] = {}
 
     def config(self, name: str) -> NodeConfig:
@@ -44,10 +46,14 @@ class Nodes:
 
 @asynccontextmanager
 async def nodes(
-    directory: Path, protocol: Protocol | None = None, replicas: int = 3, machine: str = "kv"
+    directory: Path,
+    protocol: Protocol | None = None,
+    replicas: int = 3,
+    machine: str = "kv",
+    spares: int = 0,
 ) -> AsyncIterator[Nodes]:
     """A cluster that runs."""
-    cluster = Nodes(directory / "cluster", protocol or Raft(), replicas, machine)
+    cluster = Nodes(directory / "cluster", protocol or Raft(), replicas, machine, spares)
     try:
         for config in cluster.configs:
             await cluster.start(config.node)

@@ -185,6 +185,49 @@ def test_a_node_that_lost_its_leader_is_not_ready(tmp_path: Path) -> None:
     with_admin(main, tmp_path)
 
 
+@pytest.mark.parametrize("node", ["r1", "r4"], ids=["voter", "spare"])
+def test_a_node_is_ready_only_while_a_write_can_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node: str
+) -> None:
+    """The links stay up and the leader leads, but it has no room for another entry."""
+    monkeypatch.setattr(readiness, "FRESH_S", 0.0)
+
+    async def main() -> None:
+        async with nodes(tmp_path, Raft(retry_s=0.1), spares=1) as cluster:
+            address = cluster.servers[node].addresses["admin"]
+            await until_ready(address)
+            with monkeypatch.context() as patch:
+                patch.setattr(Raft.replica, "has_room", lambda self: False)
+                patch.setattr(readiness, "PROBE_S_MAX", 0.05)
+                status, body = await ask(address, "GET /ready")
+                assert (status, b"got no reply" in body) == (503, True)
+                await asyncio.sleep(readiness.POLL_S)
+                assert b"got no reply" in (await ask(address, "GET /status"))[1]
+            for server in cluster.servers.values():
+                server.host.invoke(server.client, readiness.PROBE, lambda outcome: None)
+            await until_ready(address)
+
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+
+
+def test_frequent_checks_share_one_probe_and_status_sends_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
+        await until_ready(address)
+        client: Any = servers.cluster.hosts[0].slots["c1"].node
+        sent = client.last_seq
+        for path, fresh_s in ("/ready", 3600.0), ("/status", 0.0):
+            monkeypatch.setattr(readiness, "FRESH_S", fresh_s)
+            for _ in range(10):
+                await ask(address, f"GET {path}")
+        assert client.last_seq == sent
+        await asyncio.gather(*(admin.readiness.why_no_write() for _ in range(10)))
+        assert client.last_seq == sent + 1
+
+    with_admin(main, tmp_path)
+
+
 def test_a_node_that_has_failed_is_not_healthy(tmp_path: Path) -> None:
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         servers.cluster.hosts[0].fail(OSError(5, "Input/output error"))

@@ -3,7 +3,7 @@
 | request | response |
 | --- | --- |
 | `GET /health` | 200 while the event loop runs and nothing has failed; otherwise restart the node |
-| `GET /ready` | 200 once the node has caught up and knows a leader; otherwise 503 with the reason |
+| `GET /ready` | 200 if the node has caught up and a write can commit; otherwise 503 and why |
 | `GET /metrics` | Prometheus text format |
 | `GET /status` | JSON |
 | `POST /snapshot` | save a snapshot of this node now; 200 once it is on disk |
@@ -156,7 +156,7 @@ class Admin:
         return Response.json(200, {"healthy": True})
 
     async def ready(self, request: Request) -> Response:
-        why = await self.readiness.why_not()
+        why = await self.readiness.why_no_write()
         if why:
             return Response.json(503, {"ready": False, "why": why})
         return Response.json(200, {"ready": True})
@@ -165,7 +165,7 @@ class Admin:
         return Response(200, generate_latest(self._registry), CONTENT_TYPE_LATEST)
 
     async def status(self, request: Request) -> Response:
-        why = await self.readiness.why_not()
+        why = await self.readiness.why_not() or self.readiness.known_failure()
         server, host = self.server, self.server.host
         status = server.replica_status()
         times = host.watchdog.sync_times

@@ -1,7 +1,7 @@
 """Decide whether a node is ready, so that a rolling restart can move on to the next node.
 
-A voting node is ready when it has caught up, reaches a majority and knows a leader. A spare is
-ready as soon as it runs, because no quorum depends on it.
+A voting node is ready when it has caught up, reaches a majority and knows a leader. A spare has
+nothing to catch up with. `GET /ready` also demands, of every node, that a write can commit now.
 
 Catching up is proved once per process, in the same way for every protocol with a log. The node's
 client submits a *probe* command in a session opened since the process started. Replicas execute the
@@ -9,6 +9,9 @@ log in order, so once that session appears in the local replica's table, the rep
 everything that was decided before it started. The probe is not a valid command of any machine:
 every replica rejects it, and the state does not change. The proof also holds for a partial order,
 in which opening a session conflicts with every command.
+
+The same probe shows that writes commit, since it passes through the log as they do. All checks
+share one probe at a time, and its outcome holds for `FRESH_S`, so polling cannot flood the log.
 
 A protocol that orders no commands has nothing to catch up with, and sends no probe
 (docs/contract.md, rule 24). In a single-value protocol, the probe would even become the decided
@@ -31,6 +34,8 @@ PROBE = b"\xc1"
 """The one byte that MessagePack never uses."""
 PROBE_S_MAX = 1.0
 """How long one readiness check waits for the probe. Later checks pick up its result."""
+FRESH_S = 0.5
+"""How long the outcome of a probe answers for the present."""
 POLL_S = 0.01
 PROBE_AGAIN_S = 5.0
 """Probe again if the replica has not executed the probe by then: its session may have expired."""
@@ -41,12 +46,34 @@ class Readiness:
 
     def __init__(self, server: "Server") -> None:
         self.server = server
-        self.caught_up = server.protocol.tags.ordering not in ("total", "partial")
+        self._has_log = server.protocol.tags.ordering in ("total", "partial")
+        self.caught_up = not self._has_log
         self._probe: asyncio.Future[Outcome] | None = None
-        self._sent_s = 0.0
+        self._sent_s = self._ended_s = 0.0
+
+    async def why_no_write(self) -> str:
+        """Return why the node is not ready or a write cannot commit now, or "" if one can."""
+        if (why := await self.why_not()) or not self._has_log:
+            return why
+        probe = self._probe
+        if probe is None or (probe.done() and env.monotonic() > self._ended_s + FRESH_S):
+            probe = self._probe = self.send_probe()
+        if not probe.done():
+            left_s = self._sent_s + PROBE_S_MAX - env.monotonic()
+            await asyncio.wait([probe], timeout=max(left_s, 0))
+        return _failure(probe)
+
+    def known_failure(self) -> str:
+        """Return why a recent probe did not commit, or "". This sends none, and does not wait."""
+        probe, now_s = self._probe, env.monotonic()
+        if probe is None:
+            return ""
+        if probe.done():
+            return _failure(probe) if now_s < self._ended_s + PROBE_AGAIN_S else ""
+        return _failure(probe) if now_s > self._sent_s + PROBE_S_MAX else ""
 
     async def why_not(self) -> str:
-        """Return why the node is not ready, or "" if it is."""
+        """Return why the node is not ready, or "" if it is. It probes only until caught up."""
         server = self.server
         if server.host.failed.done():
             return "it has stopped after a failure"
@@ -64,7 +91,8 @@ class Readiness:
             return "it is joining, and does not vote yet" if joining else ""
         # With flexible quorums, or with none, a minority may be enough to serve.
         protocol = server.protocol
-        flexible = protocol.tags.ordering == "none" or protocol.get_params().get("phase2_quorum")
+        weak = protocol.tags.ordering == "none" and protocol.tags.consistency != "linearizable"
+        flexible = weak or protocol.get_params().get("phase2_quorum")
         why = ""
         if not self.caught_up:  # first, since a node that has just started is still connecting
             why = await self._catch_up()
@@ -117,12 +145,9 @@ class Readiness:
             probe = self._probe = self.send_probe()
         if not probe.done():
             await asyncio.wait([probe], timeout=PROBE_S_MAX)
-        if not probe.done():
-            return f"its probe command got no reply within {PROBE_S_MAX:g} s"
-        outcome = probe.result()
-        if type(outcome) is not Ok:
-            self._probe = None
-            return f"its probe command failed: {outcome.error}"  # type: ignore[union-attr]
+        if why := _failure(probe):
+            self._probe = None if probe.done() else probe
+            return why
         session = getattr(server.host.slots[server.client].node, "session", "")
         while session and session not in server.replica.sessions.table:
             if env.monotonic() > self._sent_s + PROBE_S_MAX:
@@ -135,7 +160,12 @@ class Readiness:
         """Submit the probe, or another `body` that changes nothing, through the node's client."""
         self._sent_s = env.monotonic()
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        on_outcome: Done = done.set_result
+
+        def finish(outcome: Outcome) -> None:
+            self._ended_s = env.monotonic()
+            done.set_result(outcome)
+
+        on_outcome: Done = finish
         if self.server.redis is not None:  # the probe shares the gateway's session and its window
             pacer = self.server.redis.gateway.writes.pacer
             on_outcome = pacer.track(on_outcome)
@@ -143,3 +173,11 @@ class Readiness:
             done.add_done_callback(lambda _: pacer.request_batch())
         self.server.host.invoke(self.server.client, body, on_outcome)
         return done
+
+
+def _failure(probe: "asyncio.Future[Outcome]") -> str:
+    """Return why `probe` has not committed, or "" if it has."""
+    if not probe.done():
+        return f"its probe command got no reply within {PROBE_S_MAX:g} s"
+    outcome = probe.result()
+    return "" if isinstance(outcome, Ok) else f"its probe command failed: {outcome.error}"
