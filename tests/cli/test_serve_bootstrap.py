@@ -22,7 +22,8 @@ from tests.serve.named import addresses
 from tests.serve.servers import nodes
 
 pytestmark = pytest.mark.xdist_group("processes")
-UNIT = (Path(__file__).parents[2] / "examples" / "systemd" / "concur.service").read_text()
+UNITS = Path(__file__).parents[2] / "examples" / "systemd"
+UNIT = (UNITS / "concur.service").read_text()
 PROGRAM, *ARGUMENTS = shlex.split(re.findall(r"ExecStart=(.*)", UNIT)[0])
 
 
@@ -34,11 +35,11 @@ def configure(folder, names):
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-def test_systemd_accepts_the_unit(tmp_path):
-    path = tmp_path / "concur.service"
-    path.write_text(UNIT.replace(PROGRAM, sys.executable))
-    done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, check=True)
-    assert b"concur.service" not in done.stderr
+def test_systemd_accepts_the_units(tmp_path):
+    for path in UNITS.iterdir():
+        (tmp_path / path.name).write_text(path.read_text().replace(PROGRAM, sys.executable))
+    command = ["systemd-analyze", "verify", *tmp_path.iterdir()]
+    assert b"concur" not in subprocess.run(command, capture_output=True, check=True).stderr
 
 
 def test_the_units_command_says_for_whom_it_waits_and_stops_on_a_signal(tmp_path):
@@ -71,6 +72,25 @@ def test_a_local_cluster_keeps_its_data_on_new_ports(tmp_path):
     assert after[0].nodes != before[0].nodes
     assert after[0].listen.admin != before[0].listen.admin
     assert asyncio.run(asyncio.wait_for(ask(Get("x")), GENEROUS_S)) == 1
+
+
+def test_a_copy_on_new_ports_runs_beside_its_original(tmp_path):
+    async def ask(folder, command):
+        async with await AsyncClient.connect(folder / "cluster") as client:
+            return await client.propose(command)
+
+    async def main():
+        async with nodes(original):
+            await ask(original, Put("x", 1))
+        shutil.copytree(original, copy)
+        make(copy / "cluster", Raft(), 3, "kv", 0, new_ports=True)
+        async with nodes(original), nodes(copy):
+            assert await ask(copy, Get("x")) == 1
+            await ask(copy, Put("x", 2))
+            assert await ask(original, Get("x")) == 1
+
+    original, copy = tmp_path / "original", tmp_path / "copy"
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
 def test_port_moves_only_the_redis_ports(tmp_path):

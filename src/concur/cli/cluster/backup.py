@@ -3,7 +3,7 @@
 import http.client
 import shlex
 from collections.abc import Generator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -33,6 +33,8 @@ concur admin backup orders.backup --dir ./data
 
 concur admin backup orders.backup 127.0.0.1:8001 --token-file r1/storage/admin-token
 
+concur admin backup /var/backups/concur --keep 7 --dir ./data
+
 Exit status: 0 on success, 1 if no node could provide a backup, 2 for bad input."""
 
 RESTORE_EXAMPLES = """Examples:
@@ -50,7 +52,10 @@ File = Annotated[Path, typer.Argument(metavar="FILE", help="The backup file.")]
 
 
 def backup(
-    file: File,
+    file: Annotated[
+        Path,
+        typer.Argument(metavar="FILE", help="The backup file, or a directory for a numbered one."),
+    ],
     addresses: Addresses = None,
     overwrite: Annotated[
         bool, typer.Option("--overwrite", help="Replace FILE, once the new backup is complete.")
@@ -59,29 +64,51 @@ def backup(
     token_file: TokenFile = None,
     authority: Authority = None,
     json: Json = False,
+    keep: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            help="In a directory, then delete all but this cluster's last N numbered backups.",
+            show_default="all",
+        ),
+    ] = None,
 ) -> int:
     """Save the cluster's state, with every write that was acknowledged before the command began.
 
     The cluster keeps serving. FILE appears only once it is complete, verified and on disk.
     """
     from concur.serve.backup import file as files
+    from concur.serve.backup import rotation
     from concur.serve.system.paths import expand
 
     path, errors = expand(file), []
-    files.check_target(path, overwrite, "choose another name, or pass --overwrite")
+    numbered = path.is_dir() and not overwrite
+    if keep is not None and (keep < 1 or not numbered):
+        raise BadInput(
+            f"--keep {keep}: expected at least 1, a FILE that is an existing directory, and no "
+            "--overwrite"
+        )
+    if not numbered:
+        files.check_target(path, overwrite, "choose another name, or pass --overwrite")
     for endpoint in find_endpoints(addresses, directory, token_file, authority):
-        try:
-            with closing(_download(endpoint)) as pieces:
-                saved = files.save(pieces, path, overwrite)
-        except (Unreachable, files.Corrupt) as error:
-            errors.append(str(error))
-            continue
+        with rotation.locked(path) if numbered else nullcontext():
+            try:
+                with closing(_download(endpoint)) as data:
+                    saved = (
+                        rotation.add(data, path) if numbered else files.save(data, path, overwrite)
+                    )
+            except (Unreachable, files.Corrupt) as error:
+                errors.append(str(error))
+                continue
+            deleted, notes = rotation.prune(saved, keep) if keep else ([], [])
         if groups := saved.header.other_groups:
-            warn(f"note: back up {', '.join(groups)} too, at each group's own admin address")
+            notes.append(f"back up {', '.join(groups)} too, at each group's own admin address")
+        for note in notes:
+            warn(f"note: {note}")
         if json:
-            print_json({"done": True} | facts_of(saved))
+            print_json({"done": True} | facts_of(saved) | {"deleted": list(map(str, deleted))})
         else:
-            say(f"{path}: saved {saved}")
+            say(f"{saved.path}: saved {saved}", *(f"{each}: deleted" for each in deleted))
         return 0
     for line in errors:
         warn(f"no backup: {line}")
