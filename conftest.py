@@ -32,12 +32,12 @@ def private_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
 @pytest.fixture(autouse=True, scope="session")
 def private_ports() -> None:
     """Give each worker its own ports, below those that `concur up` takes in a subprocess."""
-    from concur.serve import local
+    from concur.serve.local import ports
 
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    local.PORTS = range(10_000 + worker % workers, 20_000, workers)
-    local._candidate_ports.cache_clear()
+    ports.PORTS = range(10_000 + worker % workers, 20_000, workers)
+    ports._candidate_ports.cache_clear()
 
 
 @pytest.fixture

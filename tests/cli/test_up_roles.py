@@ -62,7 +62,7 @@ def written(folder: Path, node: str, nodes: list[str], redis: str = "") -> Path:
         "directory": "storage", "listen": {"redis": redis},
         "nodes": {name: f"127.0.0.1:{7101 + i}" for i, name in enumerate(nodes)},
     }  # fmt: skip
-    (folder / "node.toml").write_text(local.toml(values))
+    (folder / "node.toml").write_text(config.toml(values))
     return folder / "node.toml"
 
 

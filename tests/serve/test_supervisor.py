@@ -14,6 +14,8 @@ import pytest
 from concur.errors import BadInput
 from concur.protocols.raft import Raft
 from concur.serve import local
+from concur.serve.config import read
+from concur.serve.local import supervisor
 from tests.serve.memory import GENEROUS_S
 
 NODE = """#!/bin/sh
@@ -27,10 +29,10 @@ def program(tmp_path, monkeypatch):
     path = tmp_path / "node"
     path.write_text(NODE)
     path.chmod(0o755)
-    monkeypatch.setattr(local, "sys", SimpleNamespace(executable=str(path)))
-    monkeypatch.setattr(local, "wait_for_read", lambda address: asyncio.sleep(0))
-    monkeypatch.setattr(local, "RESTART_AFTER_S", 0.01)
-    monkeypatch.setattr(local, "LOG_POLL_S", 0.01)
+    monkeypatch.setattr(supervisor, "sys", SimpleNamespace(executable=str(path)))
+    monkeypatch.setattr(supervisor, "wait_for_read", lambda address: asyncio.sleep(0))
+    monkeypatch.setattr(supervisor, "RESTART_AFTER_S", 0.01)
+    monkeypatch.setattr(supervisor, "LOG_POLL_S", 0.01)
     return path
 
 
@@ -91,7 +93,7 @@ def test_a_lost_configuration_is_restored_before_a_restart(configs, tmp_path):
             assert await next_report() == "r2 exited (signal 9); restarting it"
 
     asyncio.run(main())
-    assert local.read(tmp_path / "data" / "r2" / "node.toml") == configs[1]
+    assert read(tmp_path / "data" / "r2" / "node.toml") == configs[1]
 
 
 def test_no_node_is_started_if_a_port_is_in_use(configs):
@@ -104,3 +106,14 @@ def test_no_node_is_started_if_a_port_is_in_use(configs):
     host, port = configs[2].listen.redis.split(":")
     with socket.create_server((host, int(port))):
         asyncio.run(main())
+
+
+def test_a_node_that_fails_while_the_cluster_starts_stops_it(configs, program, monkeypatch):
+    async def main():
+        with pytest.raises(BadInput, match="No space left"):
+            async with supervised(configs):
+                pass
+
+    program.write_text("#!/bin/sh\necho concur: No space left on device; exit 1\n")
+    monkeypatch.setattr(supervisor, "wait_for_read", lambda address: asyncio.Event().wait())
+    asyncio.run(main())

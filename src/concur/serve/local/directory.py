@@ -1,0 +1,308 @@
+"""Create, load and lock the directory of a local cluster.
+
+    <dir>/cluster.toml          the list of nodes. It is written last, so a directory without
+                                it has never served a client and may be initialised again
+    <dir>/restored.backup       left by `concur restore`, until the nodes are created from it
+    <dir>/r1/node.toml          the configuration for `concur serve`
+    <dir>/r1/storage/           journal and snapshots
+    <dir>/r1/log                the output of the process
+
+Each server of another role, such as an acceptor, has a process and a directory too.
+"""
+
+import fcntl
+import secrets
+import shutil
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+
+from concur._internal.inputs import read_toml
+from concur.base import Protocol
+from concur.errors import BadInput
+from concur.runtime.addresses import server_hosts
+from concur.serve.backup import seed
+from concur.serve.config import NODES_MAX, NodeConfig, read, toml
+from concur.serve.local.parameters import (
+    THRIFTY_S,
+    explicit_parameters,
+    name_of,
+    with_local_defaults,
+)
+from concur.serve.local.ports import free_ports
+from concur.serve.members import book
+from concur.serve.net.addresses import join_address, split_address
+from concur.serve.server import Server
+from concur.serve.storage import layout
+from concur.serve.storage.disk import Damaged, Disk, make_directories, replace
+from concur.serve.topology import is_numbered, universe
+
+PLAN, LOCK = "cluster.toml", "lock"
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """The fields of cluster.toml that a restart reads."""
+
+    machine: str
+    replicas: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)]
+    spares: Annotated[int, msgspec.Meta(ge=0, le=NODES_MAX)]
+    ports: tuple[int, ...] = ()
+
+
+def make(
+    directory: Path,
+    protocol: Protocol,
+    replicas: int,
+    machine: str,
+    port: int,
+    spares: int = 0,
+    named: Collection[str] = (),
+    new_ports: bool = False,
+) -> list[NodeConfig]:
+    """Create a cluster in `directory`, or load the existing one. Raises BadInput.
+
+    Node i listens for clients at `port` + i - 1, or at a free port if `port` is 0. The last
+    `spares` nodes have no vote until an operator adds them. The parameters in `named` were set
+    explicitly, so `LOCAL_DEFAULTS` does not override them even if they equal the protocol's
+    default. An existing cluster moves to `port` if that is not 0; with `new_ports`, all its other
+    ports are chosen afresh.
+    """
+    members = len(universe(protocol, replicas).members)  # some protocols always have one
+    if spares and not protocol.tags.membership:
+        raise BadInput(f"--spares {spares}: but {protocol.label} never changes its members")
+    plan = directory / PLAN
+    explicit = explicit_parameters(protocol, named)
+    if plan.exists():
+        existing = load(directory, protocol, members, machine, spares)
+        for name, value in explicit.items():
+            if (before := getattr(existing[0].make_protocol(), name)) != value:
+                raise BadInput(
+                    f"--dir {directory}: its nodes have {name}={before!r}, expected the same "
+                    "again; to change it, edit each node.toml"
+                )
+        return move_ports(directory, existing, port, new_ports) if port or new_ports else existing
+    replicas = members + spares
+    names = node_names(protocol, replicas)
+    if len(names) > NODES_MAX:
+        raise BadInput(f"{protocol.label}: {len(names)} processes, expected at most {NODES_MAX}")
+    check_directory(directory, names)
+    if backup := seed.find(directory):
+        seed.check_fits(backup, protocol, machine)
+    for name in names:
+        _check_unused(directory / name)
+    for name in names:
+        shutil.rmtree(directory / name, ignore_errors=True)
+    ports = free_ports(2 * len(names) + (0 if port else replicas))
+    clients = list(range(port, port + replicas)) if port else ports[2 * len(names) :]
+    cluster = f"local-{secrets.token_hex(4)}"
+    thrifty = protocol.allows_thrifty(members) and not spares  # a spare may become a learner
+    configs = []
+    for i, name in enumerate(names):
+        folder = directory / name
+        make_directories(folder)
+        listing: dict[str, Any] = {
+            "cluster": cluster,
+            "node": name,
+            "protocol": name_of(protocol),
+            "machine": machine,
+            "directory": "storage",
+            "members": members,
+            "thrifty_s": THRIFTY_S if thrifty else 0.0,
+            "parameters": with_local_defaults(protocol, explicit, members),
+            "nodes": {n: f"127.0.0.1:{ports[j]}" for j, n in enumerate(names)},
+            "listen": {
+                "redis": f"127.0.0.1:{clients[i]}" if machine == "redis" and i < replicas else "",
+                "admin": f"127.0.0.1:{ports[len(names) + i]}",
+            },
+        }
+        _write_toml(folder / "node.toml", listing | ({"bootstrap": True} if backup else {}))
+        config = read(folder / "node.toml")
+        server = Server(config)
+        if backup:
+            seed.install(backup, folder / "storage")
+        else:
+            server.make_store()
+        configs.append(config)
+    _write_toml(plan, {"cluster": cluster, "protocol": configs[0].protocol, "machine": machine,
+                       "replicas": members, "spares": spares, "ports": clients})  # fmt: skip
+    (directory / seed.FILE).unlink(missing_ok=True)
+    return configs
+
+
+def node_names(protocol: Protocol, replicas: int) -> tuple[str, ...]:
+    """Return the processes of a cluster: the replicas, then the servers of other roles."""
+    return server_hosts(universe(protocol, replicas), protocol.roles())
+
+
+def _check_unused(folder: Path) -> None:
+    """Raise BadInput unless `folder` is missing, or holds only what an interrupted `make` left."""
+    if not folder.exists():
+        return
+    storage, config = folder / "storage", folder / "node.toml"
+    try:
+        names = {path.name for path in folder.iterdir()} - {"node.toml.part"}
+        if config.is_file() and str(read_toml(config, str(config)).get("cluster")).startswith(
+            "local-"
+        ):
+            names.discard(config.name)
+            if storage.is_dir() and not layout.foreign_file(storage):
+                names.discard(storage.name)
+    except OSError as error:
+        raise BadInput(f"{folder}: {error.strerror}, expected a new or empty --dir") from None
+    if names:
+        raise BadInput(
+            f"--dir {folder.parent}: holds {folder.name}/{min(names)} and no {PLAN}, expected a "
+            "new or empty folder"
+        )
+
+
+def _write_toml(path: Path, values: dict[str, Any]) -> None:
+    """Write a file atomically and durably: a cluster cannot restart without it."""
+    replace(Disk(path.parent), path.name, toml(values).encode())
+
+
+def _read_plan(directory: Path) -> Plan:
+    """Read cluster.toml. Raises BadInput if it is invalid."""
+    path = directory / PLAN
+    try:
+        plan = msgspec.convert(read_toml(path, str(path)), Plan)
+    except msgspec.ValidationError as error:
+        raise BadInput(f"{path}: {error}, expected the file that concur up wrote") from None
+    if len(plan.ports) not in (0, plan.replicas + plan.spares):
+        raise BadInput(f"{path}: {len(plan.ports)} ports, expected one for each node")
+    return plan
+
+
+def check_directory(directory: Path, names: Collection[str] = ()) -> None:
+    """Raise BadInput if `directory` holds anything but a complete or partly created cluster.
+
+    `names` are the nodes that it may have besides replicas.
+    """
+    if directory.exists() and not directory.is_dir():
+        raise BadInput(f"--dir {directory}: is a file, expected a folder")
+    for path in directory.glob("*"):
+        known = path.name in (LOCK, PLAN, f"{PLAN}.part", *layout.SYSTEM, *names)
+        known = known or path.name == seed.FILE or layout.is_set_aside(path.name)
+        if not known and not is_numbered(path.name) and not (path / "node.toml").is_file():
+            raise BadInput(f"--dir {directory}: holds {path.name}, expected a new or empty folder")
+
+
+@contextmanager
+def locked(directory: Path, names: Collection[str] = ()) -> Iterator[None]:
+    """Lock `directory` for this process. Raises BadInput if another process holds the lock."""
+    check_directory(directory, names)
+    try:
+        make_directories(directory)
+        file = (directory / LOCK).open("a")
+    except OSError as error:
+        raise BadInput(f"--dir {directory}: {error.strerror}, expected a writable folder") from None
+    with file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            raise BadInput(f"--dir {directory}: in use by another concur up") from None
+        yield
+
+
+def load(
+    directory: Path, protocol: Protocol, replicas: int, machine: str, spares: int
+) -> list[NodeConfig]:
+    """Load the cluster in `directory`. Raises BadInput unless it matches the arguments."""
+    if not protocol.tags.durable:
+        raise BadInput(
+            f"--dir {directory}: {protocol.label} keeps its state in memory only, so the stopped "
+            "cluster cannot be recovered; expected a new or empty folder"
+        )
+    plan = _read_plan(directory)
+    names = [f"r{i + 1}" for i in range(plan.replicas + plan.spares)]
+    ports = dict(zip(names, plan.ports or free_ports(len(names)), strict=True))
+
+    def config_of(name: str) -> NodeConfig:
+        if not (directory / name / "node.toml").exists():
+            redis = f"127.0.0.1:{ports[name]}" if plan.machine == "redis" and name in ports else ""
+            admin = f"127.0.0.1:{free_ports(1)[0]}"
+            restore_config(directory / name, {"redis": redis, "admin": admin})
+        return read(directory / name / "node.toml")
+
+    gone = book.removed_in(directory.glob("*/storage"))
+    configs = [config_of(name) for name in names if name not in gone]
+    if not configs:
+        raise BadInput(f"--dir {directory}: all its nodes were removed from their cluster")
+    configs += [config_of(name) for name in configs[0].nodes if not is_numbered(name)]
+    first = configs[0]
+    for what, existing, wanted in (
+        ("protocol", first.protocol, name_of(protocol)),
+        ("replicas", plan.replicas, replicas),
+        ("spares", plan.spares, spares),
+        ("machine", first.machine, machine),
+    ):
+        if existing != wanted:
+            argument = existing if what == "protocol" else f"--{what} {existing}"
+            raise BadInput(
+                f"--dir {directory}: {what} {wanted}, but it was made with {existing}; "
+                f"pass {argument}"
+            )
+    return configs
+
+
+def move_ports(
+    directory: Path, configs: list[NodeConfig], port: int, new_ports: bool
+) -> list[NodeConfig]:
+    """Rewrite the ports of a stopped cluster, as `make` describes, and return the configurations.
+
+    If this is interrupted, the nodes may not find each other until it is repeated.
+    """
+    plan = _read_plan(directory)
+    replicas = plan.replicas + plan.spares
+    clients = list(range(port, port + replicas)) if port else []
+    free = [p for p in free_ports(2 * len(configs) + replicas) if p not in clients]
+    clients = clients or [free.pop() for _ in range(replicas)]
+    peers = {config.node: f"127.0.0.1:{free.pop()}" for config in configs if new_ports}
+    for config in configs:
+        path = directory / config.node / "node.toml"
+        values = read_toml(path, str(path))
+        listen = values.setdefault("listen", {})
+        if config.listen.redis:
+            host = split_address(config.listen.redis)[0]
+            listen["redis"] = join_address(host, clients[int(config.node[1:]) - 1])
+        if new_ports:
+            values["nodes"] |= peers
+            listen["admin"] = f"127.0.0.1:{free.pop()}"
+            listen.pop("peers", None)
+            _move_book(Disk(config.path(config.directory)), peers)
+        if values != read_toml(path, str(path)):
+            _write_toml(path, values)
+    path = directory / PLAN
+    _write_toml(path, read_toml(path, str(path)) | {"ports": clients})
+    return [read(directory / config.node / "node.toml") for config in configs]
+
+
+def _move_book(disk: Disk, peers: dict[str, str]) -> None:
+    """Store the new addresses, so that a copy of a cluster never looks for its original's nodes."""
+    try:
+        if stored := book.read(disk):
+            moved = {
+                name: book.Entry(peers[name], entry.moves + 1, entry.state)
+                for name, entry in stored.book.entries.items()
+                if name in peers
+            }
+            configured = {name: book.Entry(e.address, e.moves) for name, e in moved.items()}
+            merged = stored.book.merged(moved)
+            book.write(disk, book.Stored(merged, stored.configured | configured, stored.disks))
+    except (Damaged, FileNotFoundError):
+        pass  # the node recovers from its peers
+    except OSError as error:
+        raise BadInput(f"{disk}: {error.strerror}, expected a writable folder") from None
+
+
+def restore_config(folder: Path, listen: dict[str, str]) -> None:
+    """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left."""
+    others = sorted(folder.parent.glob("r*/node.toml"))
+    if not others:
+        raise BadInput(f"--dir {folder.parent}: no node.toml is left, expected a new folder")
+    shared = read_toml(others[0], str(others[0]))
+    make_directories(folder)
+    _write_toml(folder / "node.toml", shared | {"node": folder.name, "listen": listen})

@@ -1,0 +1,57 @@
+"""Choose the protocol settings of a cluster whose nodes share one machine."""
+
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Any
+
+from concur.base import Protocol
+from concur.errors import BadInput
+
+LOCAL_DEFAULTS: dict[str, Any] = {
+    "heartbeat_s": 0.05,
+    "election_timeout_s": (0.15, 0.3),
+    "resend_s": 0.1,
+    "retry_s": 0.25,
+    "reads": "lease",
+    "snapshot_every": 20_000,
+    "snapshot_every_bytes": 16 << 20,
+    "acknowledge_first": True,
+}
+"""Default parameters for a local cluster. The protocols' own defaults tolerate wide-area round
+trips, whereas a round trip here takes under a millisecond. Leases need bounded clock drift, which
+holds because all nodes share one clock. Nodes take snapshots at the same time and on the same
+cores, so they take few: one per 100,000 small puts, as etcd does.
+"""
+THRIFTY_S = 0.05
+"""Local nodes share cores and a disk, so they use thrifty replication (`concur.serve.thrifty`). A
+heartbeat flushes the deferred messages, so a longer delay would save nothing.
+"""
+
+
+def explicit_parameters(protocol: Protocol, named: Collection[str]) -> dict[str, Any]:
+    """Return the parameters that are `named`, or that differ from their defaults."""
+    declared = type(protocol).parameters
+    given = protocol.get_params(deep=False)
+    return {name: v for name, v in given.items() if name in named or v != declared[name].default}
+
+
+def with_local_defaults(
+    protocol: Protocol, explicit: dict[str, Any], members: int
+) -> dict[str, Any]:
+    """Return `explicit`, plus each local default that the protocol accepts alongside it."""
+    parameters = explicit
+    for name, value in LOCAL_DEFAULTS.items():
+        if name in type(protocol).parameters:
+            with suppress(BadInput):
+                more = {name: value} | parameters
+                type(protocol)(**more).validate(members)
+                parameters = more
+    return parameters
+
+
+def name_of(protocol: Protocol) -> str:
+    """Return the name by which a configuration file refers to the class of `protocol`."""
+    kind = type(protocol)
+    if kind.__module__.startswith("concur.protocols."):
+        return kind.name
+    return f"{kind.__module__}:{kind.__qualname__}"

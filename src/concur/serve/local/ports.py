@@ -1,0 +1,44 @@
+"""Find free loopback ports, and check that a node's ports are still free."""
+
+import itertools
+import random
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+
+from concur.errors import BadInput
+from concur.serve.config import NodeConfig
+from concur.serve.net.addresses import CannotListen, cannot_listen
+
+PORTS = range(20_000, 32_768)
+"""Below the ephemeral range, so that an outgoing connection cannot take a stopped node's port."""
+
+
+@cache
+def _candidate_ports() -> Iterator[int]:
+    """Return `PORTS` in a random cycle, so that a port is not offered again before it is bound."""
+    return itertools.cycle(random.Random().sample(PORTS, len(PORTS)))
+
+
+def free_ports(count: int) -> list[int]:
+    """Return unused ports. If another process takes one first, the node reports that and exits."""
+    ports: list[int] = []
+    for port in itertools.islice(_candidate_ports(), len(PORTS)):
+        if len(ports) == count:
+            return ports
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            ports.append(port)
+    raise BadInput(f"127.0.0.1: {len(ports)} free ports above {PORTS.start}, expected {count}")
+
+
+def check_ports_free(config: NodeConfig) -> None:
+    """Raise BadInput if another process listens on one of the node's ports and could pose as it."""
+    for address in (config.listen.redis, config.listen.admin, config.nodes[config.node]):
+        host, _, port = address.rpartition(":")
+        try:
+            if address:
+                socket.create_server((host, int(port))).close()
+        except OSError as error:
+            problem = cannot_listen(config.node, address, error)
+            raise CannotListen(f"{problem}; --port or --new-ports moves the cluster") from None

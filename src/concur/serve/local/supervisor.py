@@ -1,0 +1,204 @@
+"""Start, watch and stop the processes of a local cluster.
+
+Like a service manager, the supervisor restarts a process that exits unexpectedly, so the cluster
+survives any number of `kill -9`s. If a node cannot start (a full disk, a port in use) while the
+cluster is starting, the whole cluster stops. Later on, the other nodes keep serving and the node is
+retried with exponential back-off. If a node's whole directory is gone, its configuration is
+rewritten and it recovers from its peers.
+"""
+
+import asyncio
+import re
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+from concur.errors import BadInput
+from concur.serve.config import NodeConfig
+from concur.serve.local.directory import restore_config
+from concur.serve.local.ports import check_ports_free
+from concur.serve.members.book import removed_in
+
+RESTART_AFTER_S = 0.5
+RESTART_AFTER_S_MAX = 10.0
+READY_S_MAX = 60.0
+STOP_S_MAX = 10.0
+CANNOT_START = 2
+"""Exit status of a node with an invalid configuration or a missing resource."""
+LOG_TAIL_BYTES = 4096
+LOG_POLL_S = 0.25
+
+
+class Cluster:
+    """Starts, restarts and stops the processes of a local cluster."""
+
+    def __init__(self, configs: Iterable[NodeConfig], report: Callable[[str], None]) -> None:
+        self.configs = tuple(configs)
+        self.processes: dict[str, asyncio.subprocess.Process] = {}
+        self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._report = report
+        self._started = False
+        self._stopping = False
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def start(self) -> None:
+        """Start all nodes. Raises BadInput if a port is in use."""
+        for config in self.configs:
+            check_ports_free(config)
+        for config in self.configs:
+            self._tasks.append(asyncio.create_task(self._forward_errors(config)))
+            await self._spawn(config)
+            self._tasks.append(asyncio.create_task(self._supervise(config)))
+
+    async def _spawn(self, config: NodeConfig) -> None:
+        folder = Path(config.base)
+        if not (folder / "node.toml").exists():
+            restore_config(folder, {"redis": config.listen.redis, "admin": config.listen.admin})
+        with (folder / "log").open("ab") as output:
+            self.processes[config.node] = await asyncio.create_subprocess_exec(
+                sys.executable, "-m", "concur.cli", "serve", "--while-stdin",
+                "--config", str(folder / "node.toml"),
+                # closes when the supervisor exits, which stops the node
+                stdin=asyncio.subprocess.PIPE,
+                stdout=output, stderr=output,
+                start_new_session=True,  # Ctrl-C reaches only the supervisor
+            )  # fmt: skip
+
+    async def _forward_errors(self, config: NodeConfig) -> None:
+        """Forward new ERROR lines from a node's log, where they would otherwise go unnoticed."""
+        path = Path(config.base) / "log"
+        offset = path.stat().st_size if path.exists() else 0
+        while True:
+            await asyncio.sleep(LOG_POLL_S)
+            try:
+                with path.open("rb") as file:
+                    offset = file.seek(offset if offset <= path.stat().st_size else 0)
+                    added = file.read()
+            except OSError:
+                offset, added = 0, b""
+            offset += added.rfind(b"\n") + 1
+            for message in re.findall(r" ERROR (.*)\n", added.decode("utf-8", "replace")):
+                self._report(message)
+
+    async def _supervise(self, config: NodeConfig) -> None:
+        """Restart a node whenever it exits, unless it fails while the cluster is still starting."""
+        delay_s = RESTART_AFTER_S
+        while True:
+            process = self.processes[config.node]
+            status = await process.wait()
+            if self._stopping:
+                return
+            if config.node in removed_in([config.path(config.directory)]):
+                self._report(f"{config.node} was removed from the cluster, and has stopped")
+                return
+            if status > 0 and not self._started:
+                if not self.failed.done():
+                    self.failed.set_result(_last_line(config))
+                return
+            if status == CANNOT_START:
+                delay_s = await self._back_off(config, _last_line(config), delay_s)
+            else:
+                how = f"signal {-status}" if status < 0 else f"status {status}"
+                why = f": {_last_line(config)}" if status > 0 else ""
+                self._report(f"{config.node} exited ({how}{why}); restarting it")
+                await asyncio.sleep(RESTART_AFTER_S)
+                delay_s = RESTART_AFTER_S
+            while not self._stopping:
+                try:
+                    await self._spawn(config)
+                    break
+                except (OSError, BadInput) as error:
+                    delay_s = await self._back_off(config, str(error), delay_s)
+            if self._stopping:
+                return
+
+    async def _back_off(self, config: NodeConfig, reason: str, delay_s: float) -> float:
+        """Report a failed start, wait for `delay_s`, and return the next delay."""
+        self._report(f"{config.node} cannot start: {reason}; retrying in {delay_s:g} s")
+        await asyncio.sleep(delay_s)
+        return min(2 * delay_s, RESTART_AFTER_S_MAX)
+
+    async def ready(self) -> None:
+        """Wait until every node answers a read, or reports ready if it has no Redis port.
+
+        Raises BadInput if a node cannot start, or after `READY_S_MAX` seconds.
+        """
+        all_ready = asyncio.create_task(self._wait_for_all())
+        either: list[asyncio.Future[Any]] = [all_ready, self.failed]
+        try:
+            await asyncio.wait(either, timeout=READY_S_MAX, return_when=asyncio.FIRST_COMPLETED)
+            if self.failed.done():
+                raise BadInput(self.failed.result())
+            if not all_ready.done():
+                raise BadInput(f"not ready after {READY_S_MAX:g} s; see {self.configs[0].base}/log")
+            all_ready.result()
+            self._started = True
+        finally:
+            all_ready.cancel()
+            await asyncio.gather(all_ready, return_exceptions=True)
+
+    async def _wait_for_all(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            for config in self.configs:
+                listen = config.listen
+                ready = (
+                    wait_for_read(listen.redis) if listen.redis else wait_for_ready(listen.admin)
+                )
+                group.create_task(ready)
+
+    async def stop(self) -> None:
+        """Send SIGTERM to all nodes, and SIGKILL to those still running after `STOP_S_MAX`."""
+        self._stopping = True
+        for process in self.processes.values():
+            if process.returncode is None:
+                process.terminate()
+        waiting = [process.wait() for process in self.processes.values()]
+        try:
+            await asyncio.wait_for(asyncio.gather(*waiting), STOP_S_MAX)
+        except TimeoutError:
+            for process in self.processes.values():
+                if process.returncode is None:
+                    process.kill()
+                    await process.wait()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
+def _last_line(config: NodeConfig) -> str:
+    """Return the last line that a node logged."""
+    path = Path(config.base) / "log"
+    try:
+        with path.open("rb") as file:
+            file.seek(max(path.stat().st_size - LOG_TAIL_BYTES, 0))
+            lines = file.read().decode("utf-8", "replace").splitlines()
+    except OSError:
+        lines = []
+    return lines[-1].removeprefix("concur: ") if lines else f"{config.node} logged nothing"
+
+
+async def wait_for_read(address: str) -> None:
+    """Wait until the Redis endpoint at `address` answers a read."""
+    await _poll(address, b"*2\r\n$3\r\nGET\r\n$1\r\n-\r\n", b"$")
+
+
+async def wait_for_ready(address: str) -> None:
+    """Wait until the admin endpoint at `address` reports that its node is ready."""
+    await _poll(
+        address, f"GET /ready HTTP/1.1\r\nHost: {address}\r\n\r\n".encode(), b"HTTP/1.1 200"
+    )
+
+
+async def _poll(address: str, request: bytes, expected: bytes) -> None:
+    """Send `request` until the reply starts with `expected`."""
+    host, _, port = address.rpartition(":")
+    while True:
+        with suppress(OSError):
+            reader, writer = await asyncio.open_connection(host, int(port))
+            with closing(writer):
+                writer.write(request)
+                if (await reader.readline()).startswith(expected):
+                    return
+        await asyncio.sleep(0.05)
