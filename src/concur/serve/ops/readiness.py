@@ -1,7 +1,7 @@
 """Decide whether a node is ready, so that a rolling restart can move on to the next node.
 
 A voting node is ready when it has caught up, reaches a majority and knows a leader. A spare has
-nothing to catch up with. `GET /ready` also demands, of every node, that a write can commit now.
+nothing to catch up with. `GET /ready` also demands, of every replica, that a write can commit now.
 
 Catching up is proved once per process, in the same way for every protocol with a log. The node's
 client submits a *probe* command in a session opened since the process started. Replicas execute the
@@ -53,7 +53,8 @@ class Readiness:
 
     async def why_no_write(self) -> str:
         """Return why the node is not ready or a write cannot commit now, or "" if one can."""
-        if (why := await self.why_not()) or not self._has_log:
+        takes_writes = any(role.name == "client" for _, role in self.server.roles)
+        if (why := await self.why_not()) or not (self._has_log and takes_writes):
             return why
         probe = self._probe
         if probe is None or (probe.done() and env.monotonic() > self._ended_s + FRESH_S):
