@@ -23,6 +23,7 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from concur.errors import BadInput
+from concur.exercises import Exercise, standard_exercises
 from concur.ordering import ConflictOrder
 from concur.properties import STANDARD, LeaderUniqueness, Property
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
@@ -371,6 +372,14 @@ class Protocol(_Described):
         (`concur.verify.reductions.symmetry`).
         """
         return ()
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        """Return the small scenarios that `concur verify` checks by default.
+
+        The default follows from the tags: writes and reads, a conflict, a restart, a change of
+        leader, and mixed faults. To add your own, return `standard_exercises(self.tags, ...)`.
+        """
+        return standard_exercises(self.tags)
 
     def untimed(self) -> Self:
         """Return the protocol that the model checker explores; by default, this one.

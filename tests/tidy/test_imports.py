@@ -33,7 +33,7 @@ BUILDING_BLOCKS = (
     "concur.logs", "concur.messages", "concur.node", "concur.ordering", "concur.parts",
     "concur.properties", "concur.quorums", "concur.search_hints", "concur.sessions",
     "concur.promises", "concur.status", "concur.values",
-    "concur.numerics", "concur._internal.steps", "concur.features",
+    "concur.exercises", "concur.numerics", "concur._internal.steps", "concur.features",
 )  # fmt: skip
 MACHINES_INTERFACE = {"concur.machines", "concur.machines.base", "concur.machines.batch"}
 CATALOGUE = {

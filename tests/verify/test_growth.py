@@ -37,8 +37,8 @@ def test_every_protocol_exhausts_bounds_in_which_a_write_and_a_read_succeed(prot
     assert (found.verdict, found.answered) == ("holds", True)
 
 
-def test_the_default_reports_the_largest_exhausted_bounds_and_what_is_not_proved():
-    done = concur("verify", "unreplicated", "--max-states", "100", "--budget-s", "1000")
+def test_growth_reports_the_largest_exhausted_bounds_and_what_is_not_proved():
+    done = concur("verify", "unreplicated", "--grow", "--max-states", "100", "--budget-s", "1000")
     assert done.exit_code == 0, done.output
     lines = done.stdout.splitlines()
     assert lines[0] == "HOLDS"
@@ -52,7 +52,7 @@ def test_the_default_reports_the_largest_exhausted_bounds_and_what_is_not_proved
 
 
 def test_a_protocol_with_elections_is_also_searched_from_an_elected_leader():
-    found = concur_json("verify", "raft", *SMALL)
+    found = concur_json("verify", "raft", "--grow", *SMALL)
     proved = [s for s in found["searches"] if s["exhausted"] and s["answered"]]
     assert (found["verdict"], found["commands"]) == ("holds", "put x a, get x")
     assert found["bounds"] in [search["bounds"] for search in proved]
@@ -61,12 +61,12 @@ def test_a_protocol_with_elections_is_also_searched_from_an_elected_leader():
 
 @pytest.mark.parametrize("budget", [("--max-states", "20"), ("--budget-s", "0")])
 def test_bounds_in_which_no_command_succeeds_give_no_verdict(budget):
-    found = concur_json("verify", "raft", *budget, status=3)
+    found = concur_json("verify", "raft", "--grow", *budget, status=3)
     assert (found["verdict"], found["exhausted"]) == ("unknown", False)
 
 
 def test_a_violation_ends_the_growth_and_is_explained():
-    found = concur_json("verify", "tests.mutants.raft:R3Term", *SMALL, status=1)
+    found = concur_json("verify", "tests.mutants.raft:R3Term", "--grow", *SMALL, status=1)
     assert found["property"] == "terms_never_decrease_along_the_log"
     assert found["trace"] == ["r1: r1 timer election", "r1: crash", "r1: restart"]
     assert found["searches"][-1]["verdict"] == "violated"
@@ -134,6 +134,6 @@ def test_ctrl_c_reports_the_bounds_exhausted_so_far(monkeypatch):
         return holds(self, *arguments, **how)
 
     monkeypatch.setattr(searching.Search, "holds", interrupted_at_three_replicas)
-    found = concur_json("verify", "unreplicated", status=130)
+    found = concur_json("verify", "unreplicated", "--grow", status=130)
     assert (found["verdict"], found["bounds"]["replicas"]) == ("holds", 2)
     assert [search["stopped_by"] for search in found["searches"]] == ["", "interrupted"]

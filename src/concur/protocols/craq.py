@@ -37,6 +37,7 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from concur.effects import Timer
+from concur.exercises import Exercise
 from concur.machines import Batch, Machine
 from concur.messages import Message
 from concur.node import on, seconds
@@ -235,3 +236,7 @@ class CRAQ(ChainReplication):
         """Return the paths of a clean read and of a write."""
         read, write = super().request_paths(replicas)
         return RequestPath("nearest", read.quorum), write
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        dirty_read = Exercise("dirty read", "put x a; get x", "dirty_read", 0, timed=True)
+        return dirty_read, *super().exercises()

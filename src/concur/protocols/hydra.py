@@ -47,6 +47,7 @@ import msgspec
 from concur.base import Role, Tags, parameter
 from concur.effects import Snapshot, Start, Timer
 from concur.errors import BadInput
+from concur.exercises import Exercise, standard_exercises
 from concur.logs import Mark
 from concur.messages import Count, Message
 from concur.node import Node, on, seconds
@@ -466,6 +467,9 @@ class Hydra(NOPaxos):
 
     replica: ClassVar[type[Node["NOPaxos"]]] = HydraReplica
     client: ClassVar[type[NOPaxosClient]] = HydraClient
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, timeouts="flush=2", failover="flush=2,leader=1")
 
     def roles(self) -> tuple[Role, ...]:
         replica, _, client = super().roles()

@@ -50,6 +50,7 @@ from typing import TYPE_CHECKING
 
 from concur.base import Tags, parameter
 from concur.effects import Timer
+from concur.exercises import Exercise, standard_exercises
 from concur.node import invariant, on, seconds
 from concur.parts.client import Request
 from concur.protocols.jit_paxos import JITPaxos
@@ -189,3 +190,6 @@ class Nezha(JITPaxos):
         members then outnumber the others within any majority.
         """
         return (2 * members - quorum_size(members)) // 2 + 1
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, timeouts="release=3", failover="view=1")

@@ -67,6 +67,7 @@ import msgspec
 from concur.base import Circumstances, Protocol, Role, Tags, parameter
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Start, Timer
 from concur.errors import BadInput
+from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.messages import Command, Count, Message
 from concur.node import Node, durable, invariant, on, seconds
 from concur.quorums import majority
@@ -503,6 +504,9 @@ class Paxos(Protocol):
             for op in range(1, commands + 1)
         }
         return (tuple(member for member in members if member not in contacted),)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, Exercise("conflict", CONFLICT, "ballot=2", "retry=1"))
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -38,6 +38,7 @@ another round, at a newer versionstamp. That can be the first read of a new clie
 
 from concur.base import Tags
 from concur.effects import Start
+from concur.exercises import Exercise, standard_exercises
 from concur.messages import Count
 from concur.node import durable, on
 from concur.parts.transactions import client, server
@@ -172,3 +173,9 @@ class PORT(ShardedProtocol):
     server, client = Server, Client
 
     versions_max: int = VERSIONS_MAX
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags,
+            Exercise("conflict", "put x a, put x b; get x; put x c", "write_omitted", 0),
+        )

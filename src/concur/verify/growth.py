@@ -232,13 +232,10 @@ def _scenarios(
 ) -> dict[Step, Scenario]:
     """Return the scenario of each step that applies, merging those that differ only in `fixed`."""
     protocol = base.protocol
-    if "clock" not in fixed and any(need in CLOCK_NEEDS for need in protocol.tags.needs):
-        # Within one tick, a wait for the clock's uncertainty ends only if there is none.
-        skew_max = 0 if "bounded_clock" in protocol.tags.needs else base.skew_max
-        base = msgspec.structs.replace(base, clock_max=1, skew_max=skew_max)
+    base = base if "clock" in fixed else with_clocks(base)
     elects = not {"prologue", "timeouts"} & set(fixed) and _can_start_elected(base)
     counts = () if "replicas" in fixed else {step.replicas for step in steps}
-    accepted = [replicas for replicas in counts if _accepts(base, replicas)]
+    accepted = [replicas for replicas in counts if accepts(base, replicas)]
     found: dict[Step, Scenario] = {}
     for step in steps:
         changes: dict[str, Any] = {}
@@ -270,7 +267,17 @@ def _scenarios(
     return found
 
 
-def _accepts(base: Scenario, replicas: int) -> bool:
+def with_clocks(base: Scenario) -> Scenario:
+    """Return the scenario with the smallest bounds on wall clocks, if its protocol reads them."""
+    needs = base.protocol.tags.needs
+    if not any(need in CLOCK_NEEDS for need in needs):
+        return base
+    # Within one tick, a wait for the clock's uncertainty ends only if there is none.
+    skew_max = 0 if "bounded_clock" in needs else base.skew_max
+    return msgspec.structs.replace(base, clock_max=1, skew_max=skew_max)
+
+
+def accepts(base: Scenario, replicas: int) -> bool:
     """Return whether the protocol's parameters, and all that names replicas, suit so many."""
     try:
         list(msgspec.structs.replace(base, replicas=replicas).system().initial())
@@ -281,7 +288,7 @@ def _accepts(base: Scenario, replicas: int) -> bool:
 
 def _can_start_elected(base: Scenario) -> bool:
     elected = msgspec.structs.replace(base, timeouts_max=f"{ELECTION}=1", prologue=ELECTED)
-    return _accepts(elected, base.replicas)
+    return accepts(elected, base.replicas)
 
 
 def _is_walk(attempt: Attempt) -> bool:

@@ -90,6 +90,12 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         clocks (`concur.verify.nodes.clocks`).
     skew_max : int or None
         The largest error of a wall clock, in ticks. None makes the clocks independent.
+    reaches : str
+        Observations to look for, as in "leader=2,sealed". See `Verification.exercised`.
+    timed : bool
+        Whether to keep the parameters that rely on clock rates, such as leases, instead of using
+        `Protocol.untimed`. The bounds must then keep any grantor from waiting out a lease, or the
+        checker finds a stale read at a holder whose clock has stopped.
 
     Examples
     --------
@@ -115,9 +121,12 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     prologue: Sequence[str] = ()
     clock_max: int = 0
     skew_max: int | None = None
+    reaches: str = ""
+    timed: bool = False
 
     def __post_init__(self) -> None:
-        msgspec.structs.force_setattr(self, "protocol", as_protocol(self.protocol).untimed())
+        given = as_protocol(self.protocol)
+        msgspec.structs.force_setattr(self, "protocol", given if self.timed else given.untimed())
         if self.machine == "":
             msgspec.structs.force_setattr(self, "machine", default_machine(self.protocol))
         properties = checked_properties(self.protocol, self.properties)
@@ -141,7 +150,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     def system(self) -> NodeSystem:
         """Build the model of the protocol within these bounds. Raises BadInput."""
         protocol = self.protocol.validate(self.replicas)
-        _reject_unsupported(protocol, self.replicated, CLOCK_NEEDS if self.clock_max else ())
+        offered = CLOCK_NEEDS if self.clock_max else ()
+        _reject_unsupported(protocol, self.replicated, offered, timed=self.timed)
         whole("ticks_max", self.ticks_max, 0, BOUND_MAX)
         machine, asked, allowed = self.replicated, self.asked(), self.allowed()
         protocol.require_served(machine.name, (type(one) for script in asked for one in script))
@@ -159,6 +169,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             min(map(protocol.crash_tolerance, voters)),
             protocol.tags.consistency,
             tiers_of(protocol, config),
+            bounds_of("reaches", self.reaches, ()),
         )
         hosts = _hosts(config, roles if orders else ordinary)
         nodes = tuple(id for host in hosts for id, _ in host)
@@ -255,7 +266,7 @@ def _hosts(config: Config, roles: tuple[Role, ...]) -> list[Slots]:
 
 
 def _reject_unsupported(
-    protocol: Protocol, machine: Machine[Any, Any], offered: tuple[str, ...]
+    protocol: Protocol, machine: Machine[Any, Any], offered: tuple[str, ...], *, timed: bool
 ) -> None:
     if not machine.pure:
         raise BadInput(
@@ -269,7 +280,7 @@ def _reject_unsupported(
         if set(needs) <= set(CLOCK_NEEDS):
             how = "requires a bound: set clock_max (--clock) to at least 1"
         raise BadInput(f"{what} needs {', '.join(needs)}, which {how}")
-    if getattr(protocol, "reads", "") == "lease":
+    if getattr(protocol, "reads", "") == "lease" and not timed:
         raise BadInput(
             f"{what}: reads 'lease' depend on clock rates, which the model checker does not "
             "bound; expected another value of reads"

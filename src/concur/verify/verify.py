@@ -95,6 +95,9 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
         The trace with its packed states.
     answered : bool
         Whether every command succeeded in at least one explored run.
+    exercised : bool
+        As `answered`. With `Scenario.reaches`, one run must also have answered all commands and
+        made those observations.
     """
 
     protocol: str
@@ -117,6 +120,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     caveat: str = ""
     moments: tuple[Moment, ...] = ()
     answered: bool = False
+    exercised: bool = False
 
     def __str__(self) -> str:
         detail = f": {self.property}: {self.reason}" if self.property else ""
@@ -420,6 +424,7 @@ def _search(
         caveat=caveat,
         moments=found.trace,
         answered=system.all_answered(),
+        exercised=system.exercised(),
     )
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from concur.cli.options import RUN, WORLD, Json, Seed, Settings, seeds_of, with_settings
-from concur.cli.verify.progress import Search, search_growing
+from concur.cli.verify.progress import Search, search_many
 from concur.cli.verify.report import Report, print_report, readable
 from concur.errors import BadInput
 
@@ -144,8 +144,8 @@ def verify(
         bool | None,
         _search(
             "Increase replicas, commands, timeouts and crashes step by step, except those given, "
-            "and report the largest bounds exhausted. Default: only if no bound or search option "
-            "is given.",
+            "and report the largest bounds exhausted. --no-grow makes one search, even if no "
+            "bound is given.",
             flag="--grow/--no-grow",
         ),
     ] = None,
@@ -218,9 +218,10 @@ def verify(
 ) -> int:
     """Explore every order of messages, timeouts and faults, within bounds.
 
-    Without bounds, it grows them step by step until the budget is spent,
-    and reports the largest that it exhausted. With any bound, it makes one
-    search, and the other bounds have the defaults shown below.
+    Without bounds, it spends the budget on the small scenarios that the
+    protocol declares, and says which it exhausted and which it only sampled.
+    With any bound, it makes one search, and the other bounds have the
+    defaults shown below.
 
     Checks every state against the consistency model and the properties
     that the protocol declares, the invariants of its nodes, validity, and
@@ -230,8 +231,12 @@ def verify(
     1: a violation, with its trace. 2: bad input. 3: unknown, because a limit
     on time, states or memory was reached. 130: stopped by Ctrl-C.
     """
+    from msgspec.structs import replace
+
     from concur.cli.verify.options import budget_of, reductions_of, scenario_of, strategy_of
     from concur.protocols import as_protocol
+    from concur.verify.exercising import run_exercises
+    from concur.verify.growth import grow as grow_bounds
 
     given = [name for name in (*BOUNDS, *SINGLE_SEARCH) if _was_typed(context, name)]
     if grow and (conflicting := [name for name in given if name in SINGLE_SEARCH]):
@@ -287,9 +292,13 @@ def verify(
             processes=processes,
             fingerprints=fingerprints,
         )
-    if grow or (grow is None and not given):
-        growth = search_growing(scenario, given, budget, number)
+    if grow:
+        growth = search_many(partial(grow_bounds, scenario, budget, fixed=given), number)
         report = Report(growth.result.scenario, growth.result.found, number, growth)
+    elif grow is None and not given:
+        base = replace(scenario, protocol=one, timed=True)
+        done = search_many(partial(run_exercises, base, budget), number)
+        report = Report(done.result.scenario, done.result.found, number, exercised=done)
     else:
         report = Report(scenario, search.run(query), number)
         report.response = search.response

@@ -2,14 +2,12 @@
 
 import os
 import re
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from concur.errors import BadInput, between, whole
 
 if TYPE_CHECKING:
     from concur.base import Protocol
-    from concur.machines import Machine
     from concur.verify import Budget, Scenario
 
 BUDGET_S_MAX = 1e6
@@ -20,8 +18,6 @@ MEMORY_SHARE = 0.75
 
 UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 SIZE = re.compile(r"(\d{1,15}(?:\.\d{1,6})?)\s*([kmgt]?)(i?)b", re.ASCII | re.IGNORECASE)
-STRING = r'"(?:[^"\\]|\\.)*"'
-WORD = re.compile(rf'{STRING}|\[(?:{STRING}|[^\s;"])*\]|[;,]|[^\s;,"]+')
 
 
 def scenario_of(
@@ -37,15 +33,16 @@ def scenario_of(
     """Return the scenario that the options describe. `bounds` go to `Scenario` unchanged."""
     from concur.machines import machine as machine_named
     from concur.verify import Scenario
+    from concur.verify.nodes.script_text import parse_scripts, syntax_of
     from concur.workloads import default_machine
 
     state = machine_named(machine or default_machine(protocol))
-    scripts = _commands(commands, state)
+    scripts = int(commands) if _is_number(commands) else parse_scripts(commands, state)
     if isinstance(scripts, int):
         if state.name not in ("kv", "transactions"):
             raise BadInput(
                 f"--commands {commands}: machine {state.name} needs a script for each client, "
-                f"made of {_known(state)}"
+                f"made of {syntax_of(state)}"
             )
         client_count = 2 if clients is None else clients
     else:
@@ -114,55 +111,6 @@ def reductions_of(text: str | None) -> Any:
             names = ", ".join(("all", "none", *known))
             raise BadInput(f"--reductions {name!r}: expected some of {names}")
     return tuple(known[name] for name in requested)
-
-
-# --- commands -------------------------------------------------------------------------------------
-
-
-def _commands(text: str, machine: "Machine[Any, Any]") -> int | tuple[tuple[Any, ...], ...]:
-    """Parse a number of commands, or one script for each client: `put x a, get x; get x`."""
-    if _is_number(text):
-        return int(text)
-    return tuple(tuple(_script(words, machine)) for words in _split(text, ";"))
-
-
-def _script(words: list[str], machine: "Machine[Any, Any]") -> Iterator[Any]:
-    from concur.base import parse_value
-    from concur.messages import encode
-
-    for command in _split(" ".join(words), ",") if words else ():
-        typed = " ".join(command)
-        if not command:
-            raise BadInput(f"--commands: an empty command, expected {_known(machine)}")
-        arguments = [parse_value(word, "--commands") for word in command[1:]]
-        try:
-            yield machine.decode(encode([command[0], *arguments]))
-        except BadInput:
-            raise BadInput(
-                f"--commands: {typed!r} is not a command of {machine.name}, expected a number, or "
-                f"{_known(machine)}"
-            ) from None
-
-
-def _split(text: str, mark: str) -> list[list[str]]:
-    """Split `text` at each `mark` into lists of words. A string or a list is one word."""
-    if text.count('"') % 2:
-        raise BadInput(f"--commands {text!r}: unclosed quotation mark")
-    parts: list[list[str]] = [[]]
-    for word in WORD.findall(text):
-        if word == mark:
-            parts.append([])
-        else:
-            parts[-1].append(word)
-    return parts
-
-
-def _known(machine: "Machine[Any, Any]") -> str:
-    """Return the syntax of a machine's commands, for error messages."""
-    return ", ".join(
-        " ".join((str(kind.__struct_config__.tag), *map(str.upper, kind.__struct_fields__)))
-        for kind in machine.commands
-    )
 
 
 # --- bounds ---------------------------------------------------------------------------------------

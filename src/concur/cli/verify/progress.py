@@ -1,17 +1,16 @@
 """Run the searches of `concur verify` with a progress line, and a partial result if they stop."""
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from concur._internal.plural import counted
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.verify import Budget, Progress, Scenario, Verification
-    from concur.verify.growth import Growth
     from concur.verify.liveness.response import Response
 
 OPTION_NAMES = {
@@ -25,13 +24,12 @@ OPTION_NAMES = {
 """The option for each `Scenario` field whose name it replaces in error messages."""
 FIELD = re.compile(rf"^({'|'.join(OPTION_NAMES)})(?=[:,])")
 
+Found = TypeVar("Found")
 
-def search_growing(
-    base: "Scenario", fixed: Collection[str], budget: "Budget", seed: int
-) -> "Growth":
-    """Run `concur.verify.growth.grow` with one progress line for all its searches."""
+
+def search_many(searches: Callable[..., Found], seed: int) -> Found:
+    """Call `searches`, which is `grow` or `run_exercises`, with one progress line for them all."""
     from concur.cli.terminal import ticking
-    from concur.verify.growth import grow
 
     numbers = count(1)
     with ticking("verifying") as show:
@@ -41,7 +39,7 @@ def search_growing(
             query = partial(search.holds, seed=seed, **how)
             return search.attempt(query, lambda text: show(f"search {number}, {text}"))
 
-        return grow(base, budget, fixed=fixed, check=check)
+        return searches(check=check)
 
 
 class Search:

@@ -9,6 +9,7 @@ from concur._internal.plural import counted
 if TYPE_CHECKING:
     from concur.verify import Scenario, Verification
     from concur.verify.counterexamples.counterexample import Counterexample
+    from concur.verify.exercising import Exercised, Outcome
     from concur.verify.growth import Attempt, Growth
     from concur.verify.liveness.response import Response
 
@@ -29,13 +30,19 @@ SHOWN_MAX = 40
 class Report:
     """The result of a search, with its counterexample if there is one.
 
-    `response` is set for a liveness check. With `growth`, `found` is the search that decides the
-    verdict. `interrupted` means that Ctrl-C was pressed at any stage.
+    `response` is set for a liveness check. With `growth` or `exercised`, `found` is the search that
+    decides the verdict. `interrupted` means that Ctrl-C was pressed at any stage.
     """
 
     def __init__(
-        self, scenario: "Scenario", found: "Verification", seed: int, growth: "Growth | None" = None
+        self,
+        scenario: "Scenario",
+        found: "Verification",
+        seed: int,
+        growth: "Growth | None" = None,
+        exercised: "Exercised | None" = None,
     ) -> None:
+        self.exercised = exercised
         self.growth = growth
         self.scenario = scenario
         self.found = found
@@ -45,7 +52,8 @@ class Report:
         self.minimised = False
         self.transcript = ""
         self.events: tuple[str, ...] = ()  # the trace, with messages rendered as in transcripts
-        self.interrupted = found.stopped_by == "interrupted" or bool(growth and growth.interrupted)
+        many = growth or exercised
+        self.interrupted = found.stopped_by == "interrupted" or bool(many and many.interrupted)
 
     @property
     def broken(self) -> str:
@@ -89,6 +97,8 @@ def print_report(report: Report, *, json: bool) -> None:
         print(f"concur: stopped after {met}", file=sys.stderr)
     elif report.growth is not None and report.growth.interrupted:
         print("concur: stopped before larger bounds were searched", file=sys.stderr)
+    elif report.exercised is not None and report.exercised.interrupted:
+        print("concur: stopped before all scenarios were searched", file=sys.stderr)
 
 
 def _as_json(report: Report) -> dict[str, Any]:
@@ -116,11 +126,26 @@ def _as_json(report: Report) -> dict[str, Any]:
         "transcript": report.transcript,
         **_liveness_json(report.response),
         **({"searches": list(map(_search, report.growth.attempts))} if report.growth else {}),
+        **(_exercises_json(report.exercised) if report.exercised else {}),
     }
 
 
-def _search(attempt: "Attempt") -> dict[str, Any]:
-    """Return the JSON for one search of growing bounds."""
+def _exercises_json(done: "Exercised") -> dict[str, Any]:
+    searches = [_search(one) | {"scenario": one.exercise.name} for one in done.attempts]
+    return {"searches": searches, "scenarios": _by_status(done), "skipped": done.skipped}
+
+
+def _by_status(done: "Exercised") -> dict[str, list[str]]:
+    """Return the names of the exercises with each status."""
+    names: dict[str, list[str]] = {"exhausted": [], "only sampled": [], "not exercised": []}
+    for one in done.attempts:
+        names.setdefault(one.status, []).append(one.exercise.name)
+    names["not exercised"] += done.skipped
+    return names
+
+
+def _search(attempt: "Attempt | Outcome") -> dict[str, Any]:
+    """Return the JSON for one of several searches."""
     found = attempt.found
     keys = ("verdict", "exhausted", "answered", "bounds", "unique_states", "seconds", "strategy")
     return {
@@ -160,7 +185,19 @@ def _print(report: Report) -> None:
     elif found.verdict == "unknown":
         limit = "" if found.reason else found.stopped_by  # with a reason, no budget was the cause
         headline += f": {STOPPED.get(limit, 'the search is incomplete')}"
+    exercised = None if found.verdict == "violated" else report.exercised
+    if exercised is not None:
+        parts = [
+            f"{how}: {', '.join(names)}" for how, names in _by_status(exercised).items() if names
+        ]
+        headline += f" ({'; '.join(parts)})"
     echo(headline, COLOURS[found.verdict])
+    if exercised is not None:
+        echo(
+            "\n".join(
+                ["", *_exercises(exercised), "", f"{exercised.result.exercise.name}, in detail:"]
+            )
+        )
     for line in (report.reason or found.caveat).splitlines():
         echo(f"  {line}")
     if report.transcript or report.trace:
@@ -207,9 +244,7 @@ def _searches(growth: "Growth") -> Iterator[str]:
         start = "prologue" if attempt.scenario.prologue else "initial"
         cells = (bounds["replicas"], script(attempt.scenario), bounds["timeouts"], bounds["crash"])
         rows.append([*map(str, cells), start, f"{found.unique_states:,}", result])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        yield "  ".join(map(str.ljust, row, widths)).rstrip()
+    yield from _aligned(rows)
     prologues = {attempt.scenario.prologue for attempt in growth.frontier()} - {()}
     for prologue in prologues:
         yield f"prologue: {'; '.join(prologue)}"
@@ -217,6 +252,36 @@ def _searches(growth: "Growth") -> Iterator[str]:
         "No row has a violation, but only the exhausted rows are proved. All other bounds are as "
         "above. A larger --budget-s may go further."
     )
+
+
+def _exercises(done: "Exercised") -> Iterator[str]:
+    """Yield a table of the exercises, and what each left out."""
+    rows = [["scenario", "result", "states", "timeouts", "crashes", "commands"]]
+    notes = [f"{name}: not run: {why}" for name, why in done.skipped.items()]
+    for one in done.attempts:
+        bounds, name = one.found.bounds, one.exercise.name
+        cells = (
+            name,
+            one.status,
+            f"{one.found.unique_states:,}",
+            bounds["timeouts"],
+            bounds["crash"],
+        )
+        rows.append([*map(str, cells), script(one.scenario).strip("; ")])
+        if one.status == "not exercised":
+            seen = f"no run served all commands and observed {one.scenario.reaches}"
+            notes.append(f"{name}: {seen if one.found.answered else 'a command never succeeded'}")
+        if bounds["parameters"] != done.result.found.bounds["parameters"]:
+            notes.append(
+                f"{name}: parameters {_listed(bounds['parameters']) or 'at their defaults'}"
+            )
+    yield from (*_aligned(rows), *notes)
+    yield "Only the exhausted scenarios are proved. Most start after a prologue (see --json)."
+
+
+def _aligned(rows: list[list[str]]) -> list[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
 def readable(example: "Counterexample") -> tuple[str, ...]:

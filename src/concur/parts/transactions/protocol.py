@@ -6,6 +6,7 @@ from typing import Any, ClassVar, TypeVar
 
 from concur.base import Protocol, Role, parameter
 from concur.effects import Decide, Observe
+from concur.exercises import Exercise, standard_exercises
 from concur.messages import digest
 from concur.node import Config, Node
 from concur.parts.parameters import LogProtocol, scaled_timeouts
@@ -113,6 +114,14 @@ class CommitProtocol(ShardedProtocol):
 
     def properties(self) -> tuple[Property, ...]:
         return (AtomicCommitment(),)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        """The idle second client makes each transaction span two keys, and so two shards."""
+        return standard_exercises(
+            self.tags,
+            Exercise("two-shard commit", "put x a;", "committed"),
+            Exercise("recovery", "put x a;", "transaction_recovery", "recovery=2"),
+        )
 
 
 S = TypeVar("S", bound=ShardedProtocol)

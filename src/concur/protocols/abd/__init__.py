@@ -67,6 +67,7 @@ A replica queues nothing, and keeps nothing about a client.
 from typing import Any, ClassVar
 
 from concur.base import Circumstances, Protocol, Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
 from concur.properties import Property
@@ -130,6 +131,11 @@ class ABD(Protocol):
     # Mutants replace one of these and nothing else.
     replica: ClassVar[type[Node[Any]]] = Replica
     client: ClassVar[type[Node[Any]]] = Client
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags, Exercise("write-back", "put x a; get x", "read_written_back", 0)
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -76,7 +76,10 @@ chain at once, and writes wait for it; so they do for a spare. The set of replic
 from collections.abc import Iterable
 from typing import ClassVar, Self
 
+from msgspec.structs import replace
+
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.protocols.chain_replication.client import ChainClient
@@ -149,6 +152,13 @@ class ChainReplication(shared.BatchedProtocol):
                 f"{replicas}: a chain has at least a majority of the replicas"
             )
         yield from shared.timeout_problems(self.heartbeat_s, self.election_timeout_s)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        """Keep the leases, except where any timer may fire and so one may be waited out."""
+        reports = "election@m1=2,heartbeat@r1=3,heartbeat@r2=3"  # enough to remove the tail
+        removal = Exercise("lease", "get x", "lease_awaited", reports)
+        found = standard_exercises(self.tags, removal, timeouts=0, failover="election=1")
+        return tuple(replace(one, timed=not one.sampled) for one in found)
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -72,6 +72,7 @@ its disk rejoins once all others of its row and column have responded.
 from typing import ClassVar
 
 from concur.base import Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.protocols.compartmentalized_paxos.acceptor import Acceptor
@@ -154,6 +155,11 @@ class CompartmentalizedPaxos(shared.HeartbeatProtocol):
     replica: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Replica
     leader: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Leader
     client: ClassVar[type[Node["CompartmentalizedPaxos"]]] = GridClient
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags, start=("election@l1",), failover="election@l2=1,heartbeat@l2=2,retry=1"
+        )
 
     def roles(self) -> tuple[Role, ...]:
         roles = (

@@ -75,6 +75,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from concur.base import Role, Tags, parameter
+from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.properties import Property
@@ -130,6 +131,15 @@ class EPaxos(shared.HeartbeatProtocol):
         """Return how many of `replicas` can be down while the fast path remains available."""
         failures = self.crash_tolerance(replicas)
         return min(failures, (replicas - failures + 1) // 2)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags,
+            Exercise("conflict of 2 replicas", CONFLICT, "slow_path", 0, replicas=2),
+            Exercise("recovery of 2 replicas", "put x a", "recovery", "recover=1", replicas=2),
+            Exercise("conflict", CONFLICT, "slow_path", 0),
+            Exercise("recovery", "put x a", "recovery", "recover=1"),
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (

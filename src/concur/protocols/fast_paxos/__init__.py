@@ -67,6 +67,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from concur.base import Role, parameter
+from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.node import Node
 from concur.protocols.fast_paxos.client import FastClient
 from concur.protocols.fast_paxos.promises import promises
@@ -133,6 +134,11 @@ class FastPaxos(MultiPaxos):
             "collided or missed a fast quorum, and needed recovery": writes * recovered // total,
             "took a classic round, after the coordinator fell back": writes * classic // total,
         }
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags, Exercise("conflict", CONFLICT, "collision"), failover="election=1"
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (

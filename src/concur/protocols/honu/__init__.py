@@ -71,6 +71,7 @@ from collections.abc import Iterable
 from typing import Any, ClassVar, Self
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.bandits import EPSILON_MIN, STRATEGIES
 from concur.parts.parameters import RESEND_S, LogProtocol, scaled_timeouts
@@ -202,6 +203,11 @@ class Honu(SwimProtocol):
     # Mutants replace one of these and nothing else.
     replica: ClassVar[type[Node[Any]]] = Replica
     client: ClassVar[type[Node[Any]]] = Client
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags, Exercise("conflict", "put x a; put x b, get x", "conflict", "exchange=1")
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -99,6 +99,7 @@ from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.node import Node
 from concur.protocols.jit_paxos.client import JITClient
 from concur.protocols.jit_paxos.replica import Replica
@@ -171,6 +172,11 @@ class JITPaxos(ViewstampedReplication):
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return no groups. Session names break timestamp ties, so clients are not symmetric."""
         return ()
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags, Exercise("conflict", CONFLICT, "guessed_wrong"), failover="view=1"
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -81,7 +81,8 @@ remains without it. Clients report an indefinite outcome at their deadline.
 from collections.abc import Iterable
 from typing import ClassVar
 
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
@@ -155,9 +156,11 @@ class Mu(shared.BatchedProtocol):
                 "+ pipeline_max), or slots that a lagging replica needs would be overwritten"
             )
 
-    def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
-        """Return only the clients as symmetric, because the replica with the lowest id leads."""
-        return (world.config.role("client"),)
+    def exercises(self) -> tuple[Exercise, ...]:
+        led = "look@r1", "permission@r1", "permission@r2"
+        suspected = *led, "look@r2*15"  # enough unanswered polls to take r1 for dead
+        change = Exercise("leader change", "put x a", "leader=2", "permission=3", suspected)
+        return standard_exercises(self.tags, change, start=led)
 
     def roles(self) -> tuple[Role, ...]:
         return (

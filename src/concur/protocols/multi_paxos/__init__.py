@@ -68,6 +68,7 @@ from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
 from concur.errors import BadInput
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
@@ -176,6 +177,9 @@ class MultiPaxos(shared.HeartbeatProtocol):
         apart = asymmetric_replicas(world)
         passive = (m for m in members if m not in apart and not world.rings("election", m))
         return tuple(passive), world.config.role("client")
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, failover="election=1")
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -75,6 +75,7 @@ from collections.abc import Iterable
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.ordered import Sequencer
 from concur.parts.parameters import LogProtocol, log_size_problems, timeout_problems
@@ -132,6 +133,13 @@ class NOPaxos(LogProtocol):
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return only the clients as symmetric, because leadership rotates in id order."""
         return (world.config.role("client"),)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags,
+            Exercise("gap", CONFLICT, "gap_agreement", "drop=2,retry=1"),
+            failover="leader=1",
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -60,6 +60,7 @@ from collections.abc import Iterable
 from typing import ClassVar
 
 from concur.base import Circumstances, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.pig_paxos.replica import PigReplica
@@ -122,3 +123,10 @@ class PigPaxos(MultiPaxos):
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return only the clients: a replica's position decides its group and its turn to relay."""
         return (world.config.role("client"),)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags,
+            Exercise("relay timeout", "put x a", "relay_timeout", "relay=1", replicas=5),
+            failover="election=1",
+        )

@@ -112,6 +112,7 @@ from collections.abc import Iterable
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
@@ -222,6 +223,9 @@ class Raft(shared.HeartbeatProtocol):
         return not issubclass(role.node, Replica) or (
             self.pre_vote or self.check_quorum or world.orders or world.wipes
         )
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, failover="election=2")
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -44,6 +44,7 @@ again. `concur.protocols.raft` and `concur.parts.transactions` have the other li
 """
 
 from concur.base import Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.parts.transactions.protocol import SHARDS, VERSIONS_MAX, CommitProtocol
 from concur.properties import LeaderUniqueness, Property
 from concur.protocols.raft import Raft
@@ -92,3 +93,13 @@ class TwoPhaseCommit(CommitProtocol):
 
     def properties(self) -> tuple[Property, ...]:
         return (*super().properties(), LeaderUniqueness())
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(
+            self.tags,
+            Exercise("two-shard commit", "put x a;", "committed"),
+            Exercise("leader change", "put x a", "leader=3", "commit-wait=2,election=2"),
+            Exercise("recovery", "put x a;", "transaction_recovery", "commit-wait=2,recovery=2"),
+            start=("raft/election@r1", "raft/election@s1"),
+            timeouts="commit-wait=2",
+        )

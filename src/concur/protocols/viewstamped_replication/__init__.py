@@ -126,6 +126,7 @@ name any are rejected.
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
@@ -187,6 +188,9 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
         determines the primary of each view (section 4).
         """
         return (world.config.role("client"),)
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, failover="view=1")
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -79,6 +79,7 @@ on.
 from typing import ClassVar
 
 from concur.base import Circumstances, Role, Tags, parameter
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.properties import Property
@@ -124,6 +125,9 @@ class Zab(shared.HeartbeatProtocol):
 
     # Mutants replace the replica and nothing else.
     replica: ClassVar[type[Node["Zab"]]] = Replica
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        return standard_exercises(self.tags, failover="election=2")
 
     def roles(self) -> tuple[Role, ...]:
         return (

@@ -77,7 +77,7 @@ class CheckerState(msgspec.Struct, frozen=True, array_like=True):
     """The state of the observer.
 
     It stops changing after a `violation`, or once the run is `out_of_scope` because too many
-    replicas are in `state_lost`.
+    replicas are in `state_lost`. `reached` counts the observations that `Checker.reaches` names.
     """
 
     clients: tuple[ClientHistory, ...]
@@ -86,6 +86,7 @@ class CheckerState(msgspec.Struct, frozen=True, array_like=True):
     violation: Violation | None = None
     out_of_scope: bool = False
     leader_logs: LeaderLogs = LeaderLogs()
+    reached: tuple[int, ...] = ()
 
 
 def guarantee(consistency: str) -> str:
@@ -98,7 +99,8 @@ class Checker(Observer):
 
     `scripts` maps each client id to its commands. `state_loss_max` is the number of replicas that
     may be without their promised state at the same time, and `tiers` bound the other servers. A run
-    that exceeds a bound is outside the protocol's fault model and is not checked further.
+    that exceeds a bound is outside the protocol's fault model and is not checked further. The
+    observations in `reaches` are counted, each up to its number.
     """
 
     def __init__(
@@ -109,6 +111,7 @@ class Checker(Observer):
         state_loss_max: int,
         consistency: str = "linearizable",
         tiers: tuple[Tier, ...] = (),
+        reaches: dict[str, int] | None = None,
     ) -> None:
         self.scripts = scripts
         self.machine = machine
@@ -116,12 +119,13 @@ class Checker(Observer):
         self.state_loss_max = state_loss_max
         self.consistency = consistency
         self.tiers = tiers
+        self.reaches = reaches or {}
         self._clients = {id: at for at, id in enumerate(scripts)}
         self._bodies = [[machine.encode(c) for c in script] for script in scripts.values()]
 
     def watches(self, observed: Observe) -> bool:
         """Return whether a property needs this observation. Fewer events mean fewer states."""
-        if observed.name in (LEADER, RECOVERED):
+        if observed.name in (LEADER, RECOVERED) or observed.name in self.reaches:
             return True
         return any(
             Observe in checked.watches and type(checked) is not LeaderUniqueness
@@ -130,7 +134,8 @@ class Checker(Observer):
 
     def initial(self) -> CheckerState:
         clients = tuple(ClientHistory() for _ in self.scripts)
-        return CheckerState(clients, tuple(checked.initial() for checked in self.properties))
+        folds = tuple(checked.initial() for checked in self.properties)
+        return CheckerState(clients, folds, reached=(0,) * len(self.reaches))
 
     def after(self, value: CheckerState, place: int, event: NodeEvent | Violation) -> CheckerState:
         if value.violation is not None or value.out_of_scope:
@@ -148,6 +153,10 @@ class Checker(Observer):
             except Broken as broken:
                 return self._violated(value, LEADER_COMPLETENESS, str(broken))
         if isinstance(effect, Observe):
+            if effect.name in self.reaches:
+                counts = zip(self.reaches.items(), value.reached, strict=True)
+                reached = tuple(min(n + (name == effect.name), most) for (name, most), n in counts)
+                value = msgspec.structs.replace(value, reached=reached)
             if effect == LOST:
                 lost = value.state_lost.add(event.node)
                 too_many = not is_tolerated(set(lost), self.state_loss_max, self.tiers)
@@ -172,6 +181,12 @@ class Checker(Observer):
         if verdict.valid is not False:
             raise TooMany(f"the {name} check of a history is undecided: {verdict.reason}")
         return name, verdict.reason
+
+    def is_exercised(self, value: CheckerState) -> bool:
+        """Return whether every command has its answer, and all of `reaches` has been observed."""
+        answered = sum(one.type != INFO for client in value.clients for one in client.completed)
+        everything = sum(map(len, self.scripts.values())), *self.reaches.values()
+        return (answered, *value.reached) == everything
 
     def verdict(self, clients: tuple[ClientHistory, ...]) -> Verdict:
         """Check the clients' history against the protocol's consistency model."""

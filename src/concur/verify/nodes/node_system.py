@@ -124,6 +124,12 @@ class NodeSystem(System):
         }
         return len(succeeded) == sum(map(len, self.observer.scripts.values()))
 
+    def exercised(self) -> bool:
+        """Return whether some run seen so far has reached the point of the scenario."""
+        assert isinstance(self.observer, Checker)
+        reached = map(self.observer.is_exercised, self._observed.values)
+        return self.all_answered() and (not self.observer.reaches or any(reached))
+
     def histories(self) -> int:
         """Return the number of distinct observer states."""
         return len(self._observed)

@@ -1,0 +1,184 @@
+"""Spend a budget on the exercises that a protocol declares. This is the default of `concur verify`.
+
+Each exercise first gets a short breadth-first search. Random walks then sample those that were not
+exhausted, and their searches are repeated with the rest of the time. The first violation ends it.
+"""
+
+import gc
+from collections.abc import Callable, Iterator
+from time import perf_counter
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from concur.errors import BadInput
+from concur.exercises import Exercise
+from concur.machines import KeyValue
+from concur.verify.bounds import bounds_of
+from concur.verify.budget import Budget
+from concur.verify.growth import ELECTION, accepts, with_clocks
+from concur.verify.nodes.clients import translated
+from concur.verify.nodes.prefix import QUIET
+from concur.verify.nodes.script_text import parse_scripts
+from concur.verify.scenario import Scenario
+from concur.verify.verify import WALKS, SearchStrategy, Verification, verify_scenario
+
+FIRST_PASS_SHARE = 1 / 4
+"""The share of the time for all the first searches together."""
+WALKS_SHARE = 1 / 8
+"""The share for the walks of each `sampled` exercise, and for those of all the others together."""
+TIMEOUTS_MAX = 3
+"""The most timeouts that an exercise gets if it leaves their number open."""
+
+Status = Literal["violated", "exhausted", "only sampled", "not exercised"]
+
+
+class Outcome(NamedTuple):
+    """The most telling search of one exercise."""
+
+    exercise: Exercise
+    scenario: Scenario
+    found: Verification
+
+    @property
+    def status(self) -> Status:
+        """An exercise counts as exhausted or sampled only if some run reached its point."""
+        if self.found.verdict == "violated":
+            return "violated"
+        if not self.found.exercised:
+            return "not exercised"
+        return "exhausted" if self.found.exhausted else "only sampled"
+
+
+class Exercised(NamedTuple):
+    """The outcomes in declared order, and the reason for each exercise that could not be run."""
+
+    attempts: tuple[Outcome, ...]
+    skipped: dict[str, str]
+    interrupted: bool = False
+
+    @property
+    def result(self) -> Outcome:
+        """The violation, or else the largest exhausted exercise. Without either it is "unknown"."""
+        best = max(self.attempts, key=_rank)
+        if best.status in ("violated", "exhausted"):
+            return best
+        return best._replace(found=replace(best.found, verdict="unknown", exhausted=False))
+
+
+def run_exercises(
+    base: Scenario, budget: Budget, check: Callable[..., Verification] = verify_scenario
+) -> Exercised:
+    """Search the exercises of `base.protocol`, until one is violated or `budget` is spent.
+
+    `base` has the machine and the properties, and is `timed` to keep the protocol's parameters. The
+    seconds of `budget` are for all searches together; its states and bytes limit each one. `check`
+    is called like `verify_scenario`. Raises BadInput if no exercise can be run.
+
+        run_exercises(Scenario(protocol="raft", timed=True), Budget(60)).result.found.verdict
+    """
+    ladders, skipped = {}, {}
+    for exercise in base.protocol.exercises():
+        try:
+            ladders[exercise] = list(_scenarios(base, exercise))
+            list(ladders[exercise][0].system().initial())
+        except BadInput as error:  # such as a number of replicas that the parameters rule out
+            ladders.pop(exercise, None)
+            skipped[exercise.name] = str(error)
+    if not ladders:
+        raise BadInput(next(iter(skipped.values()), f"{base.protocol.label} has no exercises"))
+    outcomes: dict[Exercise, Outcome] = {}
+    total_s = float("inf") if budget.seconds is None else budget.seconds
+    deadline = perf_counter() + total_s
+
+    def search(exercise: Exercise, strategy: SearchStrategy, seconds: float) -> None:
+        seconds = max(min(seconds, deadline - perf_counter()), 0.0)
+        within = replace(budget, seconds=None if budget.seconds is None else seconds)
+        if strategy == "walks" and within.seconds is None:
+            within = replace(within, states=budget.states or WALKS)  # walks never end by themselves
+        ladder = ladders[exercise]
+        new = Outcome(exercise, ladder[0], check(ladder[0], strategy=strategy, budget=within))
+        outcomes[exercise] = max(new, outcomes.get(exercise, new), key=_rank)
+        gc.collect()  # the next search needs the memory of this one
+        if new.found.stopped_by == "interrupted":
+            raise KeyboardInterrupt
+        if new.status == "violated":
+            raise _Violated
+        is_final = new.found.exhausted or strategy == "walks"
+        if is_final and not outcomes[exercise].found.exercised and ladder[1:]:
+            del ladder[0], outcomes[exercise]  # it may need another timeout
+            search(exercise, strategy, seconds / 2)
+
+    def unfinished() -> list[Exercise]:
+        return [one for one in ladders if one not in outcomes or not outcomes[one].found.exhausted]
+
+    interrupted = False
+    try:
+        for exercise in (searched := [one for one in ladders if not one.sampled]):
+            search(exercise, "breadth-first", total_s * FIRST_PASS_SHARE / len(searched))
+        others = sum(not one.sampled for one in unfinished())
+        for exercise in unfinished():
+            search(exercise, "walks", total_s * WALKS_SHARE / (1 if exercise.sampled else others))
+        again = [one for one in unfinished() if not one.sampled and budget.seconds]
+        for done, exercise in enumerate(again):
+            left_s = deadline - perf_counter()
+            search(exercise, "breadth-first", left_s / min(2, len(again) - done))
+    except _Violated:
+        pass
+    except KeyboardInterrupt:
+        if not outcomes:
+            raise
+        interrupted = True
+    skipped |= {one.name: "the search ended first" for one in ladders if one not in outcomes}
+    attempts = tuple(outcomes[one] for one in ladders if one in outcomes)
+    return Exercised(attempts, skipped, interrupted)
+
+
+class _Violated(Exception):
+    """Ends the searches."""
+
+
+def _rank(outcome: Outcome) -> tuple[int, ...]:
+    found = outcome.found
+    is_suspect = found.verdict == "unknown" and bool(found.caveat)  # a violation without a trace
+    return (
+        found.verdict == "violated",
+        is_suspect,
+        found.exercised,
+        found.exhausted,
+        found.unique_states,
+    )
+
+
+def _scenarios(base: Scenario, exercise: Exercise) -> Iterator[Scenario]:
+    """Yield the scenario of an exercise, once for each number of timeouts that it may need."""
+    scripts = parse_scripts(exercise.commands, KeyValue())
+    scenario = replace(
+        with_clocks(base),
+        replicas=exercise.replicas,
+        clients=len(scripts),
+        commands=translated(scripts, base.replicated, base.protocol),
+        faults=exercise.faults,
+        orders=exercise.orders,
+        reaches=exercise.reaches,
+        timed=exercise.timed,
+    )
+    start = (f"{ELECTION}@r1",) if exercise.start is None else exercise.start
+    while start and not accepts(_started(scenario, start, 0), scenario.replicas):
+        start = start[:-1]  # the protocol has no such timer, or not with these parameters
+    for timeouts in range(TIMEOUTS_MAX + 1) if exercise.timeouts is None else [exercise.timeouts]:
+        yield _started(scenario, start, timeouts)
+
+
+def _started(scenario: Scenario, start: tuple[str, ...], timeouts: int | str) -> Scenario:
+    """Return the scenario with the prologue that fires `start`, and bounds that allow that."""
+    prologue, limits = [QUIET], bounds_of("timeouts", timeouts, ()) if type(timeouts) is str else {}
+    for timer in start:
+        timer, _, times = timer.partition("*")
+        path, _, node = timer.partition("@")
+        prologue += [*[f"{node} timer {path}"] * int(times or 1), QUIET]
+        if (name := path.rpartition("/")[2]) not in limits:
+            limits.setdefault(f"{name}@{node}", 1)
+    named = ",".join(f"{timer}={limit}" for timer, limit in limits.items())
+    is_count = type(timeouts) is int and (timeouts or not named)
+    return replace(scenario, prologue=tuple(prologue), timeouts_max=timeouts if is_count else named)
