@@ -180,7 +180,7 @@ def _describe(plan: "Recovery") -> Iterator[str]:
     yield (
         f"STOP the old members ({', '.join(members)}), and keep each stopped until it is recovered "
         "or restored. With their old storage they cannot enter the new cluster, but a majority of "
-        "them would go on serving its own clients."
+        "them that does not reach it would go on serving its own clients."
     )
 
 

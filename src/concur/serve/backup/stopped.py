@@ -2,7 +2,7 @@
 
 import fcntl
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -135,10 +135,11 @@ class Storage:
         with self._noting_damage():
             if stored := books.read(disk):
                 book, self.facts["nodes"] = stored.book, stored.nodes
-        if (verdict := lineage.read(self.files)) and verdict.verdict:
-            self.facts["retired"] = verdict.why
-            if verdict.verdict == "diverged" and not self.salvage:
-                self.problems.append(f"it has diverged: {verdict.why}")
+        with suppress(Damaged) if self.salvage else self._noting_damage():
+            if (past := lineage.read(self.files)) and past.verdict:
+                self.facts["retired"] = past.why
+                if past.verdict == "diverged":
+                    raise Damaged(f"it has diverged: {past.why}")
         with self._noting_damage():
             # Like `seed.obtain`, fall back on the book: the log is meaningless without its seed.
             own = cluster_id.read(self.files)

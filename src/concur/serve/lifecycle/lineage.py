@@ -106,18 +106,11 @@ def _checksum(record: Record) -> str:
 
 
 def read(disk: Disk) -> Record | None:
-    """Return the stored record; None if it is missing or damaged. Raises Mismatch or OSError.
-
-    Without a record, storage covers no mark, so the peers that have one reject it.
-    """
-    try:
-        file = read_versioned(disk, FILE, _File, FORMAT)
-        if file is None or file.checksum == _checksum(file.record):
-            return file.record if file else None
-    except Damaged:
-        pass
-    log.error("%s: %s is damaged, and is ignored", disk, FILE)
-    return None
+    """Return the stored record, or None if there is none. Raises Damaged, Mismatch or OSError."""
+    file = read_versioned(disk, FILE, _File, FORMAT)
+    if file is not None and file.checksum != _checksum(file.record):
+        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch")
+    return None if file is None else file.record
 
 
 class Update(msgspec.Struct, frozen=True, array_like=True):
@@ -160,7 +153,11 @@ class Lineage(Service):
 
     def load(self) -> None:
         store, config = self.server.store, self.server.config
-        record = read(store.disk) or Record(History(env.wall_ns() // 10**6, store.kind == "wiped"))
+        record = Record(History(env.wall_ns() // 10**6, store.kind == "wiped"))
+        try:
+            record = read(store.disk) or record
+        except Damaged:  # a new history covers no mark, so a peer that has one rejects it
+            log.error("%s: %s is damaged, and is replaced", store.disk, FILE)
         runs = (*record.history.runs, (env.token(6), store.syncs_recovered))
         self.marks = dict(record.marks)
         self._store(replace(record, history=replace(record.history, runs=runs).latest(RUNS_MAX)))

@@ -32,6 +32,7 @@ class Remedy(StrEnum):
         "stop every node of the old cluster, move its storage away and restore the same backup "
         "on each"
     )
+    RESTORE_MISSING = "start the missing nodes, each with this backup restored in empty storage"
     LIST_ALL = "list all nodes of the new cluster in [nodes] on each of them, without `join`"
     LIST_MORE = "list the other nodes in its [nodes], or give it `join`"
     STOP_STRAY = "stop the nodes of the cluster that you do not want, and keep them stopped"

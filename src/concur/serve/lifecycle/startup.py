@@ -14,6 +14,7 @@ from concur.serve.backup import seed
 from concur.serve.description import Question, ask
 from concur.serve.lifecycle import lineage
 from concur.serve.lifecycle.newcomer import Newcomer
+from concur.serve.lifecycle.remedies import Outdated
 from concur.serve.lifecycle.table import (
     Action,
     Situation,
@@ -150,9 +151,16 @@ def _survey(server: "Server", disk: Disk, situation: Situation, asks: bool) -> S
 
 
 def _read_verdict(disk: Disk, situation: Situation) -> None:
-    record = lineage.read(disk)
+    try:
+        record = lineage.read(disk)
+    except Damaged as error:
+        # Only peers ask for the history, and only they can replace the storage.
+        if situation.protocol.tags.recovers_wiped and len(situation.own.book.nodes) > 1:
+            situation.storage, situation.problem = Storage.DAMAGED, error
+        return
     if record and record.verdict:
-        situation.storage, situation.problem = Storage(record.verdict), record.why
+        situation.storage = Storage(record.verdict)
+        situation.problem = (Outdated if record.verdict == "outdated" else Damaged)(record.why)
 
 
 async def _find_namesake(server: "Server", stored: Stored) -> str:
@@ -198,12 +206,12 @@ def open_store(server: "Server", arrival: Arrival | None) -> Store:
         try:
             return Store.open(*storage, durable=server.protocol.tags.durable)
         except Damaged as error:
-            situation.storage, situation.problem = Storage.DAMAGED, str(error)
+            situation.storage, situation.problem = Storage.DAMAGED, error
             missing = isinstance(error, Missing)
         decide(situation)
         if missing:
             log.warning("if the whole cluster is new: stop, move %s away, and start with --init",
                         storage[0])  # fmt: skip
-    log.error("%s", situation.problem.removesuffix(f"; {identity.ADVICE}"))  # it follows the advice
+    log.error("%s", str(situation.problem).removesuffix(f"; {identity.ADVICE}"))  # it does that
     log.error("%s begins as wiped, and recovers from the others", config.node)
     return Store.open(*storage, wiped=True)

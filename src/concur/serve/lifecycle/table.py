@@ -25,11 +25,11 @@ from enum import Enum
 from typing import NamedTuple
 
 from concur.base import Protocol
-from concur.errors import BadInput
+from concur.errors import BadInput, ConcurError
 from concur.serve.cluster_id import seed_of
 from concur.serve.config import NodeConfig
 from concur.serve.description import Report
-from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy, removed
+from concur.serve.lifecycle.remedies import AlreadyRunning, Remedy, removed
 from concur.serve.members.book import Entry, State
 from concur.serve.topology import in_order
 
@@ -70,7 +70,7 @@ class Situation:
     storage: Storage
     asks: bool = False
     """Whether the node needs its peers' reports in order to start."""
-    problem: str = ""
+    problem: ConcurError | None = None
     """Why the storage is damaged, diverged or outdated."""
     namesake: str = ""
     """The address at which another process is running as this node."""
@@ -98,7 +98,7 @@ class Situation:
         return bool(self.member and self.member.disks.get(self.config.node) == self.own.token)
 
 
-Applies = Callable[[Situation], "bool | str | BadInput | None"]
+Applies = Callable[[Situation], "bool | str | ConcurError | None"]
 """Returns a false value if a rule does not apply, and otherwise True or the reason to give."""
 
 
@@ -118,10 +118,10 @@ def _rule(condition: str, action: Action) -> Callable[[Applies], None]:
 
 
 def decide(situation: Situation) -> tuple[Action, str]:
-    """Return what the node does, and why it waits. Raises BadInput if it stops."""
+    """Return what the node does, and why it waits. Raises BadInput or Damaged if it stops."""
     action, reason = next((r.action, why) for r in RULES if (why := r.applies(situation)))
     if action is Action.STOP:
-        raise reason if isinstance(reason, BadInput) else BadInput(str(reason))
+        raise reason if isinstance(reason, ConcurError) else BadInput(str(reason))
     return action, str(reason) if action is Action.WAIT else ""
 
 
@@ -181,14 +181,13 @@ def _initialised(s: Situation) -> str | bool:
 
 
 @_rule("a peer has shown that the storage is a copy or an older state", Action.STOP)
-def _outdated(s: Situation) -> BadInput | None:
-    return Outdated(s.problem) if s.storage is Storage.OUTDATED else None
+def _outdated(s: Situation) -> ConcurError | None:
+    return s.problem if s.storage is Storage.OUTDATED else None
 
 
 @_rule("the storage is damaged or has diverged, and the protocol cannot recover", Action.STOP)
-def _beyond_repair(s: Situation) -> str | bool:
-    lost = s.storage in (Storage.DAMAGED, Storage.DIVERGED)
-    return lost and not s.protocol.tags.recovers_wiped and s.problem
+def _beyond_repair(s: Situation) -> ConcurError | None:
+    return None if s.protocol.tags.recovers_wiped else s.problem
 
 
 @_rule("the storage is damaged or has diverged; its files are set aside", Action.RECOVER)
@@ -334,7 +333,7 @@ def _incomplete(s: Situation) -> str | None:
         if s.storage is Storage.RESTORED:
             advice += f". If no restored node can found the cluster, {Remedy.LIST_ALL}"
     elif s.storage is Storage.RESTORED:
-        advice = Remedy.RESTORE_ALL
+        advice = Remedy.RESTORE_MISSING
     else:
         advice = Remedy.START_MISSING if s.own.founds else Remedy.BOOTSTRAP
     return f"waiting for {', '.join(sorted(s.missing)) or 'another node'}; {advice}"

@@ -84,7 +84,7 @@ class Readiness:
             why = "it is recovering from its peers"
             if node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
-            return "; ".join(filter(None, (why, self._why_no_majority())))
+            return "; ".join(filter(None, (why, self._why_no_majority() or self._why_unheard())))
         if node.id in server.directory.book.named(State.LEAVING):
             return "it is being removed"
         if node.id not in server.members:
@@ -122,7 +122,7 @@ class Readiness:
             if member in ignored:
                 reasons.append(ignored[member])
             elif member in down:
-                reasons.append(f"{member} is unreachable")
+                reasons.append(f"{member} is unreachable{self._at(member)}")
             elif member in lost:
                 reasons.append(f"{member} has lost its state")
         if 2 * len(reasons) < len(members):
@@ -131,6 +131,18 @@ class Readiness:
         if lost.issuperset(members) and not server.config.bootstrap:
             why += "; if the cluster is new, move each node's storage away and start with --init"
         return f"{why}; {Remedy.RECOVER}"
+
+    def _at(self, member: str) -> str:
+        address = self.server.nodes.get(member)
+        return f" at {address}" if address else ""
+
+    def _why_unheard(self) -> str:
+        """Give advice if this node reaches its peers, and none of them reaches it."""
+        server, name = self.server, self.server.config.node
+        if server.peers.announced or not any(map(server.transport.reaches, server.nodes)):
+            return ""
+        address = server.config.nodes[name]
+        return f"no peer has connected; if its address is new, {Remedy.MOVE} {name} {address}"
 
     async def _await_cluster_id(self) -> None:
         """Give a new cluster a moment to store its ID. A node is ready without one, too."""
