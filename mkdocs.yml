@@ -28,7 +28,7 @@ plugins:
 nav:
   - index.md
   - Choose a protocol: [choose.md, which-protocol.md, compare.md, search.md, calibrate.md, scale-out.md, networks.md, workloads.md, faults.md]
-  - Run a cluster: [cluster.md, runbook.md, clients.md, redis.md]
+  - Run a cluster: [cluster.md, runbook.md, lifecycle.md, upgrades.md, divergence.md, clients.md, redis.md]
   - Embed in a program: [embed.md, coordination.md, recipes.md, simulated-programs.md, objects.md]
   - Replicate without consensus: [honu.md, eventual.md]
   - Check a database: [check.md, consistency.md, transactions.md, explained.md]

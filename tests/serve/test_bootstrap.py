@@ -105,7 +105,8 @@ def test_an_empty_majority_waits_and_says_for_whom(tmp_path):
     async def main():
         async with Named(tmp_path, ABC) as cluster:
             cluster.launch("a"), cluster.launch("b")
-            why = f"waiting for c at {cluster.nodes['c']} (Connection refused); {Remedy.START_MISSING}"
+            why = f"waiting for c at {cluster.nodes['c']} (Connection refused); "
+            why += Remedy.START_MISSING
             await until(lambda: cluster["a"].waiting == cluster["b"].waiting == why)
             with pytest.raises(NoNodeAnswers, match="a is waiting to found or join a cluster"):
                 await cluster.ask(Get("x"))

@@ -118,7 +118,8 @@ def test_without_a_majority_the_clusters_ignore_each_other(tmp_path):
             assert new.peers.blocked == {"r3", "c3", "o3"}
             assert (new.peers.record.id, new.status()["leader"]) == ("", "")
             why = await Readiness(new).why_not()
-            assert why.startswith("the majority is lost: r2 is unreachable, r1 was a member of r3")
+            unreachable = f"r2 is unreachable at {new.nodes['r2']}"
+            assert why.startswith(f"the majority is lost: {unreachable}, r1 was a member of r3")
 
     play(main)
 
@@ -156,7 +157,7 @@ def test_a_wiped_node_does_not_adopt_the_id_of_a_minority(tmp_path):
             assert "r3" in wiped.peers.blocked
             assert await Readiness(wiped).why_not() == (
                 "it was wiped, and it is recovering from its peers; the majority is lost: r1 has "
-                f"lost its state, r2 is unreachable; {Remedy.RECOVER}"
+                f"lost its state, r2 is unreachable at {wiped.nodes['r2']}; {Remedy.RECOVER}"
             )
 
     play(main)

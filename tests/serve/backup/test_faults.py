@@ -19,7 +19,7 @@ from concur.serve.backup.stopped import Storage
 from concur.serve.config import Listen, Security
 from concur.serve.lifecycle.startup import is_empty
 from concur.serve.net.frames import VERSION, Hello
-from concur.serve.net.handshake import Identity, rejection_reason
+from concur.serve.net.handshake import Identity, other_restore
 from concur.serve.server import Server
 from concur.serve.storage import layout
 from concur.serve.storage.disk import Disk
@@ -148,7 +148,7 @@ def test_the_other_nodes_of_concur_up_are_not_set_aside_silently_or_while_they_r
 def test_a_restored_node_rejects_the_members_of_a_version_without_backups():
     def reason(restored, *hosted):
         own = Identity("orders", ("r1", "c1"), b"1", restored)
-        return rejection_reason(own, Hello(VERSION, "orders", hosted, b"2"))
+        return other_restore(own, Hello(VERSION, "orders", hosted, b"2"))
 
     assert "different clusters" in reason("id-digest", "r2", "c2", "o2")
     assert reason("", "r2", "c2", "o2") == ""

@@ -72,10 +72,10 @@ def test_saving_leaves_no_partial_file_and_replaces_none(tmp_path):
 def test_restore_rejects_a_wrong_target(tmp_path):
     restore, config = ("restore", str(STORED)), tmp_path / "node.toml"
     assert "either --dir" in refused(*restore)
+    assert "expected --config" in refused(*restore, "--dir", str(tmp_path), "--alone")
     for line, words in [
         ('protocol = "raft"\nmachine = "kv"', "a backup of machine redis"),
         ('protocol = "dynamo"', "has no replicated log"),
-        ('protocol = "raft"\njoin = "127.0.0.1:2"', "never founds"),
         ('protocol = "raft"\ngroups.g = {protocol = "raft", directory = "g"}', "[groups]"),
     ]:
         nodes = ", ".join(f'r{i} = "127.0.0.1:{i}"' for i in (1, 2, 3))

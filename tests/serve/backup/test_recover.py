@@ -20,6 +20,7 @@ from concur.parts.transfer import TakeSnapshot
 from concur.protocols.raft import Raft
 from concur.serve.backup.file import verify
 from concur.serve.backup.replay import replay
+from concur.serve.lifecycle.remedies import WrongCluster
 from concur.sessions import opening
 from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
@@ -116,8 +117,10 @@ def test_returning_old_members_cannot_harm_the_new_cluster(tmp_path, names):
                 await client.propose(Get("x"))
                 await client.wait_for_links()
                 made, term = counters["links made"], new["a"].replica.term
-                await old.start("b", "c")  # a majority, which elects a leader and dials a
-                await put(old, "x", "old")
+                await asyncio.gather(*map(old.launch, "bc"))  # a majority, which dials a
+                for name in "bc":
+                    with pytest.raises(WrongCluster, match="restored cluster that replaces this"):
+                        await old[name].host.failed
                 assert await client.propose(Get("x")) == "new"
                 assert (counters["links made"], new["a"].replica.term) == (made, term)
             assert not any(server.host.failed.done() for server in new.servers.values())

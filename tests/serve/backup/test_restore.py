@@ -104,10 +104,14 @@ def test_a_restored_node_does_not_enter_a_running_cluster_or_forget_its_votes(tm
             await cluster.wipe("c")
             restore(cluster, backup_of(tmp_path / "two", x=3), "c")
             start = cluster.launch("c")
-            await until(lambda: cluster["c"].waiting.count("runs another cluster") == 2)
+            await until(lambda: "runs another cluster" in cluster["c"].waiting)
             assert not start.done()
             await cluster.wipe("c")
-            restore(cluster, backup, "c")
+            restore(cluster, backup, "c")  # the same backup: entering would restore nothing
+            start = cluster.launch("c")
+            await until(lambda: "runs another cluster" in cluster["c"].waiting)
+            assert not start.done()
+            await cluster.wipe("c")
             await cluster.start("c")
             assert (cluster["c"].store.kind, local(cluster["c"], "x")) == ("wiped", 2)
 
