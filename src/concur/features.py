@@ -1,6 +1,7 @@
 """Feature levels: what a release understands of commands, messages and snapshots.
 
 A cluster runs at the lowest level among its members, and uses nothing that needs a higher one.
+Commands and messages declare theirs as `feature_level` (docs/upgrades.md).
 """
 
 FIRST = 1
@@ -12,3 +13,5 @@ ANNOUNCED = 3
 
 LATEST = ANNOUNCED
 """The level of this release."""
+SNAPSHOTS = COLLECTIONS
+"""The level of the newest snapshot format."""

@@ -9,7 +9,7 @@ changes; `concur.testing` checks them for every message of a protocol.
 | change in the new version | new node reads an old message | old node reads a new message |
 | --- | --- | --- |
 | append a field with a default | the field takes its default | the field is ignored |
-| add a message type | never receives one | rejected with BadInput; no step runs |
+| add a message type | never receives one | withheld, if it declares its `feature_level` |
 | let a role handle one more type | | dropped, with `observe("unhandled", ...)` |
 | append a field to a nested Struct | as for a message | as for a message |
 
@@ -23,11 +23,12 @@ import typing
 from collections.abc import Iterable
 from functools import cache, cached_property, lru_cache
 from types import UnionType
-from typing import Annotated, Any, TypeVar, Union
+from typing import Annotated, Any, ClassVar, TypeVar, Union
 
 import msgspec
 
 from concur.errors import BadInput
+from concur.features import FIRST
 from concur.logs import Log
 from concur.values import Map, Set, decode_collection, encode_collection
 
@@ -45,6 +46,9 @@ class Message(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
     ...     term: Count
     ...     last_index: int
     """
+
+    feature_level: ClassVar[int] = FIRST
+    """The level (`concur.features`) below which a real cluster does not send this message."""
 
 
 COUNT_MAX = 1 << 48

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from concur.errors import BadInput
 from concur.messages import Command, encode
 from concur.values import Map
 
@@ -28,8 +29,15 @@ LARGE = 16 << 10
 SESSIONS_MAX = 4096
 """The most sessions in a table. Opening one more evicts the least recently used."""
 
+NOT_UNDERSTOOD = encode(msgspec.msgpack.Ext(1, encode(("BadInput", "needs a later release"))))
+"""The error result of a command that is valid, but not for this release or this machine."""
+
 _OPENING = "open:"
 _NOTHING = encode(None)
+
+
+class NotUnderstood(BadInput):
+    """A command needs a later release or machine. In the log, it stops the replica."""
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -58,7 +66,7 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
         """Apply `command` to `state`, unless it was applied before.
 
         Return the new state, the new table, and the encoded result of the first execution. The
-        result is None if the session is unknown or the result was evicted.
+        result is None if the session is unknown or the result was evicted. Raises NotUnderstood.
         """
         name, seq = command.session, command.seq
         session = self.table.get(name)
@@ -80,6 +88,11 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
             state, result = machine.run(state, command.body)
             newest = sorted((*results, (seq, result)), reverse=True)
             results = tuple(newest[:IN_FLIGHT_MAX])
+        if result is NOT_UNDERSTOOD:  # other replicas execute it, so skipping it would diverge
+            raise NotUnderstood(
+                f"command {seq} of session {name} in the log needs a later release of Concur or of "
+                "the state machine; upgrade this node and start it again (docs/upgrades.md)"
+            )
         table, large = self.table.put(name, Session(passed, results)), self.large
         if len(result) >= LARGE:
             table, large = _made_room(table, (*large, (name, seq, len(result))))

@@ -21,6 +21,7 @@ cdef class Host:
     cdef readonly object network, disk, group, started_ns, clock_error_ns, counters, watchdog
     cdef readonly object loop, failed
     cdef readonly dict slots
+    cdef public frozenset withheld
     cdef readonly Py_ssize_t sent
     cdef object _observe, _thrifty_s, _seed, _inbox, _check_timer, _alarm, _framed_turn
     cdef list _held, _replicas

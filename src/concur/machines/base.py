@@ -30,6 +30,7 @@ import msgspec
 
 from concur import messages
 from concur.errors import BadInput, ConcurError
+from concur.features import FIRST
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -97,6 +98,9 @@ class MachineCommand(msgspec.Struct, frozen=True, array_like=True, tag=kebab):
 
     Commands are immutable. Repeat `frozen=True` in each subclass to satisfy type checkers.
     """
+
+    feature_level: ClassVar[int] = FIRST
+    """The level (`concur.features`) from which replicas understand this command."""
 
 
 class Machine(Generic[S, C]):
@@ -188,6 +192,17 @@ class Machine(Generic[S, C]):
         one key at a time.
         """
         return None
+
+    def level_of(self, commands: Iterable[C]) -> int:
+        """Return the feature level that a replica needs in order to execute all of `commands`.
+
+        The default is the highest `feature_level` of their types. Override it if a later level has
+        given a command a new field or value.
+        """
+        level = FIRST
+        for kind in set(map(type, commands)):
+            level = max(level, getattr(kind, "feature_level", FIRST))
+        return level
 
     # --- encoding and execution -------------------------------------------------------------------
 
@@ -327,6 +342,10 @@ class Machine(Generic[S, C]):
     def snapshot(self, state: S) -> bytes:
         """Encode `state` canonically: equal states must give equal bytes."""
         return messages.encode(state)
+
+    def snapshot_at(self, state: S, level: int) -> bytes:
+        """Like `snapshot`, in a format that replicas at the feature level `level` can restore."""
+        return self.snapshot(state)
 
     def restore(self, data: bytes) -> S:
         """Decode the state in a snapshot. Raises BadInput if `data` is malformed."""

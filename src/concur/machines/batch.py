@@ -11,6 +11,11 @@ is an array of the inner machine's encoded results.
 batch. A non-empty batch may thus return fewer results than it has commands, but at least one, and
 the caller must resubmit the rest. The bound exists because every replica keeps the results of
 writes to answer retries, and a leader sends nothing while it copies the results of reads.
+
+**Checked batches.** A sender that has decoded every command may end the batch with `Checked`. If a
+replica cannot decode such a batch, then the batch is not garbage, but the replica is out of date.
+It stops (`concur.sessions.NotUnderstood`). Releases before `features.ANNOUNCED` take the mark for
+one more malformed command, which changes nothing.
 """
 
 from collections import deque
@@ -21,7 +26,9 @@ from typing import Any, TypeVar
 import msgspec
 
 from concur.errors import BadInput
+from concur.features import LATEST
 from concur.machines.base import Machine, RolledBack
+from concur.sessions import NOT_UNDERSTOOD, NotUnderstood
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -42,6 +49,12 @@ class Malformed(msgspec.Struct, frozen=True, array_like=True, tag="malformed"):
     """A placeholder for a command in a batch that could not be decoded."""
 
     words: str
+
+
+class Checked(msgspec.Struct, frozen=True, array_like=True, tag="concur/checked"):
+    """The last element of a batch whose commands are all valid at the feature level `level`."""
+
+    level: int
 
 
 class Batch(Machine[S, tuple[Any, ...]]):
@@ -69,12 +82,21 @@ class Batch(Machine[S, tuple[Any, ...]]):
         self.name = f"{inner.name}-batch"  # type: ignore[misc]
         self.commands = inner.commands  # type: ignore[misc]
         self.pure = inner.pure  # type: ignore[misc]
+        self.feature_level = LATEST  # the cluster's, which decides the format of snapshots
         self._cache: deque[tuple[bytes, tuple[Any, ...]]] = deque(maxlen=CACHED_BATCHES_MAX)
 
     @staticmethod
     def join(bodies: Sequence[bytes]) -> bytes:
         """Return the encoded batch that consists of the encoded commands `bodies`."""
         return _header(len(bodies)) + b"".join(bodies)
+
+    def checked(self, body: bytes, level: int) -> bytes:
+        """Return the batch `body`, which has no malformed command, with `Checked` appended."""
+        commands = self.recall(body)
+        start = {0xDC: 3, 0xDD: 5}.get(body[0], 1)
+        body = b"".join((_header(len(commands) + 1), body[start:], _encode(Checked(level))))
+        self._cache.append((body, commands))
+        return body
 
     @staticmethod
     def length(body: bytes) -> int:
@@ -159,7 +181,8 @@ class Batch(Machine[S, tuple[Any, ...]]):
     def decode(self, body: bytes) -> tuple[Any, ...]:
         """Decode a batch, with `Malformed` in place of each invalid command.
 
-        Raises BadInput if `body` is not an array or has too many commands.
+        Raises BadInput if `body` is not an array or has too many commands, and NotUnderstood if it
+        is a checked batch that this release cannot execute.
         """
         commands = self._decode_whole(body)
         if commands is None:
@@ -186,6 +209,10 @@ class Batch(Machine[S, tuple[Any, ...]]):
             return None
         try:
             commands: tuple[Any, ...] = self._batch_decoder.decode(body)
+            if commands and type(commands[-1]) is Checked and commands[-1].level <= LATEST:
+                commands = commands[:-1]
+            if Checked in map(type, commands):
+                return None
             inner.validate_all(commands)
         except (BadInput, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return None
@@ -199,17 +226,29 @@ class Batch(Machine[S, tuple[Any, ...]]):
                 f"command {self.name}: {len(body)} malformed bytes, expected an array of commands"
             ) from None
         commands: list[Any] = []
+        try:
+            level = _checked(elements[-1]).level
+            elements.pop()
+        except (IndexError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            level = None
+        if level is not None and level > LATEST:
+            raise NotUnderstood(f"the command needs feature level {level}, but this is {LATEST}")
         for element in elements:
             try:
                 commands.append(self.inner.decode(bytes(element)))
             except BadInput as error:
+                if level is not None:
+                    raise NotUnderstood(f"the command needs a later machine: {error}") from None
                 commands.append(Malformed(str(error)))
         return tuple(commands)
 
     @cached_property
     def _batch_decoder(self) -> "msgspec.msgpack.Decoder[Any]":
-        command: Any = self.inner._union
+        command: Any = self.inner._union | Checked
         return msgspec.msgpack.Decoder(tuple[command, ...])
+
+    def encode_error(self, error: BaseException) -> bytes:
+        return NOT_UNDERSTOOD if type(error) is NotUnderstood else super().encode_error(error)
 
     # --- history events ---------------------------------------------------------------------------
 
@@ -224,7 +263,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
     # --- snapshots --------------------------------------------------------------------------------
 
     def snapshot(self, state: S) -> bytes:
-        return self.inner.snapshot(state)
+        return self.inner.snapshot_at(state, self.feature_level)
 
     def restore(self, data: bytes) -> S:
         return self.inner.restore(data)
@@ -269,4 +308,5 @@ def _header(count: int) -> bytes:
 _encode = msgspec.msgpack.Encoder().encode
 _NONE = _encode(None)
 _split = msgspec.msgpack.Decoder(list[bytes]).decode
+_checked = msgspec.msgpack.Decoder(Checked).decode
 _elements = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode

@@ -64,6 +64,22 @@ def to_snapshot(state: Keyspace) -> bytes:
     return join_frames(_frames(state), MAGIC)
 
 
+def to_version_1(state: Keyspace) -> bytes | None:
+    """Encode `state` in version 1, or return None if it holds more than strings in database 0."""
+    if state.databases or state.watched or state.shared != Shared():
+        return None
+    plain = _Version1(state.now_ms, state.horizon, [], [])
+    for key in sorted(key for _, keys in state.values.buckets(0) for key in keys):
+        found = state.values.get(key)
+        if type(found) is bytes:
+            plain.persistent.append((key, found))
+        elif type(found) is Expiring and type(found.value) is bytes:
+            plain.expiring.append((key, found.value, found.at_ms))
+        else:
+            return None
+    return encode(plain)
+
+
 def _frames(state: Keyspace) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
         yield _Database(number, space.now_ms, space.horizon, space.watched or Map())

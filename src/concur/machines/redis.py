@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from concur import features
 from concur.errors import BadInput
 from concur.machines.base import Machine, Refused
 from concur.machines.globs import glob
@@ -45,7 +46,12 @@ from concur.machines.keyspace import (
     with_shared,
 )
 from concur.machines.keyspace_digest import contents
-from concur.machines.keyspace_snapshot import from_snapshot, from_snapshot_steps, to_snapshot
+from concur.machines.keyspace_snapshot import (
+    from_snapshot,
+    from_snapshot_steps,
+    to_snapshot,
+    to_version_1,
+)
 from concur.machines.redis_collections import APPLY as COLLECTIONS
 from concur.machines.redis_collections import TOO_COSTLY, bounded
 from concur.machines.redis_commands import (
@@ -287,6 +293,17 @@ class Redis(Machine[Keyspace, Any]):
             return keys[0] if len(keys) == 1 else None
         return getattr(command, "key", None)
 
+    def level_of(self, commands: Iterable[Any]) -> int:
+        commands = tuple(commands)
+        level = super().level_of(commands)
+        if _LEVEL_VARIES.isdisjoint(map(type, commands)):
+            return level
+        inside = [member(self, b) for c in commands if type(c) in _NESTING for b in bodies_of(c)]
+        inner = [command for _, command in inside]
+        if any(number for number, _ in inside) or any(map(_has_later_option, (*commands, *inner))):
+            level = max(level, features.COLLECTIONS)
+        return max(level, super().level_of(inner))
+
     def encode(self, command: Any) -> bytes:
         """Encode `command`, then decode it to check the limits that its field types declare."""
         body = super().encode(command)
@@ -355,6 +372,10 @@ class Redis(Machine[Keyspace, Any]):
     def snapshot(self, state: Keyspace) -> bytes:
         return to_snapshot(state)
 
+    def snapshot_at(self, state: Keyspace, level: int) -> bytes:
+        old = level < features.COLLECTIONS and type(self).snapshot is Redis.snapshot
+        return (old and to_version_1(state)) or self.snapshot(state)
+
     def restore(self, data: bytes) -> Keyspace:
         return from_snapshot(data)
 
@@ -379,6 +400,14 @@ _KINDS = {
 }
 _KINDS["delete"] = Delete
 _NESTING = frozenset((Exec, ExecIf, Commit, InDatabase))
+_LEVEL_VARIES = _NESTING | {Scan, SetWith, Expire}
+
+
+def _has_later_option(command: Any) -> bool:
+    """Return whether the first level would ignore or reject a field of `command`."""
+    if type(command) is SetWith or type(command) is Expire:
+        return command.at_ms is not None and abs(command.at_ms) > TIME_MAX
+    return type(command) is Scan and bool(command.kind)
 
 
 def _frozen(value: Any) -> Any:

@@ -4,6 +4,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from concur.features import COLLECTIONS, FIRST, LATEST
 from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
 
 LENGTH_MAX = 8 << 20
@@ -74,47 +75,55 @@ Calls = Annotated[tuple[Call, ...], msgspec.Meta(max_length=COUNT_MAX)]
 
 
 class Command(MachineCommand, frozen=True, gc=False):
-    pass
+    feature_level = LATEST  # the safe assumption about a command that declares none
+
+
+class _Level1(Command, frozen=True):
+    feature_level = FIRST
+
+
+class _Level2(Command, frozen=True):
+    feature_level = COLLECTIONS
 
 
 # --- read commands --------------------------------------------------------------------------------
 
 
-class Get(Command, frozen=True):
+class Get(_Level1, frozen=True):
     """GET: return the value of `key`, or None if it is absent."""
 
     key: Key
 
 
-class MGet(Command, frozen=True):
+class MGet(_Level1, frozen=True):
     """MGET: return the value, or None, for each of `keys`."""
 
     keys: Keys
 
 
-class Exists(Command, frozen=True):
+class Exists(_Level1, frozen=True):
     """EXISTS: return how many of `keys` exist. A repeated key counts each time."""
 
     keys: Keys
 
 
-class StrLen(Command, frozen=True):
+class StrLen(_Level1, frozen=True):
     """STRLEN: return the length in bytes of the value of `key`, or 0 if it is absent."""
 
     key: Key
 
 
-class ExpireTime(Command, frozen=True):
+class ExpireTime(_Level1, frozen=True):
     """PEXPIRETIME: return when `key` expires, in Unix ms; -1 if it has no TTL, -2 if absent."""
 
     key: Key
 
 
-class DbSize(Command, frozen=True):
+class DbSize(_Level1, frozen=True):
     """DBSIZE: return the number of keys, including expired keys that have not been swept yet."""
 
 
-class Scan(Command, frozen=True):
+class Scan(_Level1, frozen=True):
     """SCAN: return `(next_cursor, *keys)` for the keys from `cursor` on that fit the glob `match`.
 
     It examines about `count` keys, or fewer if the pattern is expensive. A scan starts with cursor
@@ -127,19 +136,19 @@ class Scan(Command, frozen=True):
     kind: Literal["", "string", "hash", "list"] = ""
 
 
-class KeysLike(Command, frozen=True):
+class KeysLike(_Level1, frozen=True):
     """KEYS: return all keys that fit the glob `match`, sorted."""
 
     match: Pattern
 
 
-class TypeOf(Command, frozen=True):
+class TypeOf(_Level2, frozen=True):
     """TYPE: return "string", "hash", "list", or "none" if `key` is absent."""
 
     key: Key
 
 
-class GetRange(Command, frozen=True):
+class GetRange(_Level2, frozen=True):
     """GETRANGE: return the bytes `start` to `stop`, both included, of the value of `key`."""
 
     key: Key
@@ -150,14 +159,14 @@ class GetRange(Command, frozen=True):
 # --- write commands -------------------------------------------------------------------------------
 
 
-class Set(Command, frozen=True):
+class Set(_Level1, frozen=True):
     """SET without options: set `key` to `value` and clear any TTL. Returns None."""
 
     key: Key
     value: Bytes
 
 
-class SetWith(Command, frozen=True):
+class SetWith(_Level1, frozen=True):
     """SET with options. Returns whether the key was set, or its previous value with `get`.
 
     Parameters
@@ -185,7 +194,7 @@ class SetWith(Command, frozen=True):
     get: bool = False
 
 
-class MSet(Command, frozen=True):
+class MSet(_Level1, frozen=True):
     """MSET: set the keys in `pairs`, where keys and values alternate. Returns whether it did.
 
     With `absent` (MSETNX), nothing is set if any of the keys exists.
@@ -195,33 +204,33 @@ class MSet(Command, frozen=True):
     absent: bool = False
 
 
-class Delete(Command, frozen=True):
+class Delete(_Level1, frozen=True):
     """DEL: delete `keys`, and return how many of them existed."""
 
     keys: Written
 
 
-class GetDelete(Command, frozen=True):
+class GetDelete(_Level1, frozen=True):
     """GETDEL: delete `key`, and return its value or None."""
 
     key: Key
 
 
-class IncrBy(Command, frozen=True):
+class IncrBy(_Level1, frozen=True):
     """INCRBY: add `by` to the decimal integer at `key` (0 if absent), and return the sum."""
 
     key: Key
     by: Number
 
 
-class Append(Command, frozen=True):
+class Append(_Level1, frozen=True):
     """APPEND: append `value` to the value of `key`, and return the new length in bytes."""
 
     key: Key
     value: Bytes
 
 
-class Cas(Command, frozen=True):
+class Cas(_Level1, frozen=True):
     """Set `key` to `new` if its value is `old`, keeping its TTL. Returns whether it did.
 
     None means absent: `old=None` creates the key, and `new=None` deletes it.
@@ -232,7 +241,7 @@ class Cas(Command, frozen=True):
     new: Bytes | None
 
 
-class Expire(Command, frozen=True):
+class Expire(_Level1, frozen=True):
     """PEXPIRE, PEXPIREAT or PERSIST: set or clear a TTL. Returns whether it did.
 
     Parameters
@@ -255,7 +264,7 @@ class Expire(Command, frozen=True):
     only: Literal["", "nx", "xx", "gt", "lt", "xx-lt"] = ""
 
 
-class FlushAll(Command, frozen=True, omit_defaults=True):
+class FlushAll(_Level1, frozen=True, omit_defaults=True):
     """FLUSHALL: delete all keys of all databases. Returns None.
 
     With `only_first` it is FLUSHDB of database 0, in a form that replicas execute during a rolling
@@ -265,11 +274,11 @@ class FlushAll(Command, frozen=True, omit_defaults=True):
     only_first: bool = False
 
 
-class FlushDb(Command, frozen=True):
+class FlushDb(_Level2, frozen=True):
     """FLUSHDB: delete all keys of one database. Returns None."""
 
 
-class GetExpire(Command, frozen=True):
+class GetExpire(_Level2, frozen=True):
     """GETEX: return the value of `key` or None, and set or clear its TTL as `Expire` does."""
 
     key: Key
@@ -277,14 +286,14 @@ class GetExpire(Command, frozen=True):
     ttl_ms: Time | None = None
 
 
-class IncrByFloat(Command, frozen=True):
+class IncrByFloat(_Level2, frozen=True):
     """INCRBYFLOAT: add the decimal number `by` to the one at `key`, and return the sum as bytes."""
 
     key: Key
     by: Bytes
 
 
-class Rename(Command, frozen=True):
+class Rename(_Level2, frozen=True):
     """RENAME: move the value and TTL of the first of `keys` to the second. Returns whether it did.
 
     With `absent` (RENAMENX), an existing key is not overwritten.
@@ -294,19 +303,19 @@ class Rename(Command, frozen=True):
     absent: bool = False
 
 
-class Tick(Command, frozen=True):
+class Tick(_Level1, frozen=True):
     """Advance the machine's time to `now_ms` (Unix ms) and sweep expired keys. Returns None."""
 
     now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
 
 
-class Exec(Command, frozen=True):
+class Exec(_Level1, frozen=True):
     """EXEC: run the encoded commands `bodies` atomically, and return their encoded results."""
 
     bodies: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=COUNT_MAX)]
 
 
-class ExecIf(Command, frozen=True):
+class ExecIf(_Level2, frozen=True):
     """EXEC after WATCH: run `calls` atomically, and return the results of those that expect none.
 
     If a call has another result than it expects, nothing changes and the result is None.
@@ -315,19 +324,19 @@ class ExecIf(Command, frozen=True):
     calls: Calls
 
 
-class Watch(Command, frozen=True):
+class Watch(_Level2, frozen=True):
     """WATCH: return a stamp for each of `keys`, which `Stamps` returns until the key changes."""
 
     keys: Written
 
 
-class Stamps(Command, frozen=True):
+class Stamps(_Level2, frozen=True):
     """Return the stamp of each of `keys`, or None if it has changed since the last `Watch`."""
 
     keys: Written
 
 
-class Commit(Command, frozen=True):
+class Commit(_Level2, frozen=True):
     """Commit scripts that were evaluated elsewhere (see `concur.machines.redis_transactions`).
 
     Returns `(outcomes, fresh)`. An attempt's outcome is None if a guard failed, True if another
@@ -352,35 +361,35 @@ class Commit(Command, frozen=True):
     claim_ms: Annotated[int, msgspec.Meta(ge=0, le=10_000)]
 
 
-class InDatabase(Command, frozen=True):
+class InDatabase(_Level2, frozen=True):
     """Run the encoded command `body` in database `number` instead of 0, and return its result."""
 
     number: Annotated[int, msgspec.Meta(ge=1, le=SCRIPTS)]
     body: bytes
 
 
-class Publish(Command, frozen=True):
+class Publish(_Level2, frozen=True):
     """PUBLISH: append `message` to those that the gateways deliver. Returns None."""
 
     channel: Pattern
     message: Annotated[bytes, msgspec.Meta(max_length=MESSAGE_LENGTH_MAX)]
 
 
-class Published(Command, frozen=True):
+class Published(_Level2, frozen=True):
     """Return the number of messages published so far."""
 
 
 # --- hashes ---------------------------------------------------------------------------------------
 
 
-class HashGet(Command, frozen=True):
+class HashGet(_Level2, frozen=True):
     """HMGET: return the value, or None, for each of `fields`."""
 
     key: Key
     fields: Keys
 
 
-class HashItems(Command, frozen=True):
+class HashItems(_Level2, frozen=True):
     """HGETALL: return the fields that fit `match`, sorted, their values, or both alternating."""
 
     key: Key
@@ -388,20 +397,20 @@ class HashItems(Command, frozen=True):
     match: Pattern = b"*"
 
 
-class HashLength(Command, frozen=True):
+class HashLength(_Level2, frozen=True):
     """HLEN: return the number of fields."""
 
     key: Key
 
 
-class HashFieldLength(Command, frozen=True):
+class HashFieldLength(_Level2, frozen=True):
     """HSTRLEN: return the length in bytes of the value of `field`, or None if it is absent."""
 
     key: Key
     field: Key
 
 
-class HashSet(Command, frozen=True):
+class HashSet(_Level2, frozen=True):
     """HSET: set the (field, value) `items`, or only `absent` ones. Returns how many were new."""
 
     key: Key
@@ -409,14 +418,14 @@ class HashSet(Command, frozen=True):
     absent: bool = False
 
 
-class HashDelete(Command, frozen=True):
+class HashDelete(_Level2, frozen=True):
     """HDEL: delete `fields`, and return how many of them existed."""
 
     key: Key
     fields: Written
 
 
-class HashIncrBy(Command, frozen=True):
+class HashIncrBy(_Level2, frozen=True):
     """HINCRBY: like `IncrBy`, for a field."""
 
     key: Key
@@ -424,7 +433,7 @@ class HashIncrBy(Command, frozen=True):
     by: Number
 
 
-class HashIncrByFloat(Command, frozen=True):
+class HashIncrByFloat(_Level2, frozen=True):
     """HINCRBYFLOAT: like `IncrByFloat`, for a field."""
 
     key: Key
@@ -435,13 +444,13 @@ class HashIncrByFloat(Command, frozen=True):
 # --- lists ----------------------------------------------------------------------------------------
 
 
-class ListLength(Command, frozen=True):
+class ListLength(_Level2, frozen=True):
     """LLEN: return the number of elements."""
 
     key: Key
 
 
-class ListRange(Command, frozen=True):
+class ListRange(_Level2, frozen=True):
     """LRANGE: return the elements `start` to `stop`, both included. The last has index -1."""
 
     key: Key
@@ -449,7 +458,7 @@ class ListRange(Command, frozen=True):
     stop: Number
 
 
-class ListPush(Command, frozen=True):
+class ListPush(_Level2, frozen=True):
     """RPUSH, or LPUSH with `left`: add `items` one by one, and return the new length."""
 
     key: Key
@@ -457,7 +466,7 @@ class ListPush(Command, frozen=True):
     left: bool = False
 
 
-class ListPop(Command, frozen=True):
+class ListPop(_Level2, frozen=True):
     """RPOP, or LPOP with `left`: remove and return up to `count` elements; None if absent."""
 
     key: Key
@@ -465,7 +474,7 @@ class ListPop(Command, frozen=True):
     left: bool = False
 
 
-class ListTrim(Command, frozen=True):
+class ListTrim(_Level2, frozen=True):
     """LTRIM: keep only the elements that `ListRange` would return. Returns None."""
 
     key: Key

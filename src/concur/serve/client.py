@@ -37,6 +37,7 @@ from concur.machines.redis import DbSize
 from concur.messages import Codec, Message, decode, encode
 from concur.node import Config
 from concur.parts import batching
+from concur.serve import releases
 from concur.serve.batch_pacer import Lane
 from concur.serve.description import Description, TlsFiles, Where, discover
 from concur.serve.description import describe as describe
@@ -46,8 +47,10 @@ from concur.serve.direct import (
     ReadClient,
     ReadReply,
 )
+from concur.serve.gate import ClientGate
 from concur.serve.host import Host
 from concur.serve.members.book import ROUTE, Book, Gossip
+from concur.serve.net.frames import Hello
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
 from concur.serve.redis.ticks import is_timed, tick
@@ -158,11 +161,12 @@ class AsyncClient:
         self._foreign: set[str] = set()  # the nodes that report another ID
         self.local = ReadClient(self._send_direct, getattr(self.protocol, "retry_s", 1.0))
         self._clock_lock = asyncio.Lock()
+        self._gate = ClientGate(self._batch, description.nodes)
         role = next(role for role in self.protocol.roles() if role.place == "client")
         self._transport = Transport(
             cluster=description.cluster, hosted=(self._id,), receive=self._receive,
             link=self._on_link, client_tls=client_context(*tls) if tls else None,
-            restored=description.restored,
+            restored=description.restored, greet=self._greet,
         )  # fmt: skip
         self._host = Host(self._transport, NoStorage(), group=description.group)
         self._host.add(
@@ -170,7 +174,7 @@ class AsyncClient:
             node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
-        self._invoke = batch_submitter(self.protocol, self._batch, invoke)
+        self._invoke = batch_submitter(self.protocol, self._batch, invoke, self._gate)
         for name, address in description.nodes.items():
             self._transport.connect(name, address)
 
@@ -222,7 +226,11 @@ class AsyncClient:
 
         Without a link, the first command would be dropped and not resent until `retry_s` later.
         """
-        await self._transport.tried(getattr(self.protocol, "retry_s", LINKS_S_MAX))
+        within_s = getattr(self.protocol, "retry_s", LINKS_S_MAX)
+        until_s = self._loop.time() + within_s
+        await self._transport.tried(within_s)
+        while self._gate.expects_announcement and self._loop.time() < until_s:
+            await asyncio.sleep(0.001)
 
     # --- node discovery ---------------------------------------------------------------------------
 
@@ -248,7 +256,20 @@ class AsyncClient:
         config = as_seen_by_clients(
             self.protocol, self.description.founders, self.description.nodes
         )
-        return Config(config.members, tuple((dict(config.roles) | {client: (self._id,)}).items()))
+        roles = dict(config.roles) | {client: (self._id,)}
+        return Config(config.members, tuple(roles.items()), self._gate.level)
+
+    def _reconfigure(self) -> None:
+        """Tell the gate and the client node the current nodes and their feature level."""
+        self._gate.update(self._gate.known, self.description.nodes)
+        self._host.withheld = self._gate.withheld(self._codec)
+        slot = self._host.slots[self._id]
+        reconfigure(slot.node, self._config(slot.role.name))
+
+    def _greet(self, hello: Hello) -> str:
+        why = self._gate.greet(hello)
+        self._reconfigure()
+        return why
 
     def _on_link(self, id: str, up: bool) -> None:
         if up and id in self.description.nodes:
@@ -285,8 +306,7 @@ class AsyncClient:
         if not replicas_among(nodes, self.protocol):
             return
         self.description = replace(self.description, nodes=nodes, founders=book.founders)
-        slot = self._host.slots[self._id]
-        reconfigure(slot.node, self._config(slot.role.name))
+        self._reconfigure()
         for name in before.keys() - nodes.keys():
             self._transport.disconnect(name)
         for name, address in nodes.items():
@@ -310,7 +330,7 @@ class AsyncClient:
         BadInput
             If the command is too large or not one of the machine, or the deadline is invalid.
         CommandRefused
-            If the state machine rejected the command.
+            If the state machine rejected the command, or a node is too old for it.
         DefiniteError
             If the command did not take effect and never will, for example because the protocol
             does not serve it.
@@ -529,6 +549,11 @@ class AsyncClient:
                 self._follow(book)
             return
         if self._foreign and source.partition("/")[0] in self._foreign:
+            return
+        if group.endswith(releases.ROUTE):
+            if group == self.description.group + releases.ROUTE:
+                self._gate.hear(source, bytes(message), self._transport.reaches)
+                self._reconfigure()
             return
         if group.endswith(DIRECT_SUFFIX):
             answer = LOCAL_CODEC.decode(message)  # type: ignore[arg-type]

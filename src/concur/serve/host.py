@@ -189,6 +189,7 @@ class Host:
         self.clock_error_ns = clock_error_ns
         self.counters: Counter[str] = Counter()
         self.sent = 0
+        self.withheld: frozenset[type[Message]] = frozenset()  # above the cluster's feature level
         self.watchdog = Watchdog(log, self.counters)
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
@@ -399,6 +400,9 @@ class Host:
         message = effect.message
         if target is not None:
             self._inbox.append((target, source, message, path))
+            return
+        if self.withheld and type(message) in self.withheld:
+            self.counters["dropped: above the feature level"] += 1
             return
         if slot.thrifty is not None and to in slot.thrifty.deferred:
             slot.thrifty.release(to)

@@ -1,13 +1,11 @@
 """Give a machine's background task (`Machine.maintenance`) access to the node that it runs on."""
 
 import asyncio
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from concur.effects import Ok, Outcome
 from concur.errors import CommandRefused, IndefiniteError
 from concur.machines import Batch, MachineError
-from concur.serve.submission import batch_submitter
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -21,8 +19,7 @@ class OwnNode:
     def __init__(self, server: "Server", batch: Batch[Any]) -> None:
         self._server, self._machine = server, batch.inner
         self.name = server.config.node
-        invoke = partial(server.host.invoke, server.client)
-        self._submit = batch_submitter(server.protocol, batch, invoke)
+        self._submit = server.upgrades.submitter()
 
     async def propose(self, command: Any) -> Any:
         """Execute `command`, and return its result. Raises CommandRefused or IndefiniteError."""

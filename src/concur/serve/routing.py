@@ -57,7 +57,14 @@ class Router:
     ) -> None:
         server = self.groups.get(group)
         if server is not None:
-            server.host.receive(source, target, path, server.codec.decode(message))  # type: ignore[arg-type]
+            try:
+                decoded = server.codec.decode(message)  # type: ignore[arg-type]
+            except BadInput as error:
+                server.upgrades.skip(source, error)
+                return
+            if source in server.upgrades.clients:
+                server.upgrades.screen(decoded)
+            server.host.receive(source, target, path, decoded)
             return
         server = self.groups.get(group.removesuffix(DIRECT_SUFFIX))
         if server is not None:

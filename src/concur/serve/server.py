@@ -41,6 +41,7 @@ from concur.serve.net.transport import Limits, Transport
 from concur.serve.ops.status import status_of
 from concur.serve.preferred_leader import keep_leadership
 from concur.serve.preflight import check_security, identity_of, protocol_warnings, roles_of
+from concur.serve.releases import own_release
 from concur.serve.routing import Router, reply_direct
 from concur.serve.service import Service
 from concur.serve.shutdown import drain
@@ -215,10 +216,11 @@ class Server:
                 service.load()
         self.directory.save()
         hosted = tuple(dict.fromkeys(id for server in servers for id, _ in server.roles))
-        router = Router(self)
+        router, admission = Router(self), Admission(self)
         transport = self.make_transport(
             hosted, answer=partial(startup.answer, self), receive=router.admit,
-            link=router.on_link, restored=self.restored, gate=Admission(self),
+            link=router.on_link, restored=self.restored, release=own_release().name,
+            greet=admission.greet, credentials=admission.credentials,
         )  # fmt: skip
         self._opened.push_async_callback(transport.close)
         for server in servers:  # create the hosts first: a peer may send as soon as it connects

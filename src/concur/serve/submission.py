@@ -5,8 +5,9 @@ protocol that orders commands treats a batch as one opaque command. A protocol t
 `ordering="none"` has no log entry to share, and must inspect each command, for example to find its
 key. Its nodes therefore run the plain machine, and receive a batch's commands one at a time.
 
-A command that the protocol does not serve (`Protocol.serves`) never reaches it. The command gets an
-error result, and the rest of its batch runs.
+A command that the protocol does not serve (`Protocol.serves`), or that a node is too old for
+(`concur.serve.gate`), never reaches it. The command gets an error result, and the rest of its batch
+runs.
 """
 
 import asyncio
@@ -18,9 +19,12 @@ from msgspec import Raw, msgpack
 
 from concur.base import Protocol
 from concur.effects import Indefinite, Ok, Outcome
-from concur.machines import Machine, Refused
+from concur.errors import BadInput
+from concur.features import ANNOUNCED
+from concur.machines import Machine, Redis, Refused
 from concur.machines.batch import RESULT_BYTES_MAX, Batch, Malformed
 from concur.serve.batch_pacer import Done
+from concur.serve.gate import Gate
 
 Submit = Callable[[bytes, Done], None]
 
@@ -30,23 +34,53 @@ def node_machine(protocol: Protocol, batch: Batch[Any]) -> Machine[Any, Any]:
     return batch.inner if protocol.tags.ordering == "none" else batch
 
 
-def batch_submitter(protocol: Protocol, machine: Batch[Any], invoke: Submit) -> Submit:
+def batch_submitter(
+    protocol: Protocol, machine: Batch[Any], invoke: Submit, gate: Gate | None = None
+) -> Submit:
     """Return a function that submits a batch through `invoke`, which calls a client node."""
-    submit = partial(submit_singly, invoke) if protocol.tags.ordering == "none" else invoke
-    return submit if protocol.serves is None else partial(submit_served, protocol, machine, submit)
+    ordered = protocol.tags.ordering != "none"
+    submit = invoke if ordered else partial(submit_singly, invoke)
+    if gate is not None:
+        submit = partial(submit_gated, gate, ordered, submit)
+    if protocol.serves is None:
+        return submit
+
+    def unserved(command: Any) -> str:
+        why = protocol.unserved(machine.inner.name, (type(command),))
+        return f"{protocol.label} {why}" if why else ""
+
+    return partial(submit_except, machine, unserved, submit)
 
 
-def submit_served(
-    protocol: Protocol, machine: Batch[Any], submit: Submit, batch: bytes, done: Done
+def submit_gated(gate: Gate, ordered: bool, submit: Submit, batch: bytes, done: Done) -> None:
+    """Submit the commands of a batch that pass `gate`, and give the others error results."""
+    machine = gate.machine
+    commands = machine.recall(batch)
+    needed = machine.inner.level_of(commands)
+    if Malformed in map(type, commands) or gate.refusal(needed, commands):
+        rest = partial(submit_gated, gate, ordered, submit)
+        submit_except(machine, gate.refusal_of, rest, batch, done)
+        return
+    # Every release that knows the mark understands the Redis commands that preceded it.
+    mark = gate.level >= ANNOUNCED and (needed >= ANNOUNCED or type(machine.inner) is not Redis)
+    if (mark or needed > gate.used) and not machine.read_only(commands):
+        gate.use(needed)
+        if mark and ordered:
+            batch = machine.checked(batch, needed)
+    submit(batch, done)
+
+
+def submit_except(
+    machine: Batch[Any], refusal: Callable[[Any], str], submit: Submit, batch: bytes, done: Done
 ) -> None:
-    """Submit the commands of a batch that `protocol` serves, and give the others error results."""
+    """Submit the valid commands of a batch that have no `refusal`. The others get error results."""
     served, errors = [], {}
-    commands = zip(machine.decode(batch), msgpack.decode(batch, type=list[Raw]), strict=True)
+    commands = zip(machine.recall(batch), msgpack.decode(batch, type=list[Raw]), strict=True)
     for position, (command, body) in enumerate(commands):
         if type(command) is Malformed:
-            errors[position] = machine.encode_error(Refused(command.words))
-        elif why := protocol.unserved(machine.inner.name, (type(command),)):
-            errors[position] = machine.encode_error(Refused(f"{protocol.label} {why}"))
+            errors[position] = machine.encode_error(BadInput(command.words))
+        elif why := refusal(command):
+            errors[position] = machine.encode_error(Refused(why))
         else:
             served.append(bytes(body))
 

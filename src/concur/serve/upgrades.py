@@ -1,15 +1,249 @@
-"""Announce this node's release and feature level, and find the level of the cluster."""
+"""Announce this node's release, find the cluster's feature level, and keep older nodes away.
 
-from concur.features import LATEST
+**The level** is the lowest among all nodes in the address book. The handshake tells a peer's level
+before the link carries anything else. An unreachable node counts at its last known level, and one
+never heard from at the level that the cluster has reached.
+
+**Safety does not rest on that estimate.** Before a server passes on the first command of a level,
+it stores the level as used, closes its links to nodes below it, and announces that on the others.
+Its peers do the same when they hear it. Links keep their order, so a node that holds the command
+already refuses such nodes. One that was downgraded or misjudged is shut out until it is upgraded.
+"""
+
+import asyncio
+import logging
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec.structs import astuple, replace
+
+from concur.errors import BadInput
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, SNAPSHOTS
+from concur.messages import Command, Message, encode
+from concur.parts.transfer import TakeSnapshot
+from concur.serve import releases
+from concur.serve.gate import Gate
+from concur.serve.net.frames import Hello
+from concur.serve.releases import UNANNOUNCED, Announcement, Known, Release, own_release
 from concur.serve.service import Service
+from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
+from concur.serve.submission import Submit, batch_submitter
+from concur.serve.topology import processes
+from concur.sessions import NotUnderstood
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = logging.getLogger("concur.serve")
+
+POLL_S = 1.0
 
 
-class Upgrades(Service):
-    """One group's view of its members' releases."""
+class Upgrades(Service, Gate):
+    """One group's view of its members' releases. `level` is the cluster's feature level."""
 
-    route = "/release"
+    route = releases.ROUTE
 
-    @property
-    def level(self) -> int:
-        """The lowest feature level among the members."""
-        return LATEST
+    def __init__(self, server: "Server") -> None:
+        Service.__init__(self, server)
+        self._node = server.config.node
+        self._timer: asyncio.TimerHandle | None = None
+        self._ungated = False  # whether a release that does not record `used` has run here
+        self._resaved = False
+        self._stored = Known()
+        self._skipped: dict[str, str] = {}
+        self.clients: dict[str, int] = {}
+        """The level of each connected client."""
+        Gate.__init__(self, server._batch, server.nodes)
+
+    def load(self) -> None:
+        """Read the stored levels. Raises Mismatch if this release is too old, and OSError."""
+        store = self.server.store
+        try:
+            known = releases.read(store.disk)
+        except Damaged as error:
+            log.error("%s; the peers will restore it", error)
+            known = None
+        self._ungated = known is None and store.cluster is not None and store.kind != "new"
+        if known is None:
+            known = Known(reached=LATEST if store.kind == "new" else FIRST)
+        if known.used > LATEST:
+            raise Mismatch(
+                f"{store.disk}: the cluster has used feature level {known.used}, but this release "
+                f"has level {LATEST}; upgrade {self._node}"
+            )
+        self.update(known.seen(self._node, own_release()), self.server.nodes)
+        releases.write(store.disk, self.known)
+        self._stored = self.known
+
+    def start(self) -> None:
+        self.server.host.withheld = self.withheld(self.server.codec)
+        self._poll()
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def submitter(self) -> Submit:
+        """Return a function that submits a batch through this gate and the server's client node."""
+        server = self.server
+        invoke = partial(server.host.invoke, server.client)
+        return batch_submitter(server.protocol, self.machine, invoke, self)
+
+    def require(self, level: int) -> None:
+        """Mark `level` as used. Raises BadInput, which names the nodes to upgrade, if it cannot."""
+        if why := self.refusal(level):
+            raise BadInput(why)
+        self.use(level)
+
+    # --- the level --------------------------------------------------------------------------------
+
+    def use(self, level: int) -> None:
+        self.update(replace(self.known, used=max(self.used, level)), self.server.nodes)
+
+    def update(self, known: Known, nodes: Iterable[str]) -> None:
+        """Complete `known`. While the server runs, store it, announce it and act on it."""
+        server, nodes = self.server, tuple(nodes)
+        known = self._completed(known, nodes)
+        if self._timer is None:
+            super().update(known, nodes)
+            self.machine.feature_level = self.level
+            return
+        changed, level = known != self._stored, self.level
+        if changed:
+            try:
+                releases.write(server.store.disk, known)
+            except OSError as error:
+                server.host.fail(SyncFailed(f"{server.store.disk}: {releases.FILE}: {error}"))
+                return
+        super().update(known, nodes)
+        if changed:
+            self._stored = known
+            for node in known.releases:
+                if why := self.too_old(node, known.level_of(node)):
+                    server.transport.reject(node, why)
+            self._announce((*nodes, *self.clients))
+        if self.level != level:
+            log.info("%s: the cluster is at feature level %d", self._node, self.level)
+            self.machine.feature_level = self.level
+            server.host.withheld = self.withheld(server.codec)
+            server.reconfigure()
+
+    def _completed(self, known: Known, nodes: tuple[str, ...]) -> Known:
+        """Add what follows from the cluster ID, which the first release does not know."""
+        record = self.server.peers.record
+        holders = {node: Release(UNANNOUNCED, COLLECTIONS) for node in record.holders}
+        reached = max(known.reached, COLLECTIONS if record.founded else FIRST)
+        known = Known(holders | known.releases, known.used, reached)
+        level, used = known.level(nodes), known.used
+        # The release at COLLECTIONS may have used its level at any time, without saying so.
+        seen = any(each.level == COLLECTIONS and each.since_ms for each in known.releases.values())
+        if level >= COLLECTIONS and (seen or self._ungated):
+            used = max(used, COLLECTIONS)
+        return Known(known.releases, used, max(reached, level))
+
+    def _poll(self) -> None:
+        """Follow the address book, and repeat announcements, which a peer may have dropped."""
+        server = self.server
+        self._timer = server.host.loop.call_later(POLL_S, self._poll)
+        self.clients = {id: n for id, n in self.clients.items() if server.transport.reaches(id)}
+        self.update(self.known, server.nodes)
+        self._announce(self.nodes)
+        if self.level < SNAPSHOTS and not self._resaved and server.replica.executed:
+            self._resaved = True  # the last snapshot may be in a format that a peer cannot read
+            if server.handles(TakeSnapshot):
+                server.host.receive(self._node, self._node, "", TakeSnapshot())
+
+    # --- peers and clients ------------------------------------------------------------------------
+
+    def greet(self, hello: Hello) -> str:
+        if len(hello.hosted) == 1 and ":" in hello.hosted[0]:
+            self.clients[hello.hosted[0]] = hello.level
+            return ""
+        self._skipped.pop(hello.hosted[0], None)
+        self.nodes = tuple(self.server.nodes)
+        return super().greet(hello)
+
+    def link_up(self, peer: str) -> None:
+        self.update(self.known, self.server.nodes)
+        self._announce((peer,))
+
+    def _announce(self, to: Iterable[str]) -> None:
+        transport, route = self.server.transport, self.server.config.group + self.route
+        data = encode(Announcement(self.known, self.commands))
+        for id in filter(transport.reaches, to):
+            if id in self.nodes or self.clients.get(id, 0) >= ANNOUNCED:
+                transport.send(route, self._node, id, "", data)
+        transport.flush()
+
+    def receive(self, source: str, data: bytes) -> None:
+        if source in self.nodes:
+            self.hear(source, data, self._is_linked)
+
+    def _is_linked(self, node: str) -> bool:
+        return node == self._node or self.server.transport.reaches(node)
+
+    def screen(self, message: Message) -> None:
+        """Raise BadInput if a client's message holds a command that some node could not execute."""
+        for command in _commands_in(message) if self.server.machine is self.machine else ():
+            try:
+                commands = self.machine.recall(command.body)
+            except NotUnderstood as error:
+                raise BadInput(f"{error}; upgrade {self._node} first") from None
+            except BadInput:
+                continue  # garbage, to which every replica gives an error result
+            needed = self.machine.inner.level_of(commands)
+            if why := self.refusal(needed, commands):
+                raise BadInput(why)
+            if needed > self.used and not self.machine.read_only(commands):
+                self.use(needed)
+
+    def skip(self, source: str, error: BadInput) -> None:
+        """Drop a message that could not be decoded if a later release sent it, or raise `error`.
+
+        Protocols tolerate a lost message, whereas each attempt to send it would break the link.
+        """
+        server = self.server
+        node = processes(server.protocol, server.topology, self.nodes).get(source.split("/")[0], "")
+        if node not in self.known.releases or self.known.level_of(node) <= LATEST:
+            raise error
+        server.host.counters["dropped: from a later release"] += 1
+        if node not in self._skipped:
+            self._skipped[node] = f"upgrade {self._node}: it cannot read messages of {node}"
+            log.warning("%s: %s", self._skipped[node], error)
+
+    # --- status -----------------------------------------------------------------------------------
+
+    def status(self) -> dict[str, Any]:
+        return {
+            "release": own_release().name,
+            "feature_level": LATEST,
+            "cluster_feature_level": self.level,
+            "used_feature_level": self.used,
+            "releases": {node: self._status_of(node) for node in self.server.nodes},
+        }
+
+    def _status_of(self, node: str) -> dict[str, Any]:
+        release, level = self.known.releases.get(node), self.known.level_of(node)
+        source = "announced" if level >= ANNOUNCED else "inferred"
+        if not self._is_linked(node):
+            source = "last known" if release else "presumed"
+        return {
+            "release": release.name if release else "",
+            "feature_level": level,
+            "source": source,
+        }
+
+    def warnings(self) -> list[str]:
+        refused = (self.too_old(node, self.known.level_of(node)) for node in self.server.nodes)
+        return [*filter(None, refused), *self._skipped.values()]
+
+
+def _commands_in(value: Any) -> Iterator[Command]:
+    if type(value) is Command:
+        yield value
+    elif isinstance(value, tuple | msgspec.Struct):
+        for each in value if isinstance(value, tuple) else astuple(value):
+            yield from _commands_in(each)

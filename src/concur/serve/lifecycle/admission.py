@@ -13,6 +13,7 @@ its namesake. Both sides see both credentials, and the node that is at fault sto
 | one of them is in a restored cluster, and the other is not in that | is rejected | see `peers` |
 
 Clients and earlier releases present no credentials. Only the first row applies to them.
+A peer that passes must also be at a feature level that `concur.serve.upgrades` admits.
 """
 
 from typing import TYPE_CHECKING
@@ -51,7 +52,7 @@ class Standing(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Admission:
-    """The handshake's gate for all groups of one process."""
+    """The handshake's checks for all groups of one process."""
 
     def __init__(self, server: "Server") -> None:
         self.server = server
@@ -69,7 +70,7 @@ class Admission:
             lineage.last_heard(peer), group.replaces,
         )  # fmt: skip
 
-    def vet(self, hello: Hello) -> str:
+    def greet(self, hello: Hello) -> str:
         """Return why the sender of `hello` is rejected, or "". Raises BadInput if malformed."""
         server, peer = self.server, hello.hosted[0]
         standings = decode(hello.credentials, dict[str, Standing]) if hello.credentials else {}
@@ -80,7 +81,10 @@ class Admission:
         for name, theirs in standings.items():
             if (group := server.groups.get(name)) and (why := self._judge(group, hello, theirs)):
                 return why
-        return ""
+        own, id = server.peers.record.id, standings[""].cluster_id if "" in standings else ""
+        if hello.restored not in (None, server.restored) or (own and id not in ("", own)):
+            return ""  # the release of another cluster's node says nothing about its namesake
+        return max(group.upgrades.greet(hello) for group in server.groups.values())
 
     def _judge(self, group: "Server", hello: Hello, theirs: Standing) -> str:
         node, peer, lineage = group.config.node, hello.hosted[0], group.lineage

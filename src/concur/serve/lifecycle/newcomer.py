@@ -44,7 +44,7 @@ class Newcomer:
         self.server, self.config, self.situation = server, config, situation
         self.report = situation.own
         self.transport = server.make_transport(
-            (config.node,), answer=self._answer, receive=self._receive, gate=self
+            (config.node,), answer=self._answer, receive=self._receive, greet=self._greet
         )
         self._listening = {config.peers_address}
         self._called_s: dict[str, float] = {}  # when each unlisted member last dialled
@@ -151,10 +151,7 @@ class Newcomer:
             if gone.issuperset(config.join) and (config.join or source not in config.nodes):
                 self._called_s[source], self._callers[source] = env.monotonic(), book.nodes[source]
 
-    def credentials(self, peer: str) -> bytes:
-        return b""
-
-    def vet(self, hello: Hello) -> str:
+    def _greet(self, hello: Hello) -> str:
         """Note a member that dials, even if it then rejects the link and never sends its book."""
         name = hello.hosted[0]
         if hello.credentials and not self.config.join and name not in self.config.nodes:

@@ -45,7 +45,8 @@ class Hello(Control, frozen=True, tag="concur"):
     `hosted` lists the node ids in the sender's process, and `process` uniquely identifies this run
     of the process. `to` is the id that the dialling side expects to reach, and "" in the reply.
     `restored` is the cluster ID if the cluster was restored, else ""; None if it is not known.
-    `credentials` are for the receiver's `Gate`.
+    `credentials` are for the receiver's `greet`. `release` and `level` are the sender's release and
+    feature level, if it announces them.
     """
 
     version: int
@@ -55,12 +56,14 @@ class Hello(Control, frozen=True, tag="concur"):
     to: str = ""
     restored: str | None = None
     credentials: bytes = b""
+    release: str = ""
+    level: int = 0
 
 
 class Refused(Control, frozen=True):
     """The last frame to a peer that was rejected, with the reason.
 
-    If a `Gate` has seen the peer's `Hello`, `hello` lets the peer's own gate judge as well.
+    If the peer's `Hello` was valid and had credentials, `hello` lets the peer judge as well.
     """
 
     why: str

@@ -6,10 +6,9 @@ its own `Hello`, or sends `Refused` and closes. Each side validates the other's 
 in either.
 """
 
-from typing import Protocol
-
 import msgspec
 
+from concur.features import LATEST
 from concur.serve.net.frames import VERSION, Hello
 from concur.serve.topology import is_numbered
 
@@ -24,21 +23,13 @@ class Identity(msgspec.Struct, frozen=True):
     hosted: tuple[str, ...]
     process: bytes
     restored: str | None = None
+    release: str = ""
 
     def hello(self, to: str = "", credentials: bytes = b"") -> Hello:
         return Hello(
-            VERSION, self.cluster, self.hosted, self.process, to, self.restored, credentials
-        )
-
-
-class Gate(Protocol):
-    """A further check of the peers whose `Hello` is valid and whose names are verified."""
-
-    def credentials(self, peer: str) -> bytes:
-        """Return what the `Hello` to `peer` carries."""
-
-    def vet(self, hello: Hello) -> str:
-        """Return why the sender is rejected, or "". Raises BadInput."""
+            VERSION, self.cluster, self.hosted, self.process, to, self.restored, credentials,
+            self.release, LATEST,
+        )  # fmt: skip
 
 
 def rejection_reason(

@@ -286,13 +286,11 @@ class Link(asyncio.Protocol):
         return rejection_reason(identity, hello, dialled=self.dialled, names=names)
 
     def _vet(self, hello: Hello) -> str:
-        gate = self.owner.gate
-        why = gate.vet(hello) if gate else ""
+        why = self.owner.greet(hello)
         return other_restore(self.owner.identity, hello) or why
 
     def _hello(self, peer: str) -> Hello:
-        gate = self.owner.gate
-        return self.owner.identity.hello(self.dialled, gate.credentials(peer) if gate else b"")
+        return self.owner.identity.hello(self.dialled, self.owner.credentials(peer))
 
     def _handle_hello(self, hello: Hello) -> None:
         owner = self.owner

@@ -30,7 +30,8 @@ import msgspec
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.dialler import Dialler
-from concur.serve.net.handshake import Gate, Identity, format_ids
+from concur.serve.net.frames import Hello
+from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
 from concur.serve.net.tls import check_exposure, is_mutual
 from concur.serve.system.environment import env
@@ -110,10 +111,13 @@ class Transport:
     answer : callable, optional
         Called as `answer(body, names)` for a query, with the names in the asker's certificate or
         None. It returns the reply, or raises BadInput. By default, queries are rejected.
-    restored : str, optional
+    restored, release : str, optional
         For the handshake: see `concur.serve.net.frames.Hello`.
-    gate : Gate, optional
-        A further check of each peer in the handshake.
+    greet : callable, optional
+        Called with each valid `Hello`, before its link is used. It returns "", or the reason for
+        which the link is rejected.
+    credentials : callable, optional
+        Called as `credentials(id)`. It returns the bytes that the `Hello` to `id` carries.
 
     Attributes
     ----------
@@ -136,12 +140,15 @@ class Transport:
         log: logging.Logger = logging.getLogger("concur.serve.transport"),  # noqa: B008  # shared
         answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None,
         restored: str | None = None,
-        gate: Gate | None = None,
+        release: str = "",
+        greet: Callable[[Hello], str] = lambda hello: "",
+        credentials: Callable[[str], bytes] = lambda id: b"",
     ) -> None:
-        self.identity = Identity(cluster, hosted, env.random_bytes(16), restored)
+        self.identity = Identity(cluster, hosted, env.random_bytes(16), restored, release)
         self.receive = receive
         self.answer = answer
-        self.gate = gate
+        self.greet = greet
+        self.credentials = credentials
         self.limits = limits
         self.server_tls = server_tls
         self.client_tls = client_tls
@@ -221,6 +228,12 @@ class Transport:
         if dialler is not None:
             self._hang_up(dialler)
             self._choose_for_process(id)
+
+    def reject(self, id: str, why: str) -> None:
+        """Close every link to the process of `id`, and tell it `why`. Queued frames are lost."""
+        for link in tuple(self._links_by_id.get(id, ())):
+            if link.up:
+                link.reject(why)
 
     def send(self, group: str, source: str, to: str, path: str, message: bytes) -> bool:
         """Queue `message` from the node `source` for the node `to`, until the next `flush`.

@@ -4,7 +4,6 @@ import asyncio
 import logging
 import ssl
 from contextlib import AsyncExitStack
-from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -16,7 +15,6 @@ from concur.serve.net.addresses import cannot_listen, join_address, split_addres
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.server import RedisServer
-from concur.serve.submission import batch_submitter
 from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import files_max
 
@@ -48,7 +46,7 @@ async def serve_redis(
         limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
     gateway = Gateway(
-        batch_submitter(server.protocol, batch, partial(server.host.invoke, server.client)),
+        server.upgrades.submitter(),
         loop.call_soon,
         loop.call_later,
         info=lambda: {

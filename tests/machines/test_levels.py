@@ -1,0 +1,125 @@
+"""Commands declare their feature level, and a replica never skips one that it is too old for."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from concur.features import COLLECTIONS, FIRST, LATEST
+from concur.machines import Batch, MachineError, Redis
+from concur.machines import redis as r
+from concur.machines.batch import Checked
+from concur.machines.keyspace_snapshot import MAGIC
+from concur.messages import Command, encode
+from concur.serve.ops.readiness import PROBE
+from concur.sessions import NotUnderstood, Sessions, opening
+
+REDIS, BATCH = Redis(), Batch(Redis())
+SET, UNKNOWN = encode(r.Set(b"k", b"v")), encode(("set-add", b"k", b"v"))
+HASH_SET = r.HashSet(b"h", ((b"f", b"v"),))
+
+RELEASED = {
+    FIRST: """
+        Get(key) MGet(keys) Exists(keys) StrLen(key) ExpireTime(key) DbSize() KeysLike(match)
+        Scan(cursor,match,count,kind) Set(key,value) MSet(pairs,absent) Delete(keys) GetDelete(key)
+        SetWith(key,value,only,at_ms,ttl_ms,keep_ttl,get) IncrBy(key,by) Append(key,value)
+        Cas(key,old,new) Expire(key,at_ms,ttl_ms,only) FlushAll(only_first) Tick(now_ms)
+        Exec(bodies)""",
+    COLLECTIONS: """
+        TypeOf(key) GetRange(key,start,stop) Stamps(keys) Published() HashGet(key,fields)
+        HashItems(key,part,match) HashLength(key) HashFieldLength(key,field) ListLength(key)
+        ListRange(key,start,stop) FlushDb() GetExpire(key,at_ms,ttl_ms) IncrByFloat(key,by)
+        Rename(keys,absent) ExecIf(calls) Watch(keys) Commit(attempts,now_ms,owner,claim_ms)
+        InDatabase(number,body) Publish(channel,message) HashSet(key,items,absent)
+        HashDelete(key,fields) HashIncrBy(key,field,by) HashIncrByFloat(key,field,by)
+        ListPush(key,items,left) ListPop(key,count,left) ListTrim(key,start,stop)""",
+}
+
+
+def test_no_command_or_field_appears_without_a_level():
+    """If this fails, follow "Adding a gated feature" in docs/upgrades.md."""
+    found = {}
+    for kind in Redis.commands:
+        signature = f"{kind.__name__}({','.join(kind.__struct_fields__)})"
+        found.setdefault(kind.feature_level, set()).add(signature)
+    assert found == {level: set(text.split()) for level, text in RELEASED.items()}
+
+
+@pytest.mark.parametrize(
+    ("command", "level"),
+    [
+        (r.Set(b"k", b"v"), FIRST),
+        (r.Scan(0), FIRST),
+        (r.Scan(0, kind="hash"), COLLECTIONS),
+        (r.Expire(b"k", r.TIME_MAX), FIRST),
+        (r.Expire(b"k", r.TIME_MAX + 1), COLLECTIONS),
+        (r.SetWith(b"k", b"v", at_ms=-r.TIME_MAX - 1), COLLECTIONS),
+        (HASH_SET, COLLECTIONS),
+        (r.InDatabase(1, SET), COLLECTIONS),
+    ],
+    ids=repr,
+)
+def test_a_level_covers_options_and_the_commands_of_a_transaction(command, level):
+    assert REDIS.level_of([r.Get(b"k"), command]) == level
+    assert REDIS.level_of([r.Exec((SET, encode(command), b"garbage"))]) == level
+
+
+def execute(body):
+    state, sessions, _ = Sessions().execute(BATCH, BATCH.initial(), opening("c", 1))
+    state, _, result = sessions.execute(BATCH, state, Command("c.1", 1, body))
+    return state, BATCH.decode_result(result)
+
+
+@pytest.mark.parametrize("count", [1, 15, 16, 300])
+def test_the_mark_of_a_checked_batch_has_no_result(count):
+    plain = Batch.join([SET] * count)
+    marked = Batch(Redis()).checked(plain, LATEST)
+    assert marked == Batch.join([SET] * count + [encode(Checked(LATEST))])
+    assert execute(marked) == execute(plain)
+
+
+@pytest.mark.parametrize("bodies", [[SET, UNKNOWN, Checked(FIRST)], [SET, Checked(LATEST + 1)]])
+def test_a_replica_stops_at_a_valid_command_that_it_does_not_understand(bodies):
+    body = Batch.join([*bodies[:-1], encode(bodies[-1])])
+    with pytest.raises(NotUnderstood, match="upgrade this node"):
+        execute(body)
+    assert type(BATCH.decode_result(BATCH.run(BATCH.initial(), body)[1])) is MachineError  # a read
+
+
+def test_the_same_command_without_the_mark_is_garbage():
+    misplaced = encode(Checked(LATEST + 1))
+    _, results = execute(Batch.join([UNKNOWN, misplaced, SET]))
+    assert [type(REDIS.decode_result(each)) for each in results] == [
+        MachineError, MachineError, type(None),
+    ]  # fmt: skip
+
+
+@given(st.just(PROBE) | st.binary(max_size=30) | st.lists(st.binary(max_size=9)).map(Batch.join))
+def test_garbage_stops_no_replica(body):
+    assert execute(body)[0] == BATCH.initial()
+
+
+def state_after(*commands):
+    return BATCH.apply(BATCH.initial(), commands)[0]
+
+
+def test_a_snapshot_at_the_first_level_has_the_bytes_of_the_first_release():
+    state = state_after(
+        r.Tick(5000), r.Set(b"b", b"2"), r.Set(b"a", b"x" * 300), r.SetWith(b"z", b"3", ttl_ms=100),
+        r.SetWith(b"c", b"4", ttl_ms=10), r.Tick(5020),
+    )  # fmt: skip
+    old = Batch(Redis())
+    old.feature_level = FIRST
+    assert old.snapshot(state) == (
+        b"\x94\xcd\x13\x9cN\x92\x92\xc4\x01a\xc5\x01," + b"x" * 300 + b"\x92\xc4\x01b\xc4\x012"
+        b"\x92\x93\xc4\x01c\xc4\x014\xcd\x13\x92\x93\xc4\x01z\xc4\x013\xcd\x13\xec"
+    )
+    assert BATCH.snapshot(old.restore(old.snapshot(state))) == BATCH.snapshot(state)
+    assert BATCH.snapshot(state).startswith(MAGIC)
+
+
+@pytest.mark.parametrize(
+    "command", [HASH_SET, r.InDatabase(1, SET), r.Watch((b"k",)), r.Publish(b"c", b"m")], ids=repr
+)
+def test_a_snapshot_never_drops_what_the_first_format_cannot_hold(command):
+    state = state_after(command)
+    assert REDIS.snapshot_at(state, FIRST) == REDIS.snapshot(state)

@@ -1,0 +1,231 @@
+"""A rolling upgrade from each earlier release loses nothing, under load and with real processes.
+
+An earlier release runs from the git history. CONCUR_PREVIOUS names an installed `concur` program
+to use instead; select the matching cases then, for example with `-k 75eacb2`.
+"""
+
+import itertools
+import json
+import os
+import signal
+import subprocess
+import sys
+import tarfile
+import threading
+import time
+import urllib.request
+from contextlib import suppress
+
+import pytest
+
+from concur.errors import DefiniteError
+from concur.features import COLLECTIONS, FIRST, LATEST
+from concur.machines.redis import Get
+from concur.protocols import protocol as protocol_named
+from concur.serve.client import Client
+from concur.serve.local import free_ports, node_names
+from tests.processes import ROOT
+
+redis = pytest.importorskip("redis")
+pytestmark = pytest.mark.long
+
+CURRENT = ([sys.executable, "-m", "concur"], {})
+LEVELS = {"b4abcd5": FIRST, "75eacb2": COLLECTIONS}
+PROTOCOLS = {
+    "b4abcd5": ["raft", "multi-paxos"],
+    "75eacb2": [
+        "raft", "multi-paxos", "viewstamped-replication", "viewstamped-replication-on-disk", "zab",
+        "epaxos", "pig-paxos", "fast-paxos", "chain-replication", "craq", "compartmentalized-paxos",
+        "virtual-log", "adaptive-log", "abd",
+    ],
+}  # fmt: skip
+CASES = [(commit, name) for commit, names in PROTOCOLS.items() for name in names]
+DEADLINE_S = 120
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def earlier(commit, folder):
+    """Return the command and the environment that run the release `commit`."""
+    if program := os.environ.get("CONCUR_PREVIOUS"):
+        return [program], {}
+    archive = folder / "release.tar"
+    try:
+        subprocess.run(["git", "archive", "-o", archive, commit, "src"], cwd=ROOT, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(f"needs commit {commit} in the git history, or CONCUR_PREVIOUS")
+    with tarfile.open(archive) as tar:
+        tar.extractall(folder, filter="data")
+    return CURRENT[0], {"PYTHONPATH": str(folder / "src")}
+
+
+def wait(what, condition):
+    until_s = time.monotonic() + DEADLINE_S
+    while not condition():
+        assert time.monotonic() < until_s, f"gave up waiting until {what}"
+        time.sleep(0.05)
+
+
+class Processes:
+    """Three replicas, and the servers of other roles, each of which runs some release."""
+
+    def __init__(self, folder, name):
+        self.folder, self.protocol, self.running = folder, protocol_named(name)(), {}
+        self.names = node_names(self.protocol, 3)
+        self.replicas = self.names[:3]
+        ports = iter(free_ports(3 * len(self.names)))
+        self.peers, self.redis, self.admin = ({n: next(ports) for n in self.names} for _ in "pra")
+        small = {
+            "snapshot_every": 40,
+            "lag_max": 20,
+        }  # so that a node that was down needs a snapshot
+        known = self.protocol.get_params()
+        for node in self.names:
+            lines = [
+                f'cluster = "c"\nnode = "{node}"\nprotocol = "{name}"\nmachine = "redis"',
+                f'directory = "{node}"\n[parameters]',
+                *(f"{key} = {value}" for key, value in small.items() if key in known),
+                "[nodes]",
+                *(f'{n} = "127.0.0.1:{port}"' for n, port in self.peers.items()),
+                f'[listen]\nadmin = "127.0.0.1:{self.admin[node]}"',
+                f'redis = "127.0.0.1:{self.redis[node]}"' * (node in self.replicas),
+            ]
+            (folder / f"{node}.toml").write_text("\n".join(lines))
+
+    def start(self, node, release, *flags):
+        command, environment = release
+        with (self.folder / f"{node}.log").open("ab") as log:
+            self.running[node] = subprocess.Popen(
+                [*command, "serve", "--while-stdin", "--config", f"{node}.toml", *flags],
+                cwd=self.folder, env=os.environ | environment, stdin=subprocess.PIPE, stdout=log,
+                stderr=log,
+            )  # fmt: skip
+
+    def stop(self, node, how):
+        with self.running.pop(node) as process:
+            process.send_signal(how)
+
+    def get(self, node, path):
+        assert self.running[node].poll() is None, (self.folder / f"{node}.log").read_text()[-2000:]
+        with (
+            suppress(OSError),
+            OPENER.open(f"http://127.0.0.1:{self.admin[node]}{path}", None, 9) as r,
+        ):
+            return r.read()
+        return None
+
+    def ready(self):
+        for node in self.running:
+            wait(f"{node} is ready", lambda node=node: self.get(node, "/ready") is not None)
+
+    def status(self, node):
+        return json.loads(self.get(node, "/status"))
+
+    def client(self, node):
+        never = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
+        return redis.Redis("127.0.0.1", self.redis[node], socket_timeout=30, retry=never)
+
+
+class Load:
+    """Writes new keys and increments a counter through every gateway, until the block ends."""
+
+    def __init__(self, cluster):
+        self.keys, self.sums, self.unknown = [], [], []
+        self.counts = cluster.protocol.serves is None
+        self.stopped = threading.Event()
+        self.threads = [
+            threading.Thread(target=self.run, args=(node, cluster.client(node)))
+            for node in cluster.replicas
+        ]
+
+    def run(self, node, client):
+        with client:
+            for key in (f"{node}-{number}".encode() for number in itertools.count()):
+                if self.stopped.wait(0.01):
+                    return
+                with suppress(redis.RedisError):
+                    client.set(key, key)
+                    self.keys.append(key)
+                    self.increment(client)
+
+    def increment(self, client):
+        try:
+            self.sums += [client.incr("sum")] if self.counts else []
+        except redis.RedisError as error:
+            self.unknown.append(error)
+
+    def progress(self):
+        goal = len(self.keys) + 100
+        wait("the cluster has acknowledged more writes", lambda: len(self.keys) >= goal)
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stopped.set()
+        for thread in self.threads:
+            thread.join()
+
+
+def restart(cluster, load, node, release, how):
+    cluster.stop(node, how)
+    load.progress()
+    cluster.start(node, release)
+    cluster.ready()
+    load.progress()
+
+
+def upgrade(cluster, old, level):
+    for node in cluster.names:
+        cluster.start(node, old, "--init")
+    cluster.ready()
+    assert "feature_level" not in cluster.status("r1")
+    last, signals = cluster.replicas[-1], itertools.cycle([signal.SIGTERM, signal.SIGKILL])
+    with Load(cluster) as load:
+        load.progress()
+        for node in cluster.names:
+            if node != last:
+                restart(cluster, load, node, CURRENT, next(signals))
+        restart(cluster, load, last, old, signal.SIGKILL)  # it catches up from upgraded nodes
+        status = cluster.status("r1")
+        assert status["cluster_feature_level"] == level
+        assert status["releases"][last]["source"] == "inferred"
+        if level == FIRST:
+            assert "snapshot_installed" in cluster.status(last)["counters"]
+            with cluster.client("r1") as client, pytest.raises(redis.ResponseError, match=last):
+                client.hset("hash", "field", "value")
+        restart(cluster, load, last, CURRENT, signal.SIGTERM)
+    return load
+
+
+def holds(client, node, keys):
+    with suppress(DefiniteError):
+        return all(client.read(Get(key), consistency="local", node=node) == key for key in keys)
+    return False
+
+
+@pytest.mark.parametrize(("commit", "protocol"), CASES)
+def test_a_rolling_upgrade_under_load_loses_nothing(commit, protocol, tmp_path):
+    old, cluster = earlier(commit, tmp_path), Processes(tmp_path, protocol)
+    try:
+        load = upgrade(cluster, old, LEVELS[commit])
+        with cluster.client("r2") as client:
+            reads = client.pipeline(transaction=False)
+            for key in load.keys:
+                reads.get(key)
+            assert reads.execute() == load.keys
+            if load.counts:
+                assert len(set(load.sums)) == len(load.sums)
+                assert 0 <= int(client.get("sum")) - len(load.sums) <= len(load.unknown)
+                assert client.hset("hash", "field", "value") == 1
+        if cluster.protocol.tags.ordering != "none":
+            with Client([f"127.0.0.1:{cluster.peers['r1']}"]) as client:
+                for node in cluster.replicas:
+                    wait(f"{node} has every key", lambda n=node: holds(client, n, load.keys))
+        for node in cluster.names:
+            status = cluster.status(node)
+            assert (status["cluster_feature_level"], status["alarms"]) == (LATEST, [])
+    finally:
+        for node in list(cluster.running):
+            cluster.stop(node, signal.SIGKILL)
