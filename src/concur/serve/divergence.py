@@ -1,6 +1,61 @@
-"""Compare the replicas' states, and act on a difference."""
+"""Compare the replicas' states, and act on a difference (docs/divergence.md).
 
+The leader submits a barrier at intervals. Every member sends the digest of its state at that
+barrier (`concur.serve.digests`) to all nodes, and each node draws its own conclusions:
+
+* Two members with different digests are an alarm, until the same two agree at a later barrier.
+* A replica stops if a majority of the members agrees on a digest other than its own, and if the
+  cluster can spare it: it will lose its votes, as a wiped node does.
+"""
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Annotated, Any
+
+import msgspec
+
+from concur.effects import Decide, Observe
+from concur.features import ANNOUNCED
+from concur.machines.digest import DIGEST_BYTES, digest_of
+from concur.messages import Codec, Message, encode
+from concur.serve.digests import BARRIER, CPU_SHARE, FAILED, Digester
+from concur.serve.ops.readiness import Readiness
 from concur.serve.service import Service
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.server import Server
+
+log = logging.getLogger("concur.serve")
+
+INTERVAL_S = 20.0
+"""The time between barriers, unless the digests cost more than `CPU_SHARE` of it."""
+POLLS = 20
+"""How often in `INTERVAL_S` a node checks whether a barrier is due."""
+OVERDUE = 3
+"""A member that misses this many intervals is reported as not compared."""
+KEPT_MAX = 8
+"""The digests that a node keeps of each member, for a member that lags."""
+COST_S_MAX = 600.0
+
+_Hash = Annotated[bytes, msgspec.Meta(max_length=DIGEST_BYTES)]
+
+
+class StateDigest(Message, frozen=True):
+    """Member -> all nodes: the digest of its state at a barrier, and its cost in CPU time.
+
+    `scheme` is the digest of the machine's initial state. It differs between versions of a machine
+    that describe their contents differently, whose digests are not compared.
+    """
+
+    cluster_id: str
+    scheme: _Hash
+    barrier: _Hash
+    digest: _Hash
+    cost_s: Annotated[float, msgspec.Meta(ge=0, le=COST_S_MAX)]
+
+
+_CODEC = Codec([StateDigest])
 
 
 class Divergence(Service):
@@ -8,5 +63,182 @@ class Divergence(Service):
 
     route = "/digest"
 
-    def observe(self, id: str, effect: object) -> None:
-        """Handle a decision or an observation of the node `id`, once it is visible."""
+    def __init__(self, server: "Server") -> None:
+        super().__init__(server)
+        self.agreed_at_s: float | None = None
+        """The Unix time at which all members last agreed."""
+        self.mismatches = 0
+        """The number of digests that differed from another member's."""
+        self._node = server.config.node
+        self._digester = Digester(server.machine, self._on_digest)
+        self._scheme, self._no_digest = b"", ""
+        self._digests: dict[str, dict[bytes, StateDigest]] = {}  # by node and barrier, oldest first
+        self._differing: set[tuple[str, str]] = set()
+        self._compared_s: dict[str, float] = {}  # by member: when it was, or else became a member
+
+    def start(self) -> None:
+        server, name = self.server, self.server.config.machine
+        try:
+            self._scheme = digest_of(server.machine, server.machine.initial()) or b""
+            if not self._scheme:
+                self._no_digest = f"machine {name} does not implement digest_items()"
+        except Exception as error:  # a user's machine may raise anything
+            self._no_digest = f"digest_items() of machine {name} raises {error!r}"
+        if self._scheme and self._has_log:
+            slot = server.host.slots[self._node]
+            if self._node in server.topology.universe:
+                slot.node.bind(slot, self._digester.execute)
+            server.spawn(self._run())
+
+    def stop(self) -> None:
+        self._digester.stop()
+
+    def observe(self, id: str, effect: Decide | Observe) -> None:
+        """Handle an effect of the node `id` that has become visible."""
+        if id == self._node:
+            self._digester.observe(effect)
+
+    # --- barriers ---------------------------------------------------------------------------------
+
+    @property
+    def _has_log(self) -> bool:
+        return self.server.protocol.tags.ordering in ("total", "partial")
+
+    def why_off(self) -> str:
+        """Return why the replicas are not compared, or "" if they are."""
+        server = self.server
+        if not self._has_log:
+            return f"{server.protocol.label} has no log, at whose entries replicas would be equal"
+        if len(server.members) == 1:
+            return "the cluster has only one member"
+        if server.upgrades.level < ANNOUNCED:
+            return "a member runs an earlier release"
+        return self._no_digest
+
+    @property
+    def interval_s(self) -> float:
+        """The time between barriers, which the slowest member sets."""
+        costs = [last.cost_s for last in map(self._latest, self.server.members) if last]
+        return max(INTERVAL_S, max(costs, default=0) / CPU_SHARE)
+
+    async def _run(self) -> None:
+        server, digester, readiness = self.server, self._digester, Readiness(self.server)
+        while not server.host.failed.done():
+            await asyncio.sleep(INTERVAL_S / POLLS)
+            now_s, members = env.monotonic(), () if self.why_off() else server.members
+            self._compared_s = {name: self._compared_s.get(name, now_s) for name in members}
+            if self._node not in members or not server.coordinates():
+                continue
+            # Without a leader every member coordinates, and the first one that runs is enough.
+            delay_s = 0 if server.leader == self._node else 2 * members.index(self._node)
+            if now_s >= digester.seen_s + self.interval_s + delay_s * INTERVAL_S / POLLS:
+                digester.seen_s = now_s
+                await asyncio.shield(readiness.send_probe(BARRIER + env.random_bytes(16)))
+
+    # --- digests ----------------------------------------------------------------------------------
+
+    def _latest(self, node: str) -> StateDigest | None:
+        return next(reversed(self._digests.get(node, {}).values()), None)
+
+    def _on_digest(self, barrier: bytes, digest: bytes, cost_s: float) -> None:
+        server = self.server
+        if server.host.failed.done():
+            return
+        own = StateDigest(
+            server.peers.record.id, self._scheme, barrier, digest, min(cost_s, COST_S_MAX)
+        )
+        self._record(self._node, own)
+        for peer in server.nodes:
+            self.link_up(peer)
+        self._stop_if_outvoted()
+
+    def link_up(self, peer: str) -> None:
+        """Send the latest digest, so that a node that has restarted knows of an alarm at once."""
+        server, own = self.server, self._latest(self._node)
+        if own and peer != self._node and peer in server.nodes and server.transport.reaches(peer):
+            route = server.config.group + self.route
+            server.transport.send(route, self._node, peer, "", encode(own))
+            server.transport.flush()
+
+    def receive(self, source: str, data: bytes) -> None:
+        server, theirs = self.server, _CODEC.decode(data)
+        assert isinstance(theirs, StateDigest)
+        if not self._scheme or server.host.failed.done() or source == self._node:
+            return
+        ours = (theirs.cluster_id, theirs.scheme) == (server.peers.record.id, self._scheme)
+        if ours and source in server.members:
+            self._record(source, theirs)
+            self._stop_if_outvoted()
+        else:
+            server.transport.counters["dropped: digest not comparable"] += 1
+
+    def _record(self, node: str, new: StateDigest) -> None:
+        """Keep a digest, and compare it with the others at its barrier."""
+        kept, members = self._digests.setdefault(node, {}), self.server.members
+        if new.barrier in kept and kept[new.barrier].digest == new.digest:
+            return  # resent or replayed, and so no later than what is known
+        kept[new.barrier] = new
+        if len(kept) > KEPT_MAX:
+            del kept[next(iter(kept))]
+        others = self._at(new.barrier)
+        del others[node]
+        equal = {name for name, digest in others.items() if digest == new.digest != FAILED}
+        for name in others:
+            self._compared_s[name] = self._compared_s[node] = env.monotonic()
+            pair = min(name, node), max(name, node)
+            (self._differing.discard if name in equal else self._differing.add)(pair)
+        if differing := ", ".join(sorted(others.keys() - equal)):
+            self.mismatches += 1
+            log.error("%s: the state of %s differs from that of %s", self._node, node, differing)
+        elif {node, *equal}.issuperset(members):
+            self.agreed_at_s = env.wall_s()
+
+    def _at(self, barrier: bytes) -> dict[str, bytes]:
+        """Return the digests of the members and of this node at `barrier`."""
+        return {
+            name: kept[barrier].digest
+            for name in (*self.server.members, self._node)
+            if barrier in (kept := self._digests.get(name, {}))
+        }
+
+    def _stop_if_outvoted(self) -> None:
+        """Stop if a majority holds another state, and can do without all other members.
+
+        A member that is recovering or unreachable does not count. It may have been stopped for its
+        own state, and the cluster must not lose more votes than its protocol tolerates.
+        """
+        server, own = self.server, self._latest(self._node)
+        if own is None or own.digest == FAILED:
+            return
+        members, announced = server.members, server.peers.announced
+        holders: dict[bytes, list[str]] = {}
+        for name, digest in self._at(own.barrier).items():
+            votes = name in announced and not announced[name].recovering
+            if digest not in (own.digest, FAILED) and votes and server.transport.reaches(name):
+                holders.setdefault(digest, []).append(name)
+        most = max(holders.values(), key=len, default=[])
+        spared = server.protocol.crash_tolerance(len(members))
+        if 2 * len(most) > len(members) and len(members) - len(most) <= spared:
+            names = ", ".join(most)
+            server.lineage.condemn(f"its state differs from that of the majority ({names})")
+
+    # --- reports ----------------------------------------------------------------------------------
+
+    def status(self) -> dict[str, Any]:
+        return {
+            "comparison": {
+                "off": self.why_off(),
+                "agreed_at_s": self.agreed_at_s,
+                "interval_s": self.interval_s,
+            }
+        }
+
+    def warnings(self) -> list[str]:
+        since_s = env.monotonic() - OVERDUE * self.interval_s
+        overdue = ", ".join(name for name, at_s in self._compared_s.items() if at_s < since_s)
+        return [f"the state of {overdue} has not been compared lately"] if overdue else []
+
+    def alarms(self) -> list[str]:
+        current = {*self.server.members, self._node}
+        pairs = [" and ".join(pair) for pair in sorted(self._differing) if current.issuperset(pair)]
+        return [f"the replicas' states differ: {'; '.join(pairs)}"] if pairs else []

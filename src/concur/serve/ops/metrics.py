@@ -52,6 +52,7 @@ class NodeCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         yield from self._node()
+        yield from self._comparison()
         yield from self._host()
         yield from self._storage()
         yield from self._network()
@@ -75,6 +76,14 @@ class NodeCollector(Collector):
             yield _gauge("queue_length", "Commands queued at this node.", status.queued_commands)
         if status.queued_reads is not None:
             yield _gauge("reads_length", "Reads queued at this node.", status.queued_reads)
+
+    def _comparison(self) -> Iterator[Metric]:
+        service = self.server.divergence
+        yield _gauge("diverged", "Whether two replicas' states differ.", bool(service.alarms()))
+        yield _gauge("digest_enabled", "Whether states are compared.", not service.why_off())
+        agreed = "When all members last had the same digest; 0 if not since the start."
+        yield _gauge("digest_agreed_timestamp_seconds", agreed, service.agreed_at_s or 0)
+        yield _counter("digest_mismatches", "Digests that differed.", service.mismatches)
 
     def _host(self) -> Iterator[Metric]:
         host = self.server.host
