@@ -48,7 +48,7 @@ from concur.simulate.cores import SharedCores
 from concur.simulate.costs import Costs
 from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
-from concur.simulate.hosts import NEVER, Host, NodeSlot
+from concur.simulate.hosts import Host, NodeSlot
 from concur.simulate.links import Link
 from concur.simulate.networks import Network
 from concur.status import LEADER, OVERLOADED, RECOVERED
@@ -559,7 +559,7 @@ class World:
             self.at(begin, self._begin, (fault, end))
         self.at(heal, self._heal, schedule.core)
         for fault in schedule.lasting:
-            self.at(seconds(fault.at_s), self._begin, (fault, NEVER))
+            self.at(seconds(fault.at_s), self._begin, (fault, 1 << 62))  # it never ends
 
     def _begin(self, argument: "tuple[Fault, int]") -> None:
         fault, end = argument
