@@ -72,19 +72,25 @@ class Admission:
 
     def greet(self, hello: Hello) -> str:
         """Return why the sender of `hello` is rejected, or "". Raises BadInput if malformed."""
-        server, peer = self.server, hello.hosted[0]
+        server = self.server
         standings = decode(hello.credentials, dict[str, Standing]) if hello.credentials else {}
         if any(failure.done() for failure in server.failures):
             return f"{server.config.node} is stopping"
+        if why := self._vet(hello, standings):
+            return why
+        own, id = server.peers.record.id, standings[""].cluster_id if "" in standings else ""
+        if hello.restored not in (None, server.restored) or (own and id not in ("", own)):
+            return ""  # the release of another cluster's node says nothing about its namesake
+        return max(group.upgrades.greet(hello) for group in server.groups.values())
+
+    def _vet(self, hello: Hello, standings: dict[str, Standing]) -> str:
+        server, peer = self.server, hello.hosted[0]
         if server.lineage.last_heard(peer) and server.transport.process_of(peer) != hello.process:
             return f"another process is connected as {peer}"
         for name, theirs in standings.items():
             if (group := server.groups.get(name)) and (why := self._judge(group, hello, theirs)):
                 return why
-        own, id = server.peers.record.id, standings[""].cluster_id if "" in standings else ""
-        if hello.restored not in (None, server.restored) or (own and id not in ("", own)):
-            return ""  # the release of another cluster's node says nothing about its namesake
-        return max(group.upgrades.greet(hello) for group in server.groups.values())
+        return ""
 
     def _judge(self, group: "Server", hello: Hello, theirs: Standing) -> str:
         node, peer, lineage = group.config.node, hello.hosted[0], group.lineage
