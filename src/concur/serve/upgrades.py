@@ -29,6 +29,7 @@ from concur.serve.net.frames import Hello
 from concur.serve.releases import UNANNOUNCED, Announcement, Known, Release, own_release
 from concur.serve.service import Service
 from concur.serve.storage.disk import Damaged, Mismatch, SyncFailed
+from concur.serve.storage.layout import RELEASES
 from concur.serve.submission import Submit, batch_submitter
 from concur.serve.topology import processes
 from concur.sessions import NotUnderstood
@@ -116,7 +117,7 @@ class Upgrades(Service, Gate):
             try:
                 releases.write(server.store.disk, known)
             except OSError as error:
-                server.host.fail(SyncFailed(f"{server.store.disk}: {releases.FILE}: {error}"))
+                server.host.fail(SyncFailed(f"{server.store.disk}: {RELEASES}: {error}"))
                 return
         super().update(known, nodes)
         if changed:
