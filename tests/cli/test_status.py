@@ -11,8 +11,10 @@ from typing import Any
 import pytest
 import trustme
 
+from concur.features import LATEST
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
+from concur.serve.releases import own_release
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.endpoints import InMemoryServers
 from tests.serve.memory import GENEROUS_S
@@ -104,10 +106,12 @@ def _silent_port() -> int:
 def test_a_row_for_each_node(raft: Running) -> None:
     done = concur("status", "--dir", str(raft.folder))
     assert done.exit_code == 0, done.output
-    heading, names, *rows = done.stdout.splitlines()
+    heading, names, *rows, level, comparison = done.stdout.splitlines()
     assert heading == "orders: raft, machine kv"
     assert names.split() == ["node", "state", "leader", "start", "executed", "journal", "MB", "up",
-                             "sync", "ms"]  # fmt: skip
+                             "sync", "ms", "release"]  # fmt: skip
+    assert all(row.endswith(f"{own_release().name} ({LATEST})") for row in rows)
+    assert (level, comparison) == (f"feature level {LATEST}", "states have not been compared yet")
     assert [row.split()[:2] for row in rows] == [[f"r{i}", "ready"] for i in (1, 2, 3)]
     assert sum(" self " in row for row in rows) == 1
     assert all(" new " in row and " 2.0 " in row for row in rows)
@@ -132,7 +136,7 @@ def test_a_node_that_is_down_has_a_row_and_gives_status_1(raft: Running) -> None
     assert done.stderr == f"concur: {gone} is down: {gone}: Connection refused\n"
     found = concur_json("status", gone, status=1)
     assert found == {
-        "ready": False,
+        "ready": False, "alarms": [], "warnings": [],
         "nodes": [{"node": "", "address": gone, "state": "down",
                    "why": f"{gone}: Connection refused"}],
     }  # fmt: skip

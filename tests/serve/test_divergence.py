@@ -24,11 +24,11 @@ from concur.serve.client import AsyncClient
 from concur.serve.digests import BARRIER, Digester
 from concur.serve.divergence import StateDigest
 from concur.serve.ops.metrics import registry_of
+from concur.serve.releases import Known
 from concur.serve.storage import snapshots
 from concur.serve.storage.store import SET_ASIDE
 from concur.serve.switching import switch
 from concur.serve.system.environment import env
-from concur.serve.upgrades import Upgrades
 from concur.sessions import Sessions, opening
 from concur.values import Map
 from tests.machines import bad_machines as bad
@@ -441,7 +441,7 @@ def test_an_idle_cluster_opens_no_sessions_and_a_costly_digest_slows_it_down(tmp
 )
 def test_status_says_why_a_cluster_is_not_compared(tmp_path, monkeypatch, settings, why):
     if not settings:
-        monkeypatch.setattr(Upgrades, "level", COLLECTIONS)
+        monkeypatch.setattr(Known, "level", lambda *arguments: COLLECTIONS)
 
     async def main():
         async with Named(tmp_path, **{"names": ABC} | settings) as cluster:

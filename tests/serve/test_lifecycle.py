@@ -277,6 +277,27 @@ def test_the_same_backup_is_restored_again_one_node_at_a_time(tmp_path):
     play(scenario)
 
 
+def test_nodes_that_restore_one_backup_and_list_only_themselves_do_not_both_serve(tmp_path):
+    async def scenario():
+        async with Named(tmp_path, ("a", "b")) as cluster:
+            await cluster.start()
+            backup = await write_backup(cluster["a"], tmp_path / "backup")
+            await cluster.wipe("a", "b")
+            restore(cluster, backup)
+            alone = {name: {"nodes": {name: at}} for name, at in cluster.nodes.items()}
+            await cluster.launch("a", **alone["a"])
+            start = cluster.launch("b", **alone["b"])
+            await until(lambda: "a, which runs another cluster" in cluster["b"].waiting)
+            await cluster.crash("a")
+            await start
+            await cluster.crash("b")
+            await cluster.launch("a")
+            await cluster.launch("b")
+            assert "from the same backup" in await failure(cluster["b"], WrongCluster)
+
+    play(scenario)
+
+
 def row(node, **facts):
     usual = {"cluster": "orders", "group": "", "cluster_id": "1", "state": "ready"}
     return {"node": node, "address": f"{node}:1", "nodes": dict.fromkeys(ABC)} | usual | facts

@@ -27,7 +27,7 @@ Exit status: 0 if the nodes are one ready cluster without alarms, 1 if not, 2 fo
 
 THREADS_MAX = 16
 
-COLUMNS = ("node", "state", "leader", "start", "executed", "journal MB", "up", "sync ms")
+COLUMNS = ("node", "state", "leader", "start", "executed", "journal MB", "up", "sync ms", "release")
 
 
 def status(
@@ -59,6 +59,8 @@ def status(
         out().print(plain(f"{cluster}: {protocol}, machine {machine}{weaker}"))
     print_chain(nodes)
     _print_table(nodes)
+    for line in filter(None, (_level(nodes), _comparison(nodes))):
+        out().print(plain(line), soft_wrap=True)
     for node in nodes:
         if node["why"]:
             name = node["node"] or node["address"]
@@ -132,6 +134,36 @@ def fetch_status(endpoint: Endpoint) -> dict[str, Any]:
     return row | body | {"state": "not ready" if why else "ready", "why": why}
 
 
+def _release(node: dict[str, Any], nodes: list[dict[str, Any]]) -> str:
+    """Return a node's release and feature level. Its peers know those of an old or stopped one."""
+    reports = (node, *(other.get("releases", {}).get(node["node"], {}) for other in nodes))
+    known = next((report for report in reports if report.get("release")), None)
+    return f"{known['release']} ({known.get('feature_level')})" if known else "-"
+
+
+def _level(nodes: list[dict[str, Any]]) -> str:
+    """Describe the cluster's feature level, and the nodes that hold it back."""
+    node = next((node for node in nodes if "cluster_feature_level" in node), None)
+    if node is None:
+        return ""
+    level, releases = node["cluster_feature_level"], node.get("releases", {})
+    lowest = [name for name, each in releases.items() if each.get("feature_level") == level]
+    held = f"; upgrade {', '.join(lowest)} to raise it" if 0 < len(lowest) < len(releases) else ""
+    return f"feature level {level}{held}"
+
+
+def _comparison(nodes: list[dict[str, Any]]) -> str:
+    """Say when the replicas last agreed on the digest of their states."""
+    from concur.serve.system.environment import env
+
+    reports = [node["comparison"] for node in nodes if "comparison" in node]
+    if off := next((report["off"] for report in reports if report.get("off")), ""):
+        return f"states are not compared: {off}"
+    if times := [report["agreed_at_s"] for report in reports if report.get("agreed_at_s")]:
+        return f"states last agreed {_duration(max(env.wall_s() - max(times), 0))} ago"
+    return "states have not been compared yet" if reports else ""
+
+
 def _print_table(nodes: list[dict[str, Any]]) -> None:
     from rich.table import Table
 
@@ -142,7 +174,8 @@ def _print_table(nodes: list[dict[str, Any]]) -> None:
     for at, name in enumerate(COLUMNS):
         table.add_column(name, justify="left" if at < 4 else "right", no_wrap=True)
     for node in nodes:
-        table.add_row(*(plain(str(cell)) for cell in _cells(node)))
+        cells = (*_cells(node), *("",) * len(COLUMNS))[: len(COLUMNS) - 1]
+        table.add_row(*(plain(str(cell)) for cell in (*cells, _release(node, nodes))))
     out().print(table)
 
 

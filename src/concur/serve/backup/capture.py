@@ -66,7 +66,8 @@ async def open_backup(server: "Server") -> BinaryIO:
     header = Header(
         cluster=server.identity.cluster, cluster_id=server.peers.record.id, node=config.node,
         protocol=config.protocol, machine=config.machine, executed=server.replica.executed,
-        other_groups=tuple(config.groups), followers=server.directory.book.added,
+        other_groups=tuple(config.groups), nodes=server.nodes,
+        followers=server.directory.book.added,
     )  # fmt: skip
     disk, name = server.store.disk, layout.OUTGOING + env.token(4)
     encode = partial(files.encode, header, server.machine, server.replica.machine_state)

@@ -43,6 +43,8 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     machine: str
     executed: int
     other_groups: tuple[str, ...] = ()
+    nodes: dict[str, str] = {}
+    """The address of each of the cluster's nodes."""
     followers: tuple[str, ...] = ()
     """The nodes that must not found the restored cluster by themselves, since another one may."""
     created: str = ""

@@ -84,6 +84,7 @@ class Recovery:
         header = Header(
             cluster=owner.cluster, cluster_id=source.cluster_id, node=owner.node,
             protocol=owner.protocol, machine=owner.machine, executed=replayed.executed,
+            nodes=source.facts.get("nodes", {}),
             followers=tuple(name for name in source.topology.universe if name != owner.node),
         )  # fmt: skip
         return files.save([files.encode(header, source.machine, replayed.state)], path)

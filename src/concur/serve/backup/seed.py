@@ -17,6 +17,7 @@ nodes.
 import asyncio
 import logging
 import tempfile
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -28,6 +29,7 @@ from concur.messages import encode
 from concur.serve import cluster_id
 from concur.serve.backup import file as files
 from concur.serve.backup.file import Backup
+from concur.serve.config import NodeConfig
 from concur.serve.description import Question
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.query import ANSWER_BYTES_MAX, NoAnswer, query
@@ -71,6 +73,18 @@ def new_id(digest: str) -> str:
     if not digest:
         return env.token()
     return f"{env.wall_ns() // 1_000_000:0{_TIME_DIGITS}x}{env.token(10)}-{digest}"
+
+
+def left_out(backup: Backup, config: NodeConfig, nodes: Mapping[str, str]) -> dict[str, str]:
+    """Return the old cluster's nodes that are not among `nodes`, if it is restored in its place.
+
+    They may have been restored too, with configurations that make them found another cluster.
+    """
+    header = backup.header
+    old = header.nodes if header.cluster == config.cluster else {}
+    if old.get(config.node) != config.nodes[config.node]:
+        return {}
+    return {name: at for name, at in old.items() if name not in nodes and at not in nodes.values()}
 
 
 def check_protocol(protocol: Protocol, action: str) -> None:

@@ -82,7 +82,8 @@ class Newcomer:
             return {}
         listed = {at: name for name, at in config.nodes.items() if name != config.node}
         trusted = {} if self.transport.server_tls else self._callers
-        return dict.fromkeys(config.join, "") | listed | {at: n for n, at in trusted.items()}
+        unlisted = {at: name for name, at in (self.situation.left_out | trusted).items()}
+        return dict.fromkeys(config.join, "") | listed | unlisted
 
     async def _round(self) -> None:
         """Query the other nodes, and update the situation. A member's report ends that early."""
@@ -92,10 +93,15 @@ class Newcomer:
         question = Question(own, bool(self.config.join), ordinary=self.server.ordinary)
 
         async def collect(address: str, name: str) -> None:
+            optional = name in situation.left_out and name not in self._callers
             try:
                 report = await ask(address, question, self.transport.client_tls)
             except NoAnswer as error:
-                missing.append(f"{name} at {address} ({error})" if name else f"{address} ({error})")
+                if not optional:
+                    missing.append(f"{name} at {address} ({error})".removeprefix(" at "))
+                return
+            is_rival = not report.token or (report.founds and report.seed)
+            if optional and not (report.cluster == own.cluster and is_rival):
                 return
             if self._is_unrestored(report):
                 missing.append(f"{report.node} at {address} (it is empty, and not restored)")

@@ -31,6 +31,7 @@ from concur.parts.client import Request
 from concur.serve import cluster_id
 from concur.serve.cluster_id import Announcement, Record, conflict, seed_of
 from concur.serve.lifecycle.remedies import Remedy, WrongCluster
+from concur.serve.lifecycle.twins import look_for_twins
 from concur.serve.service import Service
 from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
@@ -120,6 +121,8 @@ class Peers(Service):
     def start(self) -> None:
         """Start polling the replica, which must already have been added to the host."""
         self._timer = self.server.host.loop.call_later(POLL_S, self._poll)
+        if self.server.seed:
+            self.server.spawn(look_for_twins(self.server, self.server.seed))
 
     def expects_id(self) -> bool:
         """Return whether the node has no ID yet, although a leader is free to generate one."""

@@ -147,6 +147,7 @@ def _survey(server: "Server", disk: Disk, situation: Situation, asks: bool) -> S
         # A restore removes the address book. With one, the node fetched the backup as it recovered.
         if stored is None or stored.disks.get(config.node) == token:
             situation.storage = Storage.RESTORED
+            situation.left_out = seed.left_out(backup, config, config.nodes) if founds else {}
     return None
 
 

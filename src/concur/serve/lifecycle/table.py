@@ -72,6 +72,8 @@ class Situation:
     """Whether the node needs its peers' reports in order to start."""
     problem: ConcurError | None = None
     """Why the storage is damaged, diverged or outdated."""
+    left_out: dict[str, str] = field(default_factory=dict)
+    """The unlisted nodes of the cluster that a restore replaces: asked, but not awaited."""
     namesake: str = ""
     """The address at which another process is running as this node."""
     member: Report | None = None
@@ -329,9 +331,7 @@ def _incomplete(s: Situation) -> str | None:
     if s.config.init or s.tokens.keys() == s.config.nodes.keys():
         return None
     if s.config.join:
-        advice = f"if that node is gone, {Remedy.JOIN}"
-        if s.storage is Storage.RESTORED:
-            advice += f". If no restored node can found the cluster, {Remedy.LIST_ALL}"
+        advice = f"if that node is gone, {Remedy.JOIN}. To found a cluster, {Remedy.LIST_ALL}"
     elif s.storage is Storage.RESTORED:
         advice = Remedy.RESTORE_MISSING
     else:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from concur.effects import Ok
 from concur.errors import BadInput, DefiniteError, IndefiniteError
+from concur.features import COLLECTIONS
 from concur.parts.membership import Order, TransferLeadership
 from concur.parts.switching import SwitchOrder
 from concur.serve.config import NODES_MAX, check_address, check_name, check_replica
@@ -97,6 +98,7 @@ class Changes:
 
     async def move(self, name: str, address: str, *, timeout_s: float = TIMEOUT_S) -> None:
         """Tell all nodes and clients to reach `name` at `address`."""
+        self.server.upgrades.require(COLLECTIONS)  # earlier nodes have no address book
         self._check_known(name, self.server.nodes)
         self._check_free(name, address)
         await self._check_unused(name, address)
@@ -135,6 +137,7 @@ class Changes:
             raise Unsupported(
                 f"{server.protocol.label} never changes its members; a node can only be moved"
             )
+        server.upgrades.require(COLLECTIONS)
 
     def _check_known(self, name: str, known: Iterable[str]) -> None:
         if name not in tuple(known):
