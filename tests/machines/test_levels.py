@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from concur.features import COLLECTIONS, FIRST, LATEST
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
 from concur.machines import Batch, MachineError, Redis
 from concur.machines import redis as r
 from concur.machines.batch import Checked
@@ -32,6 +32,7 @@ RELEASED = {
         InDatabase(number,body) Publish(channel,message) HashSet(key,items,absent)
         HashDelete(key,fields) HashIncrBy(key,field,by) HashIncrByFloat(key,field,by)
         ListPush(key,items,left) ListPop(key,count,left) ListTrim(key,start,stop)""",
+    ANNOUNCED: "Overdue(now_ms)",
 }
 
 

@@ -32,6 +32,7 @@ from concur.machines.keyspace import (
     bind_all,
     cleared,
     database,
+    due,
     expiry_at,
     key_counts,
     plain_strings,
@@ -108,6 +109,7 @@ from concur.machines.redis_commands import (
     ListTrim,
     MGet,
     MSet,
+    Overdue,
     Publish,
     Published,
     Rename,
@@ -192,6 +194,7 @@ __all__ = [
     "ListTrim",
     "MGet",
     "MSet",
+    "Overdue",
     "Publish",
     "Published",
     "Redis",
@@ -613,6 +616,10 @@ def _tick(state: Keyspace, c: Tick) -> tuple[Keyspace, Any]:
     return advance(state, c.now_ms), None
 
 
+def _overdue(state: Keyspace, c: Overdue) -> tuple[Keyspace, Any]:
+    return state, due(state, c.now_ms)
+
+
 def _end(at_ms: int | None) -> int:
     return TIME_MAX * 4 if at_ms is None else at_ms
 
@@ -628,6 +635,7 @@ _APPLY: dict[type, Callable[[Keyspace, Any], tuple[Keyspace, Any]]] = {
     MGet: _mget, Exists: _exists, StrLen: _strlen, ExpireTime: _expire_time, DbSize: _size,
     Scan: _scan, KeysLike: _keys, SetWith: _set_with, MSet: _mset, Delete: _delete,
     GetDelete: _get_delete, IncrBy: _incr, Append: _append, Cas: _cas, Expire: _expire,
+    Overdue: _overdue,
     FlushAll: _flush_all, FlushDb: _flush_db, Tick: _tick, TypeOf: _type_of, GetRange: _get_range,
     IncrByFloat: _incr_float, GetExpire: _get_expire, Rename: _rename, Watch: _watch,
     Stamps: _stamps, Publish: _publish, Published: _published, **COLLECTIONS,

@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from concur.features import COLLECTIONS, FIRST, LATEST
+from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST
 from concur.machines.base import INT_MAX, INT_MIN, MachineCommand
 
 LENGTH_MAX = 8 << 20
@@ -121,6 +121,14 @@ class ExpireTime(_Level1, frozen=True):
 
 class DbSize(_Level1, frozen=True):
     """DBSIZE: return the number of keys, including expired keys that have not been swept yet."""
+
+
+class Overdue(Command, frozen=True):
+    """Return whether the log's time is so far behind `now_ms` that a `Tick` is due."""
+
+    feature_level = ANNOUNCED
+
+    now_ms: Annotated[int, msgspec.Meta(ge=0, le=NOW_MAX)]
 
 
 class Scan(_Level1, frozen=True):
@@ -484,7 +492,7 @@ class ListTrim(_Level2, frozen=True):
 
 READS = (
     Get, MGet, Exists, StrLen, ExpireTime, DbSize, Scan, KeysLike, TypeOf, GetRange, Stamps,
-    Published, HashGet, HashItems, HashLength, HashFieldLength, ListLength, ListRange,
+    Published, HashGet, HashItems, HashLength, HashFieldLength, ListLength, ListRange, Overdue,
 )  # fmt: skip
 WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,

@@ -61,7 +61,7 @@ _DIGEST_BYTES = 32
 _CONTAINERS = (commands.Exec, commands.ExecIf, commands.Commit)
 _ONE_DATABASE = frozenset(commands.READS + commands.WRITES) - {
     *_CONTAINERS, InDatabase, commands.Tick, commands.FlushAll, commands.Publish,
-    commands.Published,
+    commands.Published, commands.Overdue,
 }  # fmt: skip
 _Redis = Machine[Keyspace, Any]
 

@@ -53,7 +53,7 @@ from concur.serve.members.book import ROUTE, Book, Gossip
 from concur.serve.net.frames import Hello
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
-from concur.serve.redis.ticks import is_timed, tick
+from concur.serve.redis.ticks import Timekeeper, expires_keys, is_timed, tick
 from concur.serve.rejections import rejection_message
 from concur.serve.submission import batch_submitter, node_machine
 from concur.serve.system.environment import env
@@ -175,6 +175,9 @@ class AsyncClient:
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
         self._invoke = batch_submitter(self.protocol, self._batch, invoke, self._gate)
+        self._expires = expires_keys(self.protocol, self._batch)
+        if self._expires:
+            self._invoke = Timekeeper(self._invoke, self._batch, self._now_ms).submit
         for name, address in description.nodes.items():
             self._transport.connect(name, address)
 
@@ -417,7 +420,7 @@ class AsyncClient:
             raise DefiniteError(f"the client stopped: {self._host.failed.exception()}")
         self._require_same_cluster()
         timed = not read and is_timed(self.machine, command)
-        if timed:
+        if (timed or self._expires) and self._needs_clock():
             timeout_s -= await self._sync_clock(timeout_s)
         lane = self._reads if read else self._writes
         if len(lane.waiting) >= WAITING_MAX:
@@ -446,14 +449,17 @@ class AsyncClient:
         began = self._loop.time()
         try:
             async with asyncio.timeout(timeout_s), self._clock_lock:
-                clock = self.local.clock
-                if clock is None or env.uptime_ns() - clock[0] > CLOCK_AGE_NS_MAX:
+                if self._needs_clock():
                     await self._read_local(DbSize(), "", timeout_s)
         except TimeoutError:
             raise DefiniteError(
                 f"could not get the time from any node within {timeout_s:g} s"
             ) from None
         return self._loop.time() - began
+
+    def _needs_clock(self) -> bool:
+        clock = self.local.clock
+        return clock is None or env.uptime_ns() - clock[0] > CLOCK_AGE_NS_MAX
 
     def _now_ms(self) -> int:
         assert self.local.clock is not None

@@ -17,6 +17,7 @@ from concur.machines import Batch
 from concur.messages import Codec, Message
 from concur.node import Node
 from concur.serve.config import NODES_MAX
+from concur.serve.redis.ticks import caught_up
 from concur.serve.system.environment import env
 
 DIRECT_SUFFIX = "/local"
@@ -151,7 +152,11 @@ class ReadServer:
             self._timer.cancel()
 
     def _query(self, body: bytes) -> bytes:
-        query = self._replica().query
+        replica = self._replica()
+        state = caught_up(replica.machine_state, env.wall_ns() // 1_000_000)
+        if state is not replica.machine_state:
+            return self._batch.run(state, body)[1]
+        query = replica.query
         return query(body) if self._batched else self._batch.query_each(query, body)
 
     def _answer(self, client: str, request: HeldRead, result: bytes) -> None:

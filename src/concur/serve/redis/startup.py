@@ -15,6 +15,7 @@ from concur.serve.net.addresses import cannot_listen, join_address, split_addres
 from concur.serve.redis.gateway import Gateway
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.server import RedisServer
+from concur.serve.redis.ticks import Timekeeper, expires_keys
 from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import files_max
 
@@ -45,8 +46,14 @@ async def serve_redis(
         )  # fmt: skip
         limits = msgspec.structs.replace(limits, connections_max=clients_max)
 
+    def clock_ms() -> int:
+        return env.wall_ns() // 1_000_000
+
+    submit = server.upgrades.submitter()
+    if expires_keys(server.protocol, batch):
+        submit = Timekeeper(submit, batch, clock_ms).submit
     gateway = Gateway(
-        server.upgrades.submitter(),
+        submit,
         loop.call_soon,
         loop.call_later,
         info=lambda: {
@@ -54,7 +61,7 @@ async def serve_redis(
             "protocol": server.protocol.label,
             "leader": server.leader,
         },
-        clock_ms=lambda: env.wall_ns() // 1_000_000,
+        clock_ms=clock_ms,
         password=config.secret(config.security.password_file) or None,
         limits=limits,
         due=TickPolicy(server).due,

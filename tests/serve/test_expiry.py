@@ -1,0 +1,74 @@
+"""No command sees a key whose deadline has clearly passed, although no leader has ticked."""
+
+import asyncio
+
+import pytest
+from redis.asyncio import Redis as RedisClient
+
+from concur.machines.redis import Get, IncrBy
+from concur.protocols.epaxos import EPaxos
+from concur.protocols.raft import Raft
+from concur.serve.client import AsyncClient
+from concur.serve.redis import ticks
+from concur.serve.redis.startup import TickPolicy
+from concur.serve.system.environment import env
+from tests.serve.memory import GENEROUS_S
+from tests.serve.servers import nodes
+
+HOUR_NS = 3600 * 10**9
+
+
+@pytest.fixture
+def jump(monkeypatch):
+    """Stop the periodic ticks, and return a function that puts all clocks forward by an hour."""
+    monkeypatch.setattr(TickPolicy, "due", lambda self, now_ms: False)
+
+    def forward():
+        wall_ns = env.wall_ns
+        monkeypatch.setattr(env, "wall_ns", lambda: wall_ns() + HOUR_NS)
+
+    return forward
+
+
+@pytest.mark.parametrize("protocol", [Raft(), EPaxos()], ids=lambda each: each.name)
+def test_no_way_in_sees_an_overdue_key(tmp_path, jump, protocol):
+    async def python(call):
+        async with await AsyncClient.connect(tmp_path / "cluster") as client:
+            return await call(client)
+
+    async def main():
+        async with nodes(tmp_path, protocol, 1, "redis") as cluster:
+            address = cluster.servers["r1"].config.listen.redis
+            async with RedisClient.from_url(f"redis://{address}") as redis:
+                for ask, expected in [
+                    (lambda: redis.get("k"), None),
+                    (lambda: redis.incr("k"), 1),
+                    (lambda: redis.setnx("k", 0), True),
+                    (lambda: redis.pipeline().get("k").exists("k").execute(), [None, 0]),
+                    (lambda: redis.eval("return redis.call('incr', 'k')", 0), 1),
+                    (lambda: python(lambda c: c.read(Get(b"k"))), None),
+                    (lambda: python(lambda c: c.read(Get(b"k"), consistency="local")), None),
+                    (lambda: python(lambda c: c.propose(IncrBy(b"k", 1))), 1),
+                ]:
+                    await redis.set("k", 41, ex=600)
+                    assert await redis.get("k") == b"41"
+                    jump()
+                    assert await ask() == expected
+
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+
+
+def test_reads_stay_out_of_the_log_while_no_key_is_overdue(tmp_path, jump, monkeypatch):
+    monkeypatch.setattr(ticks, "SLACK_MS", 0)  # every batch is checked
+
+    async def main():
+        async with nodes(tmp_path, Raft(), 1, "redis") as cluster:
+            server = cluster.servers["r1"]
+            async with RedisClient.from_url(f"redis://{server.config.listen.redis}") as redis:
+                await redis.set("k", 1)
+                before = server.replica.machine_state
+                jump()
+                assert [await redis.get("k") for _ in range(3)] == [b"1"] * 3
+                assert server.replica.machine_state is before
+
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
