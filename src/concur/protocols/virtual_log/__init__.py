@@ -68,6 +68,7 @@ from typing import ClassVar
 
 from concur.base import Role, Tags, parameter, parse_parameter
 from concur.errors import BadInput
+from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.switching import SPECIFICATION_CHARS_MAX, SWITCHING_OPERATOR
@@ -226,6 +227,15 @@ class VirtualLog(shared.HeartbeatProtocol):
 
     def properties(self) -> tuple[Property, ...]:
         return (OneChain(), AgreementWhereOrdered(), *super().properties())
+
+    def exercises(self) -> tuple[Exercise, ...]:
+        first = split_settings(self.loglet)[0]
+        order = f"protocol={'raft' if first == 'multi-paxos' else 'multi-paxos'}"
+        switch = Exercise("switch", "put x a", "sealed", "election=1", orders=(order,))
+        start = (f"{first}-1/election@r1",)
+        return standard_exercises(
+            self.tags, switch, start=start, failover="election=2,view=1,gossip=1"
+        )
 
     def roles(self) -> tuple[Role, ...]:
         return (
