@@ -1,5 +1,6 @@
 """The messages of the virtual log itself. `adapters.py` has the envelopes of the loglets."""
 
+from concur.features import ANNOUNCED
 from concur.messages import Command, Count, Message
 from concur.protocols.virtual_log.chain import Segment
 
@@ -68,10 +69,9 @@ class Forward(Message, frozen=True):
 
 
 class ForceSeal(Message, frozen=True):
-    """Member -> member: the sender has durably forced the seal of segment `number`; do so too.
+    """Member -> member: the sender has durably forced the seal of segment `number`; do so too."""
 
-    It needs the feature level ANNOUNCED.
-    """
+    feature_level = ANNOUNCED
 
     number: Count
 
