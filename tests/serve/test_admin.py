@@ -199,10 +199,9 @@ def test_a_node_is_ready_only_while_a_write_can_commit(
             with monkeypatch.context() as patch:
                 patch.setattr(Raft.replica, "has_room", lambda self: False)
                 patch.setattr(readiness, "PROBE_S_MAX", 0.05)
+                assert b"got no reply" in (await ask(address, "GET /status"))[1]
                 status, body = await ask(address, "GET /ready")
                 assert (status, b"got no reply" in body) == (503, True)
-                await asyncio.sleep(readiness.POLL_S)
-                assert b"got no reply" in (await ask(address, "GET /status"))[1]
             for server in cluster.servers.values():
                 server.host.invoke(server.client, readiness.PROBE, lambda outcome: None)
             await until_ready(address)
@@ -210,18 +209,16 @@ def test_a_node_is_ready_only_while_a_write_can_commit(
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def test_frequent_checks_share_one_probe_and_status_sends_none(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_frequent_checks_share_one_probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         await until_ready(address)
         client: Any = servers.cluster.hosts[0].slots["c1"].node
         sent = client.last_seq
-        for path, fresh_s in ("/ready", 3600.0), ("/status", 0.0):
-            monkeypatch.setattr(readiness, "FRESH_S", fresh_s)
-            for _ in range(10):
-                await ask(address, f"GET {path}")
+        monkeypatch.setattr(readiness, "FRESH_S", 3600.0)
+        for path in ["/ready", "/status"] * 10:
+            await ask(address, f"GET {path}")
         assert client.last_seq == sent
+        monkeypatch.setattr(readiness, "FRESH_S", 0.0)
         await asyncio.gather(*(admin.readiness.why_no_write() for _ in range(10)))
         assert client.last_seq == sent + 1
 

@@ -165,7 +165,7 @@ class Admin:
         return Response(200, generate_latest(self._registry), CONTENT_TYPE_LATEST)
 
     async def status(self, request: Request) -> Response:
-        why = await self.readiness.why_not() or self.readiness.known_failure()
+        why = await self.readiness.why_no_write()
         server, host = self.server, self.server.host
         status = server.replica_status()
         times = host.watchdog.sync_times

@@ -1,7 +1,7 @@
 """Decide whether a node is ready, so that a rolling restart can move on to the next node.
 
 A voting node is ready when it has caught up, reaches a majority and knows a leader. A spare has
-nothing to catch up with. `GET /ready` also demands, of every replica, that a write can commit now.
+nothing to catch up with. `/ready` and `/status` also demand of every replica that a write commits.
 
 Catching up is proved once per process, in the same way for every protocol with a log. The node's
 client submits a *probe* command in a session opened since the process started. Replicas execute the
@@ -63,15 +63,6 @@ class Readiness:
             left_s = self._sent_s + PROBE_S_MAX - env.monotonic()
             await asyncio.wait([probe], timeout=max(left_s, 0))
         return _failure(probe)
-
-    def known_failure(self) -> str:
-        """Return why a recent probe did not commit, or "". This sends none, and does not wait."""
-        probe, now_s = self._probe, env.monotonic()
-        if probe is None:
-            return ""
-        if probe.done():
-            return _failure(probe) if now_s < self._ended_s + PROBE_AGAIN_S else ""
-        return _failure(probe) if now_s > self._sent_s + PROBE_S_MAX else ""
 
     async def why_not(self) -> str:
         """Return why the node is not ready, or "" if it is. It probes only until caught up."""
