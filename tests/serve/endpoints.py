@@ -75,7 +75,7 @@ class InMemoryServers:
 
         made = Server(replace(self.config, node=f"r{at + 1}"))
         made.host = self.cluster.hosts[at]
-        made.services = (made.peers,)  # the others need real storage
+        made.services = made.peers, made.upgrades, made.divergence  # a lineage needs real storage
         made.store = Store()  # type: ignore[assignment]
         made.transport = Transport()  # type: ignore[assignment]
         return made
