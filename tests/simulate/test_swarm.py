@@ -33,14 +33,17 @@ def cases():
 
 
 def test_a_swarm_varies_the_cluster_the_protocol_and_the_load(cases):
-    assert {case.replicas for case in cases} == {2, 3, 4, 5}
+    assert {case.replicas for case in cases} == {2, 3, 4, 5, 6, 7}
     assert {case.protocol.reads for case in cases} == {"quorum", "lease", "log"}
     assert {1, 1000} <= {case.protocol.snapshot_every for case in cases}
     assert len({case.protocol.election_timeout_s for case in cases}) > 4
-    assert {"all", "steered", "steered:deposed-leader"} <= {case.faults for case in cases}
+    assert {"all", "reactive", "steered", "steered:deposed-leader"} <= {
+        case.faults for case in cases
+    }
     loads = [(workload(case.workload), case.protocol.election_timeout_s[1]) for case in cases]
     assert any(load.think_s > 4 * timeout_s for load, timeout_s in loads), "idle"
     assert any(getattr(load, "reads", 0) >= 0.9 for load, _ in loads), "read-heavy"
+    assert any(load.open_loop and load.keys == 1 for load, _ in loads), "bursts on one key"
 
 
 @pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
@@ -119,7 +122,7 @@ def test_options_stay_fixed_even_at_their_defaults(tmp_path):
     assert header.parameters["heartbeat_s"] != 0.1, "the rest is drawn"
 
 
-@pytest.mark.parametrize("seed", scaled([3], [0, 2, 3]))
+@pytest.mark.parametrize("seed", scaled([3, 5], [0, 2, 3, 5, 6]))
 def test_the_replay_line_of_a_swarm_run_takes_the_same_steps(seed, tmp_path):
     first, second = str(tmp_path / "swarm.trace"), str(tmp_path / "replay.trace")
     swarm = ("simulate", "raft", "--faults", "all", "--seeds", f"{seed}:{seed + 1}")
@@ -145,7 +148,7 @@ def test_a_violation_in_a_swarm_is_reproduced_by_its_line():
 def test_a_violation_in_a_swarm_shrinks_to_a_line_that_still_fails(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     mutant = "tests.mutants.reported:ConflictSurvivesSnapshot"
-    done = concur("simulate", mutant, "--faults", "all", "--seeds", "14:15", "--shrink")
+    done = concur("simulate", mutant, "--faults", "all", "--seeds", "7:8", "--shrink")
     again = concur_json(*shlex.split(done.stdout.splitlines()[-1])[1:], status=1)
     assert again["violations"][0]["property"] == "no_step_raises"
     assert again["coverage"]["rare: snapshots over a conflicting log"] == 1

@@ -9,6 +9,8 @@ measures time in failovers, so it works for any protocol.
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from msgspec.structs import asdict
+
 from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.faults.base import LEADER, Fault, followers
@@ -27,7 +29,8 @@ from concur.faults.catalogue import (
     Triggered,
     Wipe,
 )
-from concur.faults.kinds import KINDS, Topology
+from concur.faults.kinds import KINDS, Topology, Window
+from concur.faults.reactive import Echo, Holdback, Interruption, Repartition
 
 EPISODES_MAX = 50
 """The maximum number of episodes in a schedule, however long the run."""
@@ -35,6 +38,13 @@ CLIENT_RESTARTS_MAX = 12
 """The maximum number of client restarts in an episode, however many clients there are."""
 RETRIES_IN_A_FAILOVER = 4
 """The length of a failover, in client retries, for a protocol without an election timeout."""
+RATES = {
+    "message": (0.03, 0.1, 0.3),
+    "promise": (0.1, 0.3, 0.6),
+    "timeout": (0.1, 0.3),
+    "leader": (0.4, 0.7),
+}
+"""How often a reactive fault takes each kind of moment. An election has many messages."""
 
 
 def failover_s(protocol: Protocol) -> float:
@@ -223,7 +233,7 @@ def _interrupted_transfer(e: _Episode) -> Iterator[Fault]:
     if stream.chance(0.5):
         yield e.trigger(("campaign", "leader"), 0, 3)
     else:
-        yield OneWayPartition(**e.when(stream.uniform(0.0, 0.1), 2), sources=e.followers)
+        yield OneWayPartition(**e.when(max(0, stream.uniform(-0.2, 0.1)), 2), sources=e.followers)
 
 
 def _interrupted_switch(e: _Episode) -> Iterator[Fault]:
@@ -282,3 +292,40 @@ def episodes(
         if start_s >= heal_s:
             break
     return [fault for fault in faults if fault.at_s < heal_s]
+
+
+def reactive_phase(
+    stream: Stream, topology: Topology, window: Window, period_s: float
+) -> Iterator[Fault]:
+    """Yield a random subset of the reactive faults for one window; `period_s` is one failover."""
+    tags = topology.tags
+    moments = ("message", "promise", "promise") if tags.durable else ("message",)
+    led = ("leader",) if tags.leader else ()
+
+    def can(kind: str, chance: float) -> bool:
+        return stream.chance(chance) and not KINDS[kind].obstacle(topology)
+
+    def at(*moments: str, scale: float = 1.0) -> dict[str, Any]:
+        on = stream.choice(moments)
+        rate, seed = round(scale * stream.choice(RATES[on]), 3), stream.below(1000)
+        return {"on": on, "rate": rate, "period_s": period_s, "seed": seed, **asdict(window)}
+
+    together = at(*moments, *led) if stream.chance(0.35) else {}  # all strike at the same moments
+    holds = can("reordering", 0.35 if tags.leader else 0.7)
+    if holds:
+        share = stream.choice((0.1, 0.2, 0.4, 0.5))
+        yield Holdback(**together or at(*moments, *led, "timeout"), share=share)
+    if can("partition", 0.4 if holds or not topology.tolerance else 1.0):
+        yield Repartition(**together or at(*moments, *led, *led))
+    if can("duplication", 0.35):
+        yield Echo(**together or at(*moments, *led))
+    hold_s = round(period_s * stream.choice((0.0, 0.0, 0.05, 1.5)), 4)
+    if can("crash", 0.4):
+        yield Interruption(**together or at(*moments), action="crash", hold_s=hold_s)
+    elif can("torn-write", 0.25):
+        yield Interruption(**together or at(*moments), action="tear", hold_s=period_s)
+    if can("wipe", 0.2 if topology.tolerance else 0.7):  # or else wipes are all that it survives
+        when = at(*moments, scale=stream.choice((0.3, 1.0)))
+        yield Interruption(**when, action="wipe", hold_s=hold_s)
+    if can("pause", 0.1):
+        yield Interruption(**at(*moments, *led, scale=0.3), action="pause", hold_s=2 * period_s)

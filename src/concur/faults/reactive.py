@@ -6,11 +6,13 @@ time misses. These faults watch for a *moment*, and know no protocol's messages 
     message   a node sends a message
     promise   a server sends its first message after a durable write
     timeout   a timer fires
-    leader    a server reports that it leads, or that the members have changed
+    leader    a server reports that it leads or that the members have changed, or is the first to
+              decide after that
 
 Moments are grouped into kinds, by message class, written fields and timer name. A moment is taken
 with probability `rate`, but a kind that occurs more than once per `period_s` gets only that many
-chances. A rare vote is therefore hit as often as a heartbeat. All choices come from `seed`.
+chances. A rare vote is therefore hit as often as a heartbeat. All choices come from `seed`, so
+faults that are alike in these fields and in `at_s` strike together.
 """
 
 from collections import Counter
@@ -19,10 +21,12 @@ from functools import partial
 from typing import Any, Literal
 
 from concur._internal.rng import Stream
-from concur.effects import Observe, Start, Timer
+from concur.effects import Decide, Observe, Start, Timer
 from concur.faults.base import LEADER, Fault, FaultTarget, resolve
 from concur.node import seconds
 
+SHAPES = ("both", "both", "mute", "deaf", "some", "some", "none")
+"""How a victim is cut off: both ways, one way, from only some servers, or not at all."""
 ECHOES_MAX = 12
 """The most old messages that an `Echo` keeps for one host."""
 
@@ -43,9 +47,12 @@ class Reactive(Fault, frozen=True):
 
 
 class Interruption(Reactive, frozen=True, kw_only=True):
-    """The host that has just acted crashes, loses its disk or pauses, for up to `hold_s`."""
+    """The host that has just acted crashes, loses its disk or pauses, for up to `hold_s`.
 
-    action: Literal["crash", "wipe", "pause"]
+    With "tear" it crashes in the middle of its next sync, if that begins within `hold_s`.
+    """
+
+    action: Literal["crash", "tear", "wipe", "pause"]
     hold_s: float = 0.0
 
     def begin(self, cluster: FaultTarget) -> object:
@@ -99,9 +106,11 @@ class _Reaction:
     def __init__(self, fault: Any, cluster: FaultTarget) -> None:
         self.fault, self.cluster = fault, cluster
         self.stream = Stream(fault.seed, "reactive", type(fault).__name__)
+        self.moments = Stream(fault.seed, "reactive moments")
         self.period_ns = seconds(fault.period_s)
         self.from_ns, self.until_ns = cluster.now, cluster.now + seconds(fault.for_s)
         self.over = False
+        self.changed = False  # of leader or members, with no decision since
         self.seen: Counter[Hashable] = Counter()
         self.records = {id: slot.deltas[-1:] for id, slot in cluster.places.items()}
         self.taps: list[tuple[Any, str, Any, Any]] = []
@@ -144,14 +153,20 @@ class _Reaction:
             self.cluster.now + after_ns, lambda _: None if self.over else action(argument)
         )
 
-    def takes(self, kind: Hashable, rate: float) -> bool:
+    def rarity(self, kind: Hashable) -> float:
+        """Count an event. Return 1, or less if its kind has occurred more than once per period."""
         self.seen[kind] += 1
         periods = 1 + (self.cluster.now - self.from_ns) / self.period_ns
-        return not self.over and self.stream.chance(rate * min(1.0, periods / self.seen[kind]))
+        return min(1.0, periods / self.seen[kind])
+
+    def takes(self, kind: Any) -> bool:
+        return not self.over and self.moments.chance(self.fault.rate * self.rarity(kind))
 
     def transmit(self, chained: Any, slot: Any, to: str, effect: Any, size: int, at: int) -> None:
         if chained is not None:
             chained(slot, to, effect, size, at)
+        if self.over:
+            return
         kind: Any = type(effect.message)
         if self.fault.on == "promise":
             if not slot.deltas or slot.deltas[-1:] == self.records[slot.id]:
@@ -159,15 +174,17 @@ class _Reaction:
             self.records[slot.id] = slot.deltas[-1:]
             kind = kind, slot.deltas[-1].changes[0].field
         peer = self.cluster.places.get(to.partition("/")[0], slot)
-        if self.takes(kind, self.fault.rate):
+        if self.takes(kind):
             self.react(slot.host.name, peer.host.name)
 
     def observe(self, chained: Any, slot: Any, effect: Any, at: int) -> None:
         if chained is not None:
             chained(slot, effect, at)
         changed = type(effect) is Observe and effect.name in (LEADER, "members")
-        if changed and self.takes(effect.name, self.fault.rate):
-            self.react(slot.host.name, slot.host.name)
+        if changed or (self.changed and type(effect) is Decide):
+            self.changed = changed
+            if self.takes(type(effect)):
+                self.react(slot.host.name, slot.host.name)
 
     def arrive(self, chained: Callable[[Any], None], envelope: Any) -> None:
         slot, event, _, source, _ = envelope
@@ -180,7 +197,7 @@ class _Reaction:
         chained(envelope)
         if type(event) is Timer and self.fault.on == "timeout":
             name = event.name if isinstance(event.name, str) else event.name[0]
-            if self.takes(name, self.fault.rate):
+            if self.takes(name):
                 self.react(host, host)
         elif type(event) is Start and self.taps_messages:
             self.react(host, host)
@@ -201,7 +218,11 @@ class _Interruptions(_Reaction):
         wiped = action == "wipe"
         if action == "pause":
             cluster.pause(host, min(hold_ns, self.until_ns - cluster.now))
-        elif cluster.may_lose(host, disk=wiped) and cluster.crash(host, wiped=wiped):
+        elif cluster.is_up(host) and cluster.may_lose(host, disk=wiped):
+            if action == "tear":
+                cluster.tear(host)
+            else:
+                cluster.crash(host, wiped=wiped)
             self.down.append(host)
             self.later(hold_ns, self.restart, host)
 
@@ -217,47 +238,52 @@ class _Interruptions(_Reaction):
 class _Repartitions(_Reaction):
     def start(self) -> None:
         self.blocked: list[tuple[str, str]] = []
-        self.half_cut = ""  # a server that is cut off from only some of the others
+        self.ends: list[str] = []  # of the links that are cut, if others still join the two sides
         self.count = 0
+        # A bug needs several right choices in a row, so each fault keeps to a few of the options.
+        choice = self.stream.choice
+        self.shapes = choice((("both",), ("both",), ("some", "some", "some", "none"), SHAPES))
+        self.aim = choice((1.0, 0.8, 0.4))  # how often the victim is the one that acts, or leads
+        self.share = choice((0.0, 0.2, 0.4)) if len(self.cluster.replica_hosts) > 3 else 0.0
+        self.stranded = choice(((None,), (None, 0.5), (0.7,), (0.7, 1.0, None)))
         self.expire(0)
 
     def expire(self, count: int) -> None:
         if count == self.count:
-            leader = self.cluster.leader and self.stream.chance(0.7)
+            leader = self.cluster.leader and self.stream.chance(self.aim)
             self.cut(resolve(self.cluster, LEADER) if leader else "")
 
     def react(self, host: str, peer: str) -> None:
         stream = self.stream
-        victim = stream.choice((host, host, host, peer, self.cluster.leader, ""))
-        if self.half_cut and stream.chance(0.6):
-            victim = self.half_cut  # the others may be about to remove it
-        if stream.chance(0.6):
+        victim = host if stream.chance(self.aim) else stream.choice((peer, self.cluster.leader, ""))
+        rivals = [end for end in self.ends if end != host]
+        if rivals and stream.chance(0.8):  # `host` may be about to remove or depose one of them
+            self.cut(stream.choice(rivals), "both")
+        elif stream.chance(0.6):
             self.cut(victim)  # before the step's other messages leave
         else:  # on any scale, down to a round trip on a LAN
             self.later(self.period_ns >> stream.between(1, 11), self.cut, victim)
 
-    def cut(self, victim: str) -> None:
+    def cut(self, victim: str, shape: str = "") -> None:
         """Cut off `victim`, or any server, with a few others: fully, in part, or not at all."""
         stream, cluster = self.stream, self.cluster
         servers = cluster.replica_hosts
         victim = victim if victim in servers else stream.choice(servers)
-        shape = stream.choice(("both",) * 5 + ("mute", "deaf", "some", "some", "none"))
-        shape = "both" if victim == self.half_cut else shape
-        share = stream.choice((0.0, 0.3, 0.5)) if len(servers) > 3 else 0.0
-        side = [host for host in servers if host == victim or stream.chance(share)]
+        shape = shape or stream.choice(self.shapes)
+        side = [host for host in servers if host == victim or stream.chance(self.share)]
         rest = [host for host in servers if host not in side]
         if shape == "some":
             rest = stream.sample(rest, (len(rest) + 1) // 2)
-        elif stream.chance(0.4):  # otherwise the clients reach both sides
+        elif stranded := stream.choice(self.stranded):  # otherwise the clients reach both sides
             for client in cluster.all_hosts():
                 if client not in servers:
-                    stream.choice((side, rest)).append(client)
+                    (side if stream.chance(stranded) else rest).append(client)
         pairs = [(a, b) for a in side for b in rest if shape not in ("deaf", "none")]
         pairs += [(b, a) for a in side for b in rest if shape not in ("mute", "none")]
         cluster.block(pairs)
         self.undo()
         self.blocked, self.count = pairs, self.count + 1
-        self.half_cut = victim if shape in ("some", "mute") else ""
+        self.ends = [victim, *rest] if shape == "some" else []
         self.later(stream.between(self.period_ns, 3 * self.period_ns), self.expire, self.count)
 
     def undo(self) -> None:
@@ -309,7 +335,7 @@ class _Echoes(_Reaction):
 
     def intercept(self, deliver: Callable[[Any], None], envelope: Any) -> None:
         host = envelope[0].host.name
-        if self.takes((type(envelope[1]), host), 1.0):
+        if self.stream.chance(self.rarity((type(envelope[1]), host))):
             kept = self.kept[host]
             kept.append((deliver, envelope))
             if len(kept) > ECHOES_MAX:

@@ -52,6 +52,7 @@ from concur.errors import BadInput
 from concur.faults.base import LEADER, Fault, followers
 from concur.faults.catalogue import (
     AnyFault,
+    ClockSkew,
     Lasting,
     MembershipChange,
     Partition,
@@ -60,10 +61,16 @@ from concur.faults.catalogue import (
     Wipe,
     hosts_of,
 )
-from concur.faults.episodes import EPISODES, episodes, failover_s, obstacle
+from concur.faults.episodes import (
+    EPISODES,
+    EPISODES_MAX,
+    episodes,
+    failover_s,
+    obstacle,
+    reactive_phase,
+)
 from concur.faults.kinds import KINDS, REGION_DOWN, Kind, Topology, Window, kind_named
 from concur.faults.lasting import LASTING, lasting_obstacle, named_faults
-from concur.faults.reactive import Echo, Holdback, Interruption, Repartition
 from concur.runtime.tolerance import Tier, is_tolerated, tiers_of
 
 RANDOM = ("all", "reactive", "steered", *(f"steered:{name}" for name in EPISODES))
@@ -80,18 +87,13 @@ HEAL_FROM, HEAL_TO = 0.6, 0.7
 CORE_CHANCE = 0.3
 CHANGE = "membership-change"
 SWITCH = "protocol-switch"
-TRANSFER = "leadership-transfer"
 SPARES = 2
 """The default number of spare replicas (initially non-members) if the membership is to change."""
 TOUR_CHANCE = 0.4
 TOUR_KINDS = ("wipe", "torn-write", "torn-write", "crash")
-RATES = {
-    "message": (0.03, 0.1, 0.3),
-    "promise": (0.1, 0.3, 0.6),
-    "timeout": (0.1, 0.3),
-    "leader": (0.5, 0.9),
-}
-"""How often a reactive fault takes each kind of moment. An election has many messages."""
+PHASE_FAILOVERS = 11
+ORDERS = {SWITCH: (1.0, 10), CHANGE: (0.6, 8), "leadership-transfer": (0.35, 10)}
+"""For each order of an operator: the share of reactive schedules that have it, and how often."""
 
 
 class Schedule(msgspec.Struct, frozen=True):
@@ -468,42 +470,23 @@ def steered_schedule(
 def reactive_schedule(
     seed: int, topology: Topology, protocol: Protocol, seconds: float
 ) -> Schedule:
-    """Return a random subset of the reactive faults, for most of the run, and a few others."""
+    """Return successive phases of reactive faults, many orders, and a few random faults."""
     stream = Stream(seed, "fault", "reactive")
     heal = _ms(0.9 * seconds, least=0.001)
     period_s = _ms(min(failover_s(protocol), heal / 5), least=0.001)
-    tags = topology.tags
-    moments = ("message", "promise", "promise") if tags.durable else ("message",)
-    led = ("leader",) if tags.leader else ()
-
-    def can(kind: str, chance: float) -> bool:
-        return stream.chance(chance) and not KINDS[kind].obstacle(topology)
-
-    def at(*moments: str, scale: float = 1.0) -> dict[str, Any]:
-        on = stream.choice(moments)
-        rate = round(scale * stream.choice(RATES[on]), 3)
-        at_s, own = _ms(period_s * stream.uniform(0.0, 1.0)), stream.below(1000)
-        return {"at_s": at_s, "on": on, "rate": rate, "period_s": period_s, "seed": own}
-
+    count = min(max(1, round(heal / period_s / PHASE_FAILOVERS)), EPISODES_MAX)
     faults: list[Fault] = []
-    if can("reordering", 0.5):
-        when = at(*moments, *led, "timeout")
-        faults.append(Holdback(**when, share=stream.choice((0.1, 0.2, 0.4))))
-    if can("partition", 0.5 if faults else 1.0):
-        faults.append(Repartition(**at(*moments, *led)))
-    if can("duplication", 0.5):
-        faults.append(Echo(**at(*moments, *led)))
-    hold_s = period_s * stream.choice((0.0, 0.0, 0.05, 1.5))
-    if can("crash", 0.6):
-        faults.append(Interruption(**at(*moments), action="crash", hold_s=_ms(hold_s)))
-    if can("wipe", 0.25):
-        faults.append(Interruption(**at(*moments, scale=0.3), action="wipe", hold_s=_ms(hold_s)))
-    if can("pause", 0.15):
-        when = at(*moments, *led, scale=0.3)
-        faults.append(Interruption(**when, action="pause", hold_s=2 * period_s))
+    for index in range(count):
+        window = Window(_ms(heal * index / count), _ms(heal / count, least=0.001))
+        faults += reactive_phase(Stream(seed, "fault", "phase", index), topology, window, period_s)
+    clocks = (*topology.servers, *topology.clients)
+    for host in clocks if "bounded_clock" in topology.tags.needs else ():
+        offset_s = round(period_s * stream.uniform(-0.2, 0.2), 4)
+        if stream.chance(0.3):  # `interval()` widens to match, so the bound still holds
+            faults.append(ClockSkew(at_s=0.0, host=host, offset_s=offset_s))
     for kind in KINDS.values():
-        share = 1.0 if kind.name == SWITCH else 0.4 if kind.name in (CHANGE, TRANSFER) else 0.1
-        for index in range(kind.count_max if can(kind.name, share) else 0):
+        chance, count = ORDERS.get(kind.name, (0.06, kind.count_max))
+        for index in range(count if stream.chance(chance) and not kind.obstacle(topology) else 0):
             faults.append(_random_fault(kind, index, seed, topology, seconds, heal, []))
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(tuple(faults), heal)

@@ -29,6 +29,8 @@ CLIENTS = (1, 2, 3, 4, 4, 6, 6, 8)
 NETWORKS = ("lan", "lan", "datacenter", "wan-3")
 FAILOVERS = (12, 16, 24)
 """Length of a run, in failovers."""
+REACTIVE_FAILOVERS = 50
+"""The same with reactive faults and three replicas. Those runs have a lighter load."""
 
 PARAMETERS: dict[str, tuple[Any, ...]] = {
     "reads": ("quorum", "quorum", "lease", "lease", "log"),
@@ -77,6 +79,9 @@ PLAIN_WORKLOADS = (
     "uniform:keys=1,reads=0.7,updates=0.3,",
     "uniform:keys=2,reads=0.9,updates=0.1,",
 )
+WRITES = "uniform:keys=1,reads=0.3,updates=0.7,"
+RATES = (3, 6)
+"""Commands per failover in an open loop. They pile up during an outage, and then arrive at once."""
 KV_WORKLOADS = (
     "uniform:keys=1,reads=0.4,updates=0.4,modifies=0.2,",
     "mixed:keys=5,",
@@ -90,6 +95,16 @@ TRANSACTION_MIXES = (
 )
 
 FOCUS: dict[str, dict[str, tuple[Any, ...]]] = {
+    "reactive": {
+        "replicas": (*(3,) * 10, 4, 5, 5, 5, 5, 6, 7, 7, 7),
+        "clients": (2, 3, 4, 4, 6),
+        "reads": (*("lease",) * 5, "quorum", "quorum", "log"),
+        "snapshot_every": (2, 5, 30, 1000, 1000),
+        "think": (0.05, 0.1, 0.1, 0.2, 0.4, 2.0),
+        "retry": (0.15, 0.15, 0.4),
+        "spares": (0, 0, None),
+        "heartbeat": (3,),
+    },
     "steered:deposed-leader": {
         "replicas": (3, 3, 3, 3, 3, 5),
         "clients": (6, 8),
@@ -133,11 +148,15 @@ FAULTS = (
     "steered",
     "steered:restart-within-lease",
     "steered:conflicting-log",
-    "all",
-    "steered:deposed-leader",
+    "reactive",
+    "reactive",
     "steered",
     "steered:contested-election",
     "steered:slow-quorum",
+    "all",
+    *("reactive",) * 4,
+    "all",
+    *("reactive",) * 4,
 )
 """Consecutive seeds cycle through these, so that even a short campaign includes each."""
 
@@ -156,6 +175,8 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
 
     faults = FAULTS[case.seed % len(FAULTS)] if case.faults == "all" else case.faults
     focus = FOCUS.get(faults, {}) if isinstance(faults, str) else {}
+    if faults == "reactive" and not protocol.tags.crash_tolerant:
+        focus = focus | {"replicas": (2, 2, 3)}  # every server is needed, so more only cost time
 
     def pick(name: str, options: Sequence[Any], valid: Callable[[Any], bool] | None = None) -> Any:
         """Return one of the valid options, from the focus if it has any; None if none is valid."""
@@ -203,16 +224,24 @@ def draw_case(case: Case, fixed: Collection[str] = ()) -> Case:
             protocol.set_params(window_max=window)
 
     unit_s = failover_s(protocol)
-    seconds = field("seconds", [_ms(unit_s * count) for count in FAILOVERS])
-    pace_s = max(unit_s, seconds / max(FAILOVERS))  # a run that must be long gets a lighter load
+    lengths: tuple[int, ...] = FAILOVERS
+    if faults == "reactive":  # a failover costs more in a larger cluster
+        lengths = (REACTIVE_FAILOVERS * 3 // max(replicas, 3),)
+    seconds = field("seconds", [_ms(unit_s * count) for count in lengths])
+    pace_s = max(unit_s, seconds / max(lengths))  # a run that must be long gets a lighter load
     think = f"think_s={_ms(pace_s * pick('think', PAUSES))}"
+    loads = [start + think for start in _workloads(case)]
+    if faults == "reactive" and any(load.startswith(PLAIN_WORKLOADS) for load in loads):
+        rate = f"rate_total={pick('rate', RATES) / pace_s:.3g}"
+        loads += [WRITES + think, WRITES + think, WRITES + rate, PLAIN_WORKLOADS[0] + rate]
     return msgspec.structs.replace(
         case,
         protocol=protocol,
         replicas=replicas,
+        spares=field("spares", ()) if case.spares is None else case.spares,
         network=where,
         clients=field("clients", CLIENTS),
-        workload=field("workload", [start + think for start in _workloads(case)]),
+        workload=field("workload", loads),
         seconds=seconds,
         faults=faults,
     )

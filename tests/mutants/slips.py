@@ -1,0 +1,107 @@
+"""Small slips that have no schedule of their own: the default swarm must find them."""
+
+from msgspec.structs import replace
+
+from concur.protocols import abd, chain_replication, raft, u2pc, zab
+from concur.simulate.monitor import PROMISES
+from concur.values import Map
+from tests.mutants.base import SAFETY, SwarmMutant
+
+
+class ComparesLengths(raft.replica.Replica):
+    def is_up_to_date(self, last_index, last_term):
+        return last_index >= self.log.last_index
+
+
+class LongestLog(raft.Raft):
+    """A voter compares the lengths of logs, and ignores their terms."""
+
+    name = "mutant-longest-log"
+    replica = ComparesLengths
+
+
+class RanksByLastEntry(zab.replica.Replica):
+    @property
+    def recency(self):
+        return self.epoch_at(self.log.last_index), self.log.last_index
+
+    def counts_for_discovery(self, m):
+        return super().counts_for_discovery(replace(m, current_epoch=m.last[0]))
+
+
+class ZabLastZxid(zab.Zab):
+    """Histories are ranked by their last transaction, so an idle epoch leaves no trace."""
+
+    name = "mutant-zab-last-zxid"
+    replica = RanksByLastEntry
+
+
+class ForgetsSeal(chain_replication.replica.Replica):
+    def start(self, event):
+        self.promised = self.chain.epoch
+        super().start(event)
+
+
+class VolatileChainSeal(chain_replication.ChainReplication):
+    """A sealed replica returns to its old chain when it restarts."""
+
+    name = "mutant-chain-forgets-seal"
+    replica = ForgetsSeal
+
+
+class TagsWithoutRequest(abd.client.Client):
+    def send_phase(self, request, operation):
+        counter, writer, _ = operation.entry.tag
+        entry = replace(operation.entry, tag=(counter, writer, (0, 0)))
+        super().send_phase(request, replace(operation, entry=entry))
+
+
+class EqualTags(abd.ABD):
+    """Two writes of one client that saw the same counter get the same tag."""
+
+    name = "mutant-abd-equal-tags"
+    client = TagsWithoutRequest
+
+
+class DropsLocks(u2pc.Replica):
+    def handle_copy(self, source, m):
+        super().handle_copy(source, replace(m, prepared=Map()))
+
+
+class CopyWithoutLocks(u2pc.U2PC):
+    """A wiped replica copies its shard without the locks."""
+
+    name = "mutant-u2pc-copy-without-locks"
+    server = DropsLocks
+
+
+class NoEpochs:
+    def states(self, task, shard):
+        return {task.responses[replica].state for replica in self.groups[shard]}
+
+
+class ClientWithoutEpochs(NoEpochs, u2pc.Client):
+    pass
+
+
+class ReplicaWithoutEpochs(NoEpochs, u2pc.Replica):
+    pass
+
+
+class IgnoresEpochs(u2pc.U2PC):
+    """Votes from before and after a lost disk are counted together."""
+
+    name = "mutant-u2pc-ignores-epochs"
+    client, server = ClientWithoutEpochs, ReplicaWithoutEpochs
+
+
+ATOMIC = ("atomic_commitment", "strict-serializable")
+
+SLIP_MUTANTS = (
+    SwarmMutant(LongestLog(), 3, (*SAFETY, "terms_never_decrease_along_the_log"), 5, raft.Raft()),
+    SwarmMutant(ZabLastZxid(), 3, (PROMISES,), 2, zab.Zab()),
+    SwarmMutant(VolatileChainSeal(), 3, (PROMISES,), 0, chain_replication.ChainReplication()),
+    SwarmMutant(EqualTags(), 3, SAFETY, 79, abd.ABD()),
+    SwarmMutant(CopyWithoutLocks(), 3, ATOMIC, 5, u2pc.U2PC()),
+    SwarmMutant(IgnoresEpochs(), 3, ATOMIC, 11, u2pc.U2PC()),
+)
