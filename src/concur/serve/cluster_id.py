@@ -7,15 +7,14 @@ open the storage.
 
 from collections.abc import Collection
 from typing import Annotated, Literal
-from zlib import crc32
 
 import msgspec
 
 from concur.messages import Message
 from concur.serve.config import NODES_MAX
-from concur.serve.storage.disk import Damaged, Disk, replace
-from concur.serve.storage.identity import ADVICE, read_versioned
+from concur.serve.storage.disk import Disk
 from concur.serve.storage.layout import CLUSTER_ID as FILE
+from concur.serve.storage.records import RecordFile
 
 FORMAT = 2
 """Format 2 is written only for a restored cluster, which an earlier version must not open."""
@@ -82,29 +81,10 @@ def conflict(
     return ""
 
 
-class _File(msgspec.Struct):
-    format: int
-    record: Record
-    checksum: str
-
-
-def _checksum(record: Record) -> str:
-    return f"{crc32(msgspec.json.encode(record)):08x}"
+_FILE = RecordFile(FILE, "record", Record, FORMAT)
+read = _FILE.read
 
 
 def write(disk: Disk, record: Record) -> None:
     """Store `record` atomically and durably. Raises OSError."""
-    data = msgspec.json.encode(
-        _File(FORMAT if seed_of(record.id) else 1, record, _checksum(record))
-    )
-    replace(disk, FILE, msgspec.json.format(data, indent=2) + b"\n")
-
-
-def read(disk: Disk) -> Record | None:
-    """Return the stored record, or None if there is none. Raises Damaged, Mismatch or OSError."""
-    stored = read_versioned(disk, FILE, _File, FORMAT)
-    if stored is None:
-        return None
-    if stored.checksum != _checksum(stored.record):
-        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch; {ADVICE}")
-    return stored.record
+    _FILE.write(disk, record, FORMAT if seed_of(record.id) else 1)

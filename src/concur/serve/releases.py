@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Annotated
-from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
@@ -12,10 +11,8 @@ import concur
 from concur.features import COLLECTIONS, FIRST, LATEST
 from concur.serve.members.book import ENTRIES_MAX, Name
 from concur.serve.net.frames import Hello
-from concur.serve.storage import disk as disks
-from concur.serve.storage.disk import Damaged, Disk
-from concur.serve.storage.identity import read_versioned
 from concur.serve.storage.layout import RELEASES as FILE
+from concur.serve.storage.records import RecordFile
 from concur.serve.system.environment import env
 
 FORMAT = 1
@@ -101,24 +98,5 @@ class Announcement(msgspec.Struct, frozen=True, array_like=True):
     commands: frozenset[str]
 
 
-class _File(msgspec.Struct):
-    format: int
-    known: Known
-    checksum: str
-
-
-def _checksum(known: Known) -> str:
-    return f"{crc32(msgspec.json.encode(known)):08x}"
-
-
-def write(disk: Disk, known: Known) -> None:
-    """Replace the file atomically and durably. Raises OSError."""
-    disks.replace(disk, FILE, msgspec.json.encode(_File(FORMAT, known, _checksum(known))) + b"\n")
-
-
-def read(disk: Disk) -> Known | None:
-    """Return the file's contents, or None if there is none. Raises Damaged, Mismatch or OSError."""
-    file = read_versioned(disk, FILE, _File, FORMAT)
-    if file is not None and file.checksum != _checksum(file.known):
-        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch")
-    return None if file is None else file.known
+_FILE = RecordFile(FILE, "known", Known, FORMAT)
+read, write = _FILE.read, _FILE.write

@@ -11,7 +11,6 @@ from contextlib import suppress
 from enum import IntEnum
 from pathlib import Path
 from typing import Annotated
-from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
@@ -20,10 +19,9 @@ from concur.errors import BadInput, ConcurError
 from concur.serve.cluster_id import Id
 from concur.serve.config import NAME, NODES_MAX, NodeConfig
 from concur.serve.net.addresses import split_address
-from concur.serve.storage import disk as disks
-from concur.serve.storage.disk import Damaged, Disk
-from concur.serve.storage.identity import read_versioned
+from concur.serve.storage.disk import Disk
 from concur.serve.storage.layout import NODES as FILE
+from concur.serve.storage.records import RecordFile
 
 FORMAT = 1
 ENTRIES_MAX = 2000
@@ -144,20 +142,8 @@ class Stored(msgspec.Struct, frozen=True):
         return Stored(replace(self.book, entries=entries), configured, self.disks)
 
 
-class _File(msgspec.Struct):
-    format: int
-    stored: Stored
-    checksum: str
-
-
-def _checksum(stored: Stored) -> str:
-    return f"{crc32(msgspec.json.encode(stored)):08x}"
-
-
-def write(disk: Disk, stored: Stored) -> None:
-    """Replace the file atomically and durably. Raises OSError."""
-    data = msgspec.json.encode(_File(FORMAT, stored, _checksum(stored)))
-    disks.replace(disk, FILE, data + b"\n")
+_FILE = RecordFile(FILE, "stored", Stored, FORMAT)
+read, write = _FILE.read, _FILE.write
 
 
 def removed_in(directories: Iterable[Path]) -> set[str]:
@@ -168,11 +154,3 @@ def removed_in(directories: Iterable[Path]) -> set[str]:
             if stored := read(Disk(directory)):
                 names.update(stored.book.named(State.REMOVED))
     return names
-
-
-def read(disk: Disk) -> Stored | None:
-    """Return the file's contents, or None if there is none. Raises Damaged, Mismatch or OSError."""
-    file = read_versioned(disk, FILE, _File, FORMAT)
-    if file is not None and file.checksum != _checksum(file.stored):
-        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch")
-    return None if file is None else file.stored
