@@ -9,7 +9,12 @@ FIRST = 1
 COLLECTIONS = 2
 """Redis collections, transactions and scripts, paged snapshots, the address book and backups."""
 ANNOUNCED = 3
-"""Nodes announce their level."""
+"""Announced levels, checked batches, digests, pre-votes in Paxos and forced seals."""
+
+USES_LEVEL = "uses_feature_level"
+"""A node observes this, with a level, before it stores or sends what an earlier level would
+misread. A real cluster then shuts the earlier releases out.
+"""
 
 LATEST = ANNOUNCED
 """The level of this release."""

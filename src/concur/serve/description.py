@@ -22,7 +22,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines import Machine
 from concur.machines import machine as machine_named
-from concur.messages import decode, encode
+from concur.messages import Count, decode, encode
 from concur.protocols import as_protocol
 from concur.serve.cluster_id import seed_of
 from concur.serve.config import NodeConfig, check_address, read
@@ -116,7 +116,7 @@ class Report(msgspec.Struct, frozen=True):
     founds: bool = False
     refusal: str = ""
     seed: str = ""
-    incarnation: int = 0
+    incarnation: Count = 0
 
 
 class Question(msgspec.Struct, frozen=True):

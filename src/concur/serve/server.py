@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from concur.base import Role
 from concur.effects import Decide, Observe, Outcome, Start
 from concur.errors import BadInput, ConcurError
+from concur.features import USES_LEVEL
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
 from concur.messages import Codec, Message, encode
@@ -356,6 +357,8 @@ class Server:
     def _observe(self, id: str, effect: Decide | Observe) -> None:
         self.reads.on_progress()
         self.divergence.observe(id, effect)
+        if type(effect) is Observe and effect.name == USES_LEVEL:
+            self.upgrades.use(*effect.values)
 
     @property
     def failures(self) -> "list[asyncio.Future[None]]":

@@ -176,7 +176,9 @@ def _print_table(nodes: list[dict[str, Any]]) -> None:
     for node in nodes:
         cells = (*_cells(node), *("",) * len(COLUMNS))[: len(COLUMNS) - 1]
         table.add_row(*(plain(str(cell)) for cell in (*cells, _release(node, nodes))))
-    out().print(table)
+    console = out()  # a wide row wraps, and loses no text
+    table.width = console.measure(table, options=console.options.update_width(10_000)).maximum
+    console.print(table, crop=False)
 
 
 def _cells(node: dict[str, Any]) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from concur.effects import Observe, Snapshot, Start, Timer
 from concur.errors import BadInput
-from concur.features import ANNOUNCED
+from concur.features import ANNOUNCED, USES_LEVEL
 from concur.logs import Mark
 from concur.messages import Command, size
 from concur.node import durable, invariant, on, seconds
@@ -328,6 +328,7 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
         if timeouts >= 1 or loglet.forced:
             if not loglet.forced:
                 self.observe("seal_forced", loglet.number)
+                self.observe(USES_LEVEL, ANNOUNCED)
             loglet.force(self.id, min(max(timeouts / 4, 1.0), PATIENCE_MAX))
             self.broadcast(tuple([m for m in members if m != self.id]), ForceSeal(loglet.number))
             loglet.seal()

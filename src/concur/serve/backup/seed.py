@@ -76,14 +76,11 @@ def new_id(digest: str) -> str:
 
 
 def left_out(backup: Backup, config: NodeConfig, nodes: Mapping[str, str]) -> dict[str, str]:
-    """Return the old cluster's nodes that are not among `nodes`, if it is restored in its place.
+    """Return the old cluster's nodes that are not among `nodes`, if the new one has its name.
 
     They may have been restored too, with configurations that make them found another cluster.
     """
-    header = backup.header
-    old = header.nodes if header.cluster == config.cluster else {}
-    if old.get(config.node) != config.nodes[config.node]:
-        return {}
+    old = backup.header.nodes if backup.header.cluster == config.cluster else {}
     return {name: at for name, at in old.items() if name not in nodes and at not in nodes.values()}
 
 

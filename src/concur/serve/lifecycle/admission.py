@@ -31,8 +31,8 @@ from concur.serve.system.environment import env
 if TYPE_CHECKING:
     from concur.serve.server import Server
 
-RUNS_SHOWN_MAX = 400
-"""How many runs of all groups together fit into a handshake."""
+GROUPS_SHOWN_MAX, RUNS_SHOWN_MAX = 40, 400
+"""How many groups, and how many runs of all of them together, fit into a handshake."""
 LINGER_S = 3.0
 """How long a peer may still be reading what a process sent before it died."""
 
@@ -60,7 +60,7 @@ class Admission:
 
     def credentials(self, peer: str) -> bytes:
         """Return what this process presents to `peer`."""
-        groups = self.server.groups.items()
+        groups = sorted(self.server.groups.items())[:GROUPS_SHOWN_MAX]
         return encode({name: self._standing(group, peer) for name, group in groups})
 
     def _standing(self, group: "Server", peer: str) -> Standing:
@@ -81,7 +81,11 @@ class Admission:
         own, id = server.peers.record.id, standings[""].cluster_id if "" in standings else ""
         if hello.restored not in (None, server.restored) or (own and id not in ("", own)):
             return ""  # the release of another cluster's node says nothing about its namesake
-        return max(group.upgrades.greet(hello) for group in server.groups.values())
+        why = max(group.upgrades.greet(hello) for group in server.groups.values())
+        if not (why or standings) and len(hello.hosted) > 1 and not hello.level:
+            for group in server.groups.values():
+                group.lineage.forget(hello.hosted[0])
+        return why
 
     def _vet(self, hello: Hello, standings: dict[str, Standing]) -> str:
         server, peer = self.server, hello.hosted[0]

@@ -12,20 +12,18 @@ A lost disk is different: its replacement starts as wiped, and the protocol read
 import asyncio
 import logging
 from typing import TYPE_CHECKING, Annotated, Any, Literal
-from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
 from concur.errors import ConcurError
-from concur.messages import decode, encode
+from concur.messages import Count, decode, encode
 from concur.serve.config import NODES_MAX
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.service import Service
-from concur.serve.storage import disk as disks
-from concur.serve.storage.disk import Damaged, Disk, SyncFailed
-from concur.serve.storage.identity import read_versioned
+from concur.serve.storage.disk import Damaged, SyncFailed
 from concur.serve.storage.layout import LINEAGE as FILE
+from concur.serve.storage.records import RecordFile
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
@@ -50,29 +48,29 @@ class Diverged(ConcurError):
 class Mark(msgspec.Struct, frozen=True, array_like=True):
     """A point in the life of a storage: `syncs` of its journal, reached in run `number`."""
 
-    born_ms: int
-    number: int
+    born: Count
+    number: Count
     token: Token
-    syncs: int
-    incarnation: int
+    syncs: Count
+    incarnation: Count
 
 
 class History(msgspec.Struct, frozen=True, array_like=True):
     """The runs of one storage, each as its token and the journal's syncs when it began.
 
-    `born_ms` is when the storage was created, and `wiped` whether it replaced a lost one.
+    `born` is the storage's first incarnation, and `wiped` whether it replaced a lost one.
     `forgotten` counts the earlier runs that `runs` no longer has.
     """
 
-    born_ms: int
+    born: int
     wiped: bool
     runs: Annotated[tuple[tuple[Token, int], ...], msgspec.Meta(max_length=RUNS_MAX)] = ()
     forgotten: int = 0
 
     def covers(self, mark: Mark) -> bool:
         """Return whether this storage has all that `mark` stands for, or knows that it has not."""
-        if mark.born_ms != self.born_ms:
-            return self.wiped and self.born_ms > mark.born_ms
+        if mark.born != self.born:
+            return self.wiped and self.born > mark.born
         at = mark.number - self.forgotten
         if at < 0:
             return True
@@ -95,22 +93,8 @@ class Record(msgspec.Struct, frozen=True):
     why: str = ""
 
 
-class _File(msgspec.Struct):
-    format: int
-    record: Record
-    checksum: str
-
-
-def _checksum(record: Record) -> str:
-    return f"{crc32(msgspec.json.encode(record)):08x}"
-
-
-def read(disk: Disk) -> Record | None:
-    """Return the stored record, or None if there is none. Raises Damaged, Mismatch or OSError."""
-    file = read_versioned(disk, FILE, _File, FORMAT)
-    if file is not None and file.checksum != _checksum(file.record):
-        raise Damaged(f"{disk}: {FILE} is damaged: checksum mismatch")
-    return None if file is None else file.record
+_FILE = RecordFile(FILE, "record", Record, FORMAT)
+read = _FILE.read
 
 
 class Update(msgspec.Struct, frozen=True, array_like=True):
@@ -144,16 +128,21 @@ class Lineage(Service):
         """This storage's current mark."""
         store, history = self.server.store, self.record.history
         number = history.forgotten + len(history.runs) - 1
-        return Mark(history.born_ms, number, history.runs[-1][0], store.syncs, store.incarnation)
+        return Mark(history.born, number, history.runs[-1][0], store.syncs, store.incarnation)
 
     def last_heard(self, peer: str) -> int:
         """Return a number that grows while `peer` keeps sending marks; 0 if it is not linked."""
         process, updates = self._heard.get(peer, (None, 0))
         return updates if process and process == self.server.transport.process_of(peer) else 0
 
+    def forget(self, peer: str) -> None:
+        """Drop the mark of `peer`, which runs a release that may replace its storage unrecorded."""
+        if self.marks.pop(peer, None):
+            self._store_marks()
+
     def load(self) -> None:
         store, config = self.server.store, self.server.config
-        record = Record(History(env.wall_ns() // 10**6, store.kind == "wiped"))
+        record = Record(History(store.incarnation, store.kind == "wiped"))
         try:
             record = read(store.disk) or record
         except Damaged:  # a new history covers no mark, so a peer that has one rejects it
@@ -247,6 +236,5 @@ class Lineage(Service):
 
     def _store(self, record: Record) -> None:
         record = replace(record, marks=dict(self.marks))
-        data = msgspec.json.encode(_File(FORMAT, record, _checksum(record)))
-        disks.replace(self.server.store.disk, FILE, data + b"\n")
+        _FILE.write(self.server.store.disk, record)
         self.record = record

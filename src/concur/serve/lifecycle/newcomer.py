@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from concur.errors import BadInput
 from concur.messages import decode, encode
+from concur.serve.cluster_id import seed_of
 from concur.serve.description import Question, Report, ask
 from concur.serve.lifecycle.peers import REMEMBER_S
 from concur.serve.lifecycle.remedies import Remedy
@@ -100,8 +101,8 @@ class Newcomer:
                 if not optional:
                     missing.append(f"{name} at {address} ({error})".removeprefix(" at "))
                 return
-            is_rival = not report.token or (report.founds and report.seed)
-            if optional and not (report.cluster == own.cluster and is_rival):
+            restored = (report.founds and report.seed) or seed_of(report.book.id)
+            if optional and (report.cluster, restored) != (own.cluster, own.seed):
                 return
             if self._is_unrestored(report):
                 missing.append(f"{report.node} at {address} (it is empty, and not restored)")
@@ -130,7 +131,8 @@ class Newcomer:
         situation.missing = missing + [
             f"{r.node} (empty, and not bootstrapping)" for r in reports if not r.founds
         ]
-        for name, called_s in tuple(self._called_s.items()):
+        # A restore is meant to replace the callers. Any other node keeps the evidence.
+        for name, called_s in tuple(self._called_s.items()) if own.seed else ():
             if not self.transport.reaches(name) and env.monotonic() > called_s + REMEMBER_S:
                 del self._called_s[name]
                 self._callers.pop(name, None)

@@ -289,14 +289,16 @@ class Peers(Service):
             later = seed_of(own) and seed_of(theirs.id) and own < theirs.id != server.replaces
             if peer in self._others and (theirs.replaces == own or later):
                 return (
-                    f"{peer} is in a restored cluster that replaces this one. To enter that, "
-                    f"{Remedy.REJOIN}. Otherwise, {Remedy.STOP_STRAY}"
+                    f"{peer} is in a restored cluster that replaces this one. To give up this "
+                    f"cluster's later writes and enter that, {Remedy.REJOIN}. Otherwise, "
+                    f"{Remedy.STOP_STRAY}, and restart this node"
                 )
             if theirs.calls and peer not in server.directory.book.entries and not seed_of(own):
                 return (
                     f"{peer} counts {node} as a node of cluster {theirs.id}, but this storage has "
-                    f"{own}, and the two share no writes. To return to that cluster, "
-                    f"{Remedy.REJOIN}. Otherwise, {Remedy.STOP_STRAY}"
+                    f"{own}, and the two share no writes. If {peer} is left over, "
+                    f"{Remedy.STOP_STRAY}, and restart this node. To give up this cluster's "
+                    f"writes instead, {Remedy.REJOIN}"
                 )
         linked = filter(server.transport.reaches, self.announced)
         ids = {peer: self.announced[peer].record.id for peer in linked}

@@ -322,7 +322,7 @@ def _disagrees(s: Situation) -> str:
 def _called(s: Situation) -> str | bool:
     return bool(s.caller) and (
         f"{s.caller} counts {s.config.node} as a node of its cluster; to return there, "
-        f"{Remedy.JOIN}. For a new cluster, {Remedy.STOP_STRAY}"
+        f"{Remedy.JOIN}. For a new cluster, {Remedy.STOP_STRAY}, and restart this node"
     )
 
 

@@ -1,4 +1,4 @@
-"""Find a second cluster that was restored from the same backup, in place of the same cluster.
+"""Find a second cluster that was restored from the same backup, under the same name.
 
 Two groups of nodes whose configurations do not list each other can each found one, at different
 times. They never dial each other, so each asks the old cluster's other addresses.
