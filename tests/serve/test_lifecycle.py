@@ -312,6 +312,7 @@ def row(node, **facts):
         (row("a", group="audit", cluster_id="2", runs={"a": "z"}), ""),
         ({"node": "b", "address": "b:1", "state": "down"}, ""),
         (row("b", cluster_id="2"), "has the ID 1, but b at b:1 has 2"),
+        (row("b", cluster_id="", expected_cluster_id="2"), "has the ID 1"),
         (row("b", cluster="stock"), "b at b:1 is in stock"),
         (row("a", runs={"a": "z"}), "is another a"),
         (row("b", runs={"a": "z"}), "is linked to another a"),

@@ -135,8 +135,9 @@ class Upgrades(Service, Gate):
     def _completed(self, known: Known, nodes: tuple[str, ...]) -> Known:
         """Add what follows from the cluster ID, which the first release does not know."""
         record = self.server.peers.record
-        holders = {node: Release(UNANNOUNCED, COLLECTIONS) for node in record.holders}
         reached = max(known.reached, COLLECTIONS if record.founded else FIRST)
+        above = record.holders if reached < COLLECTIONS else ()
+        holders = {node: Release(UNANNOUNCED, COLLECTIONS) for node in above}
         known = Known(holders | known.releases, known.used, reached)
         level, used = known.level(nodes), known.used
         # The release at COLLECTIONS may have used its level at any time, without saying so.

@@ -26,6 +26,7 @@ from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.serve.backup.file import Backup
+    from concur.serve.config import NodeConfig
 
 BACKUP_EXAMPLES = """Examples:
 
@@ -188,14 +189,7 @@ def restore(
         if config is not None:
             node = read(config)
             restore_node(found, node, alone=alone)
-            command = shlex.join(["concur", "serve", "--config", str(config), "--bootstrap"])
-            others = ", ".join(node.join or (name for name in node.nodes if name != node.node))
-            then = f"stop the old cluster's nodes, and start {node.node} by itself: {command}"
-            if others:
-                then = (
-                    f"stop the old cluster's nodes, restore the same file on every other node "
-                    f"({others}), and start each: {command}"
-                )
+            then = _after_restore(node, config)
         elif directory is not None:
             restore_directory(found, expand(directory))
             then = f"start it with this or another protocol: {up_command(found, directory)}"
@@ -205,6 +199,21 @@ def restore(
         print_json({"done": True, "next": then} | facts_of(found))
     else:
         say(f"restored {found}", f"Next, {then}")
+
+
+def _after_restore(node: "NodeConfig", path: Path) -> str:
+    """Return the next steps, and which cluster they lead `node` into."""
+    start = shlex.join(["concur", "serve", "--config", str(path), "--bootstrap"])
+    result = f"It founds a new cluster of {', '.join(node.nodes)}"
+    if node.join:
+        result = (
+            f"It founds nothing, but joins {', '.join(node.join)} as a new node, if that runs a "
+            "cluster from this backup, and gets that cluster's later writes too"
+        )
+    return (
+        "stop the old cluster's nodes, restore the same file on every other node, and start each: "
+        f"{start}. {result}"
+    )
 
 
 def up_command(found: "Backup", directory: Path) -> str:

@@ -92,7 +92,9 @@ def _why_apart(one: dict[str, Any], other: dict[str, Any]) -> str:
         return f"{a} is in {one['cluster']}, but {b} is in {other['cluster']}"
     if one.get("group") != other.get("group"):
         return ""
-    first, second = sorted((node.get("cluster_id", ""), at) for node, at in ((one, a), (other, b)))
+    # A node that is still recovering has only the ID of the cluster that it has entered.
+    ids = (node.get("cluster_id") or node.get("expected_cluster_id", "") for node in (one, other))
+    first, second = sorted(zip(ids, (a, b), strict=True))
     if first[0] not in ("", second[0]):
         return f"{first[1]} has the ID {first[0]}, but {second[1]} has {second[0]}"
     name = other["node"]

@@ -18,6 +18,8 @@ class Remedy(StrEnum):
     ADD = "run concur admin add"
     """Followed by the node's name and address, as is `MOVE`."""
     MOVE = "run concur admin move"
+    FREE_ADDRESS = "choose another address, or first move or remove that node"
+    CHECK_ADDRESS = "start that node, or correct its address in [nodes]"
     NEW_NAME = "to use this machine again, join with a new name and an empty directory"
     OMIT_INIT = "start without --init"
     REJOIN = (

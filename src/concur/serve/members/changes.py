@@ -23,6 +23,7 @@ from concur.parts.membership import Order, TransferLeadership
 from concur.parts.switching import SwitchOrder
 from concur.serve.config import NODES_MAX, check_address, check_name, check_replica
 from concur.serve.description import Question, ask
+from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.members.book import ENTRIES_MAX, Entry, State
 from concur.serve.net.addresses import split_address
 from concur.serve.net.query import NoAnswer
@@ -147,7 +148,7 @@ class Changes:
         check_address(address, f"address of {name}")
         for other, used in self.server.nodes.items():
             if _spelled(used) == _spelled(address) and other != name:
-                raise DefiniteError(f"{address} is the address of {other}")
+                raise DefiniteError(f"{address} is the address of {other}; {Remedy.FREE_ADDRESS}")
 
     async def _check_unused(self, name: str, address: str) -> None:
         """Raise DefiniteError if `address` is on this machine, and something else listens there."""

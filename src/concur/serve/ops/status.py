@@ -15,6 +15,7 @@ def status_of(server: "Server") -> dict[str, Any]:
     return {
         "cluster": server.config.cluster,
         "cluster_id": server.peers.record.id,
+        "expected_cluster_id": "" if server.config.group else server.directory.book.id,
         "restored": server.restored,
         "ignored_peers": server.peers.ignored,
         "group": server.config.group,
