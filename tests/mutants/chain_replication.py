@@ -63,6 +63,6 @@ class VersionGoesBack(CRAQ):
 CHAIN_MUTANTS = (
     SwarmMutant(HeadAcknowledges(), 3, SAFETY, 1, ChainReplication()),
     SwarmMutant(RemovedServes(), 3, SAFETY, 27, ChainReplication()),
-    SwarmMutant(DirtyIsLocal(), 3, SAFETY, 4, CRAQ()),
+    SwarmMutant(DirtyIsLocal(), 3, SAFETY, 6, CRAQ()),
     SwarmMutant(VersionGoesBack(), 3, SAFETY, 29, CRAQ()),
 )

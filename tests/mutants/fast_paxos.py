@@ -49,6 +49,6 @@ CORRECT = FastPaxos()
 
 FAST_PAXOS_MUTANTS: tuple[Mutant, ...] = (
     Mutant(P4(), 5, SAFETY, 4, CORRECT, seconds=2.0),
-    Mutant(RecoveryIgnoresVotes(), 5, SAFETY, 3, CORRECT, seconds=2.0),
+    Mutant(RecoveryIgnoresVotes(), 5, SAFETY, 5, CORRECT, seconds=2.0),
     Mutant(ReadMissesFastRound(), 5, SAFETY, 4, CORRECT, seconds=2.0),
 )

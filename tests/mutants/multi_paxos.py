@@ -9,7 +9,7 @@ from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.multi_paxos.messages import NO_BALLOT, Ballot, Vote
 from concur.protocols.multi_paxos.replica import Replica
 from concur.testing.unsafe import release_out_of_order, send_before_durable
-from tests.mutants.base import HASTY, SAFETY, Mutant
+from tests.mutants.base import HASTY, SAFETY, Mutant, SwarmMutant
 
 
 class ForgetsToPromiseOnAccept(Replica):
@@ -113,11 +113,11 @@ CORRECT = MultiPaxos()
 VOTING = MultiPaxos(**ALL_VOTE)
 
 MULTI_PAXOS_MUTANTS: tuple[Mutant, ...] = (
-    Mutant(P1(), 3, PROMISE + SAFETY, 2, CORRECT),
-    Mutant(P2(), 3, SAFETY, 13, CORRECT),
-    Mutant(P3(), 4, SAFETY, 4, CORRECT),
+    Mutant(P1(), 3, PROMISE + SAFETY, 1, CORRECT),
+    SwarmMutant(P2(), 3, SAFETY, 5, CORRECT),
+    Mutant(P3(), 4, SAFETY, 1, CORRECT),
     Mutant(P7(), 3, PROMISE + SAFETY, 0, CORRECT),
     Mutant(WipedVotesAtOnce(), 3, SAFETY, 4, CORRECT),
     Mutant(SendsBeforeSync(**ALL_VOTE), 3, SAFETY, 41, VOTING),
-    Mutant(PromiseOvertakesSync(**ALL_VOTE), 3, SAFETY, 493, VOTING),
+    SwarmMutant(PromiseOvertakesSync(), 3, ("promises_are_kept", *SAFETY), 11, CORRECT),
 )

@@ -116,7 +116,7 @@ LIVENESS = ("every_command_completes_after_healing",)
 INVARIANT = ("a_normal_replica_has_the_log_of_its_view",)
 
 REPORTED_MUTANTS = (
-    SwarmMutant(ConflictSurvivesSnapshot(), breaks=ASSERTION, seed=7, unbroken=Raft()),
+    SwarmMutant(ConflictSurvivesSnapshot(), breaks=ASSERTION, seed=24, unbroken=Raft()),
     SwarmMutant(SnapshotDropsSuffix(), breaks=SAFETY + LIVENESS, seed=9, unbroken=Raft()),
     SwarmMutant(PreVoteKeepsTerm(), breaks=LIVENESS, seed=96, unbroken=Raft()),
     SwarmMutant(RestartBreaksLease(), breaks=SAFETY, seed=3, unbroken=Raft()),

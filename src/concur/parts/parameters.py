@@ -5,9 +5,9 @@ sizes and snapshot intervals.
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
 
-from concur.base import Protocol, parameter
+from concur.base import Circumstances, Protocol, Role, parameter
 from concur.search_hints import SearchContext, SearchSpace, two_digits
 
 
@@ -128,6 +128,24 @@ class HeartbeatProtocol(BatchedProtocol):
     def problems(self, replicas: int) -> Iterable[str]:
         yield from timeout_problems(self.heartbeat_s, self.election_timeout_s)
         yield from log_size_problems(self, "snapshot_every", "lag_max")
+
+
+class PreVoteProtocol(HeartbeatProtocol):
+    """A `HeartbeatProtocol` whose elections use `concur.parts.pre_vote`."""
+
+    pre_vote: bool = parameter(
+        default=True, doc="check that an election can be won before starting a ballot"
+    )
+
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return () if self.pre_vote else None
+
+    def untimed(self) -> Self:
+        """Return this protocol without pre-votes, which read the clock and only put off ballots."""
+        return self.clone().set_params(pre_vote=False)
+
+    def tells_time(self, role: Role, world: Circumstances) -> bool:
+        return self.pre_vote or role.place == "client"
 
 
 def timeout_problems(heartbeat_s: float, election_timeout_s: tuple[float, float]) -> Iterable[str]:

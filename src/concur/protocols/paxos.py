@@ -508,6 +508,9 @@ class Paxos(Protocol):
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, Exercise("conflict", CONFLICT, "ballot=2", "retry=1"))
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", Replica, "r"),

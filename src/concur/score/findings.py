@@ -38,6 +38,7 @@ def findings(found: Results) -> list[str]:
         *_violations(found),
         *_nothing_answered(measured),
         *_lost_quorums(measured),
+        *_stalls(measured),
         *_saturation(found, measured),
         *_knees(measured),
         *_ranking(found, ranked),
@@ -137,6 +138,15 @@ def _lost_quorums(rows: list[Row]) -> list[str]:
         for row in rows
         for region in row.fatal_regions
         if not row.baseline
+    ]
+
+
+def _stalls(rows: list[Row]) -> list[str]:
+    return [
+        f"{names([row for row in rows if row.stalled_by == faults])} cannot survive a lasting "
+        f"fault of one replica: {', '.join(faults)}."
+        for faults in dict.fromkeys(row.stalled_by for row in rows)
+        if faults
     ]
 
 

@@ -83,6 +83,8 @@ class Row(msgspec.Struct, frozen=True):
     """The number of servers of all roles, without spares, clients and switches."""
     accepted: bool = True
     """Whether `guarantee` implies the consistency model that the comparison asks for."""
+    stalled_by: tuple[str, ...] | None = None
+    """The lasting faults that the protocol cannot survive, if it declares them."""
 
     @property
     def leader_region(self) -> str | None:
@@ -132,6 +134,7 @@ class Row(msgspec.Struct, frozen=True):
             "replica_regions": list(self.replica_regions),
             "guarantee": self.guarantee,
             "accepted": self.accepted,
+            "stalled_by": None if self.stalled_by is None else list(self.stalled_by),
             "consistency": self.consistency,
             "valid": self.valid,
             "reason": self.reason,
@@ -240,6 +243,7 @@ def row_of(
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
         machines=len(server_hosts(config, protocol.roles())),
+        stalled_by=protocol.stalled_by(len(replica_regions)) if replica_regions else None,
     )
 
 

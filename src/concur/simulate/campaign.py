@@ -381,7 +381,7 @@ def run_case(case: Case) -> Run:
 def _long_enough(commands_min: int, case: Case) -> Run:
     run = run_case(case)
     for _ in range(DOUBLINGS_MAX):
-        if run.commands >= commands_min or run.failures or run.valid is not True:
+        if run.commands >= commands_min or run.failures or (run.commands and run.valid is not True):
             break
         run = run_case(msgspec.structs.replace(case, seconds=2 * run.seconds))
     return run

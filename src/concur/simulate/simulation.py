@@ -275,7 +275,9 @@ class Simulation:
         self.violations_ += tuple(monitor.violations.values()) if monitor else ()
         self.verdict_ = self._check(specification, check)
         if converged is not None and self.verdict_.valid is True:
-            self.verdict_ = structs.replace(converged, operations=self.verdict_.operations)
+            self.verdict_ = structs.replace(
+                converged, operations=self.verdict_.operations, completed=self.verdict_.completed
+            )
         self.coverage_ = load.coverage() | dict(world.count)
         self.metrics_ = self.samples_.metrics()
         if recorder is not None:

@@ -15,6 +15,7 @@ from tests.protocols.harness import Table, apart
 
 def cluster(replicas: int = 3, clients: int = 1, **params: Any) -> Table:
     """Return a cluster with a leader, in which every client has a session and knows a row."""
+    params.setdefault("pre_vote", False)  # so that firing a timer starts a ballot
     table = Table(CompartmentalizedPaxos(**params), replicas, clients)
     table.run(0)
     for client in table.config.role("client"):

@@ -20,6 +20,7 @@ ALL = ("r1", "r2", "r3", "r4", "r5")
 
 def cluster(replicas: int = 5, clients: int = 2, **params) -> Table:
     """Return a cluster in a fast round of r1, whose clients have their sessions."""
+    params.setdefault("pre_vote", False)  # so that firing a timer starts a ballot
     table = Table(FastPaxos(**params), replicas, clients)
     table.run(0)
     for client in table.config.role("client"):

@@ -33,6 +33,7 @@ def value(text: str) -> tuple[Command, ...]:
 
 def cluster(replicas: int = 3, **params: Any) -> Table:
     """A cluster that r1 leads, and a client with a session."""
+    params.setdefault("pre_vote", False)  # so that firing a timer starts a ballot
     table = Table(MultiPaxos(**params), replicas)
     table.run(0)
     table.write("first")

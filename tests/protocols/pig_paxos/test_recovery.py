@@ -13,7 +13,7 @@ HEARTBEAT_S = PigPaxos().heartbeat_s
 
 
 def cluster(replicas: int, groups: int | None = None) -> Table:
-    table = Table(PigPaxos(relay_groups=groups), replicas)
+    table = Table(PigPaxos(relay_groups=groups, pre_vote=False), replicas)
     table.run(0)
     table.write("first")
     table.run(0.3)

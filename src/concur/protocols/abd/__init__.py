@@ -137,6 +137,9 @@ class ABD(Protocol):
             self.tags, Exercise("write-back", "put x a; get x", "read_written_back", 0)
         )
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

@@ -160,6 +160,9 @@ class ChainReplication(shared.BatchedProtocol):
         found = standard_exercises(self.tags, removal, timeouts=0, failover="election=1")
         return tuple(replace(one, timed=not one.sampled) for one in found)
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

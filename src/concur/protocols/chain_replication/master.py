@@ -4,6 +4,10 @@ One master runs beside each replica, and any of them can reconfigure. They agree
 the masters propose and the replicas accept. An epoch is a ballot, `Seal` is phase 1, and phase 2 is
 the new head's first entry, which passes through every member. A master stores nothing, so it needs
 no recovery, and a wrong suspicion costs only time.
+
+Every reconfiguration stops writes, so a sick replica must not cause one after another. The timeout
+grows until a chain works, which lets a slow member enter it. A suspected replica is left out of the
+next chain even if it answers, and waits longer before each attempt to join again.
 """
 
 from typing import TYPE_CHECKING
@@ -11,6 +15,7 @@ from typing import TYPE_CHECKING
 from concur.effects import Start, Timer
 from concur.node import on, seconds
 from concur.parts.incarnations import Incarnations
+from concur.parts.pre_vote import BACK_OFF_MAX
 from concur.protocols.chain_replication.messages import (
     FIRST_EPOCH,
     Chain,
@@ -25,6 +30,9 @@ from concur.values import Map, Set
 if TYPE_CHECKING:
     from concur.protocols.chain_replication import ChainReplication  # noqa: F401 - named in quotes
 
+PROBATION_MAX = 32
+"""The longest wait between two attempts of a replica to join, in election timeouts."""
+
 
 class Master(Incarnations["ChainReplication"]):
     """A failure detector and Paxos proposer. Its replica reports to it once per heartbeat."""
@@ -32,6 +40,9 @@ class Master(Incarnations["ChainReplication"]):
     latest: Epoch = FIRST_EPOCH  # the highest epoch known
     reborn: Map[str, int] = Map()
     outside: bool = False  # its replica is not in the chain
+    attempts: int = 0  # epochs since a chain last worked
+    probation: int = 1  # the next wait between two attempts to join, in election timeouts
+    may_join: bool = True
 
     # Since the election timer was set: who answered at all, and who did so in the current epoch.
     heard: Set[str] = Set()
@@ -45,6 +56,8 @@ class Master(Incarnations["ChainReplication"]):
     @on(Start)
     def start(self, event: Start) -> None:
         self.set_timer("election", self.jitter(*self.params.election_timeout_s))
+        if event.kind != "new":  # it may be about to crash again
+            self.begin_probation()
 
     @property
     def replica(self) -> str:
@@ -56,7 +69,22 @@ class Master(Incarnations["ChainReplication"]):
     def begin_period(self) -> None:
         """Give the members of the chain one election timeout, from now, to answer."""
         self.heard, self.working = Set((self.replica,)), Set()
-        self.set_timer("election", self.jitter(*self.params.election_timeout_s))
+        low_s, high_s = self.params.election_timeout_s
+        factor = max(self.attempts, 1)
+        self.set_timer("election", self.jitter(low_s * factor, high_s * factor))
+
+    def note_epoch(self, epoch: Epoch) -> None:
+        self.latest, self.attempts = epoch, min(self.attempts + 1, BACK_OFF_MAX)
+
+    def begin_probation(self) -> None:
+        self.may_join = False
+        self.set_timer("probation", seconds(self.probation * self.params.election_timeout_s[1]))
+
+    @on(Timer("probation"))
+    def end_probation(self) -> None:
+        """Allow the next attempt to join. A replica that is still a member has proved itself."""
+        self.may_join = True
+        self.probation = min(2 * self.probation, PROBATION_MAX) if self.outside else 1
 
     @on(Report, paper="CR 3, the master")
     def handle_report(self, source: str, m: Report) -> None:
@@ -65,7 +93,7 @@ class Master(Incarnations["ChainReplication"]):
         self.merge_crash_vector(m.reborn)
         self.outside = m.outside
         if m.promised > self.latest:  # another master is at work
-            self.latest = m.promised
+            self.note_epoch(m.promised)
             self.end_sealing()
             self.begin_period()
         self.heard = Set((*self.heard, *m.heard))
@@ -73,7 +101,9 @@ class Master(Incarnations["ChainReplication"]):
         if m.members and all(member in self.working for member in m.members):
             # A replica joins only while it reaches every member. Otherwise two replicas that cannot
             # reach each other would take turns to evict each other.
-            if m.joining:
+            self.attempts = 0
+            if m.joining and self.may_join:
+                self.begin_probation()
                 self.begin_sealing()
             self.begin_period()
 
@@ -92,8 +122,9 @@ class Master(Incarnations["ChainReplication"]):
 
     def begin_sealing(self) -> None:
         """Start phase 1 in a new epoch. The incarnation keeps it unique across restarts."""
-        self.latest = self.latest[0] + 1, f"{self.id}.{self.incarnation}"
+        self.note_epoch((self.latest[0] + 1, f"{self.id}.{self.incarnation}"))
         self.seal, self.awaited, self.replies = Seal(self.latest, self.reborn), self.heard, Map()
+        self.cancel_timer("grace")
         self.observe("sealing", self.latest)
         self.send_seals()
 
@@ -107,10 +138,33 @@ class Master(Incarnations["ChainReplication"]):
     def end_sealing(self) -> None:
         self.seal, self.awaited, self.replies = None, Set(), Map()
         self.cancel_timer("resend")
+        self.cancel_timer("grace")
 
     @on(Sealed, paper="CR 3, failure of the head, the tail and other servers; extending a chain")
     def handle_sealed(self, source: str, m: Sealed) -> None:
         """Announce the next chain, once a majority and all unsuspected replicas are sealed.
+
+        The latter get half an election timeout after the majority, before another master steps in.
+        """
+        if self.seal is None or m.epoch != self.seal.epoch or source not in self.config.members:
+            return
+        self.note_incarnation(source, m.born, m.reborn)
+        had_majority = self.is_majority(self.without_lost(self.replies))
+        self.replies = self.replies.put(source, m)
+        if not self.is_majority(self.without_lost(self.replies)):
+            return
+        if all(replica in self.replies for replica in self.awaited):
+            self.announce_chain()
+        elif not had_majority:
+            self.set_timer("grace", seconds(self.params.election_timeout_s[0] / 2))
+
+    def is_majority(self, sealed: dict[str, Sealed]) -> bool:
+        voters = sum(not reply.recovering for reply in sealed.values())
+        return voters > len(self.config.members) // 2
+
+    @on(Timer("grace"))
+    def announce_chain(self) -> None:
+        """Choose the next chain from the sealed replicas, if they are a majority.
 
         A chain has at least a majority of the replicas, and an entry is committed only once every
         member has it. A sealed majority therefore stops all earlier chains, and includes a holder
@@ -120,19 +174,18 @@ class Master(Incarnations["ChainReplication"]):
         Along a chain, each log is a prefix of the one before it. Sorting by position thus keeps the
         order of the survivors, and puts a returning replica behind them.
         """
-        if self.seal is None or m.epoch != self.seal.epoch or source not in self.config.members:
-            return
-        self.note_incarnation(source, m.born, m.reborn)
-        self.replies = self.replies.put(source, m)
         sealed = self.without_lost(self.replies)
+        if self.seal is None or not self.is_majority(sealed):
+            return
+        # To leave out a suspect is to ignore its reply, which is as safe as losing it.
+        trusted = {replica: reply for replica, reply in sealed.items() if replica in self.awaited}
+        if self.is_majority(trusted):
+            sealed = trusted
         ranked = sorted(sealed, key=lambda r: (sealed[r].last, -sealed[r].rank), reverse=True)
         voters = [replica for replica in ranked if not sealed[replica].recovering]
         wiped = [replica for replica in ranked if sealed[replica].recovering]
-        replicas = len(self.config.members)
-        if len(voters) <= replicas // 2 or any(r not in self.replies for r in self.awaited):
-            return
         # A wiped replica recovers only as a member, so it goes before a spare.
-        members = (*voters[: self.params.length(replicas) - len(wiped)], *wiped)
-        self.broadcast(self.config.members, Configure(Chain(m.epoch, members, self.reborn)))
+        members = (*voters[: self.params.length(len(self.config.members)) - len(wiped)], *wiped)
+        self.broadcast(self.config.members, Configure(Chain(self.seal.epoch, members, self.reborn)))
         self.end_sealing()
         self.begin_period()

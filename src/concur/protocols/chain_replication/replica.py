@@ -4,6 +4,7 @@ Read `__init__.py` first. `Replica` declares its state and then has these sectio
 the chain, updates, commitment, catching up, heartbeats and leases, reads, snapshots and invariants.
 """
 
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -50,6 +51,9 @@ OUTSIDE = -1
 FETCH_BYTES_MAX = 1 << 20
 FETCH_ENTRIES_MAX = 1024
 """The response to a `Fetch` ends after this many bytes of commands, or this many entries."""
+
+CRASH_LOOP_TIMEOUTS = 5
+"""A replica that restarts twice within this many election timeouts is suspected for a while."""
 
 EARLY_BYTES_MAX = 8 << 20
 """Maximum bytes of updates that wait for one that they have overtaken."""
@@ -102,6 +106,9 @@ class Replica(
     awaits_leases: bool = False
     heard: Set[str] = Set()  # for the next `Report`
     working: Set[str] = Set()
+    beats: tuple[int, ...] = ()  # the rounds of the heartbeats of the last election timeout
+    incarnations: Map[str, int] = Map()  # the last one of each peer
+    distrust: Map[str, int] = Map()  # grows when a peer restarts, and falls with each heartbeat
 
     @property
     def sealed(self) -> bool:
@@ -414,6 +421,9 @@ class Replica(
         self.send(self.config.role("master")[self.config.members.index(self.id)], report)
         self.heard = self.working = Set()
         self.begin_round()
+        self.beats = (*self.beats[-self.beats_per_timeout :], self.round)
+        if len(self.distrust):
+            self.distrust = Map((peer, n - 1) for peer, n in self.distrust.items() if n > 1)
         self.set_timer("heartbeat", seconds(self.params.heartbeat_s))
 
     def send_round(self) -> None:
@@ -428,6 +438,7 @@ class Replica(
             return
         self.note_incarnation(source, m.born)
         self.adopt(m.chain)
+        self.note_restart(source, m.stamp.incarnation)
         current = m.chain.epoch == self.promised
         granted = current and (self.place != OUTSIDE or not self.recovering)
         if granted and source in self.chain.members:
@@ -445,12 +456,32 @@ class Replica(
         stamp = m.stamp
         if source not in self.config.members or stamp.incarnation != self.incarnation:
             return
-        self.heard = self.heard.add(source)
+        # A replica with a growing backlog, or one that keeps crashing, answers but stalls writes.
+        is_prompt = not self.beats or stamp.round >= self.beats[0]
+        is_healthy = is_prompt and not self.keeps_crashing(source)
+        if is_healthy:
+            self.heard = self.heard.add(source)
         if m.granted and stamp.epoch == self.promised:
-            self.working = self.working.add(source)
+            if is_healthy:
+                self.working = self.working.add(source)
             self.record_round_ack(source, stamp.round)
             if stamp.round == self.confirmed:
                 self.lease_until_ns = stamp.sent_ns + self.lease_ns(-1)
+
+    @cached_property
+    def beats_per_timeout(self) -> int:
+        return round(self.params.election_timeout_s[1] / self.params.heartbeat_s)
+
+    def note_restart(self, peer: str, incarnation: int) -> None:
+        known = self.incarnations.get(peer)
+        if known is None or known < incarnation:
+            self.incarnations = self.incarnations.put(peer, incarnation)
+        if known is not None and known < incarnation:
+            step = CRASH_LOOP_TIMEOUTS * self.beats_per_timeout
+            self.distrust = self.distrust.put(peer, min(self.distrust.get(peer, 0), step) + step)
+
+    def keeps_crashing(self, peer: str) -> bool:
+        return self.distrust.get(peer, 0) > CRASH_LOOP_TIMEOUTS * self.beats_per_timeout
 
     def lease_ns(self, sign: int) -> int:
         """Return a lease's length, plus or minus the most that a clock may drift meanwhile."""

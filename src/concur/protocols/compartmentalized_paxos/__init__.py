@@ -87,7 +87,7 @@ SERVERS_MAX = 100
 """The most servers in one role, and acceptors in one row or column."""
 
 
-class CompartmentalizedPaxos(shared.HeartbeatProtocol):
+class CompartmentalizedPaxos(shared.PreVoteProtocol):
     """Multi-Paxos with batchers, proxy leaders, an acceptor grid, replicas and unbatchers.
 
     Each parameter is documented at its declaration, and `concur list compartmentalized-paxos`

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from concur.effects import Start
 from concur.node import durable, invariant, on
+from concur.parts.pre_vote import PreVoter
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.protocols.compartmentalized_paxos.common import KnowsGrid
 from concur.protocols.compartmentalized_paxos.messages import (
@@ -37,7 +38,7 @@ VOTE_BYTES = 32
 """Approximate size of a vote without its commands."""
 
 
-class Acceptor(KnowsGrid, Rejoining["CompartmentalizedPaxos"]):
+class Acceptor(KnowsGrid, PreVoter["CompartmentalizedPaxos"], Rejoining["CompartmentalizedPaxos"]):
     """One cell of the grid. It never learns what is chosen."""
 
     promised: Ballot = durable(NO_BALLOT)
@@ -74,6 +75,9 @@ class Acceptor(KnowsGrid, Rejoining["CompartmentalizedPaxos"]):
         if ballot > self.promised:
             self.promised = ballot
         return True
+
+    def may_elect(self) -> bool:
+        return not self.recovering
 
     @on(Prepare)
     def handle_prepare(self, source: str, m: Prepare) -> None:
@@ -119,7 +123,8 @@ class Acceptor(KnowsGrid, Rejoining["CompartmentalizedPaxos"]):
     def handle_heartbeat(self, source: str, m: Heartbeat) -> None:
         if self.admits(m.ballot):
             self.compact(m.compacted)
-            self.send(source, Alive(self.top, self.compacted))
+            self.note_leader_alive()
+            self.send(source, Alive(self.top, self.compacted, m.period))
 
     @on(PreRead, paper="CP, leaderless reads; PQR")
     def handle_pre_read(self, source: str, m: PreRead) -> None:

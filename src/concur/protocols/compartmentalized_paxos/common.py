@@ -86,4 +86,4 @@ class Follower(Node["CompartmentalizedPaxos"]):
 
     def follow(self, leader: str, m: Heartbeat) -> None:
         """React to a current leader's heartbeat. `following` is still the previous ballot."""
-        self.send(leader, Alive())
+        self.send(leader, Alive(period=m.period))

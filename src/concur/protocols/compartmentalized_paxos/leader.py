@@ -16,6 +16,7 @@ from concur.node import invariant, on, seconds
 from concur.parts.batching import PIPELINE_BYTES_MAX, Batching
 from concur.parts.client import Request
 from concur.parts.membership import ClaimLeadership
+from concur.parts.pre_vote import BACK_OFF_MAX, PreCandidate
 from concur.protocols.compartmentalized_paxos.common import Follower, home, not_lost
 from concur.protocols.compartmentalized_paxos.messages import (
     ALL_COLUMNS,
@@ -47,6 +48,9 @@ STANDING_BY, CAMPAIGNING, LEADING = "standing by", "campaigning", "leading"
 REPORTS_PER_PIPELINE = 4
 """How often replicas report their progress while `pipeline_max` slots are executed."""
 
+PERIODS_LATE_MAX = 2
+"""A response to an older heartbeat does not keep its sender from being suspected."""
+
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The value of a slot, and the ballot that proposed it. An inherited one has no `clients`."""
@@ -59,7 +63,9 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 NO_OP = Entry(NO_BALLOT, ())
 
 
-class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
+class Leader(
+    Follower, Phase2, Batching["CompartmentalizedPaxos"], PreCandidate["CompartmentalizedPaxos"]
+):
     """A proposer. All its state is volatile."""
 
     phase: str = STANDING_BY
@@ -78,8 +84,11 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
     snapshots: Map[str, int] = Map()  # the last slot in each replica's saved snapshot
 
     # Failure detection and load balancing.
+    period: int = 1
     responded: Set[str] = Set()  # in the current period
     suspected: Set[str] = Set()  # silent for a whole period, and ever since
+    chosen_before: int = 0  # `chosen` when the current period began
+    lagging: Set[str] = Set()  # replicas whose last report was behind that; they do not reply
     turn: int = 0  # counts proposals, to rotate among the servers of each role
 
     @cached_property
@@ -97,13 +106,19 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
 
     # --- elections --------------------------------------------------------------------------------
 
-    def reset_election_timer(self) -> None:
-        self.set_timer("election", self.jitter(*self.params.election_timeout_s))
+    def begin_pre_vote(self) -> tuple[str, ...]:
+        """Ask the acceptors, unless this is the first leader and knows of no ballot."""
+        self.leader = ""
+        is_first = self.highest_seen == NO_BALLOT and self.id == self.config.role("leader")[0]
+        return () if is_first else self.acceptors
+
+    def would_elect(self, voters: tuple[str, ...]) -> bool:
+        return self.grid.is_phase1(voters)
 
     def follow(self, leader: str, m: Heartbeat) -> None:
         self.note_ballot(m.ballot)
         if self.phase == STANDING_BY:
-            self.leader = leader
+            self.leader, self.campaigns = leader, 0
             self.reset_election_timer()
 
     @on(Nack)
@@ -125,13 +140,14 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
         self.phase, self.leader = STANDING_BY, ""
         self.promises, self.log, self.tallies, self.snapshots = Map(), Map(), Map(), Map()
         self.log_bytes, self.last, self.chosen = 0, self.compacted, self.compacted
-        self.responded = self.suspected = Set()
+        self.responded = self.suspected = self.lagging = Set()
+        self.chosen_before = 0
         self.redirect_queued()
         self.reset_election_timer()
 
-    @on(Timer("election"))
     def become_candidate(self) -> None:
         """Start phase 1 in a new ballot, for all slots that are not compacted."""
+        self.campaigns = min(self.campaigns + 1, BACK_OFF_MAX)
         self.stand_by()
         self.phase = CAMPAIGNING
         self.ballot = self.highest_seen = (self.highest_seen[0] + 1, self.id, self.incarnation)
@@ -174,6 +190,7 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
 
     def become_leader(self) -> None:
         self.phase, self.leader, self.promises = LEADING, self.id, Map()
+        self.campaigns, self.pre_votes = 0, None
         self.cancel_timer("election")
         self.observe(LEADER, self.ballot)
         self.set_timer("heartbeat", seconds(self.params.heartbeat_s))
@@ -220,8 +237,9 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
         self.turn += 1
         clients, replicas = entry.clients, self.config.members
         replica = home(clients[0], replicas) if clients else replicas[0]
-        if replica in self.suspected:
-            replica = self.next_live("replica") or replica
+        if replica in self.suspected or replica in self.lagging:
+            prompt = [other for other in self.live(replicas) if other not in self.lagging]
+            replica = prompt[self.turn % len(prompt)] if prompt else replica
         unbatcher = self.next_live("unbatcher") if len(clients) > 1 else ""
         # Reports open the pipeline. Without them it would move only once per heartbeat.
         report = slot % max(1, self.params.pipeline_max // REPORTS_PER_PIPELINE) == 0
@@ -255,7 +273,7 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
 
     def heartbeat(self) -> Heartbeat:
         donor = max(self.live(self.config.members), key=self.snapshot_of, default="")
-        return Heartbeat(self.ballot, self.last, self.compacted, donor)
+        return Heartbeat(self.ballot, self.last, self.compacted, donor, self.period)
 
     def snapshot_of(self, replica: str) -> int:
         return self.snapshots.get(replica, 0)
@@ -276,7 +294,8 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
             return
         if len(silent - self.suspected):
             self.observe("suspected", *(silent - self.suspected))
-        self.responded, self.suspected = Set(), silent
+        self.responded, self.suspected, self.chosen_before = Set(), silent, self.chosen
+        self.period += 1
         self.set_timer("quorum", seconds(self.params.election_timeout_s[0]))
 
     def note_response(self, source: str) -> None:
@@ -286,7 +305,9 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
     def handle_alive(self, source: str, m: Alive) -> None:
         if not self.leads() or source not in self.watched:
             return
-        self.note_response(source)
+        # A server with a growing backlog responds in every period, but ever later.
+        if not 0 < m.period < self.period - PERIODS_LATE_MAX:
+            self.note_response(source)
         self.compact(m.compacted)
         # An acceptor outside the electing row may hold an old vote beyond `last`. Reads that ask it
         # wait for that slot, so assign the slots up to it. Phase 1 left them free for no-ops.
@@ -304,6 +325,8 @@ class Leader(Follower, Phase2, Batching["CompartmentalizedPaxos"]):
             return
         if not m.fetching:
             self.note_response(source)
+        lags = m.executed < self.chosen_before
+        self.lagging = self.lagging.add(source) if lags else self.lagging.discard(source)
         self.note_chosen(m.executed)
         self.snapshots = self.snapshots.put(source, m.saved)
         newest_first = sorted(map(self.snapshot_of, members), reverse=True)

@@ -164,19 +164,25 @@ class Heartbeat(Message, frozen=True):
     """The leader of `ballot` is alive, and has assigned the slots up to `last`.
 
     A replica that lacks a slot up to `compacted` needs a snapshot, which replica `donor` has.
+    `period` numbers the leader's periods of failure detection, from 1.
     """
 
     ballot: Ballot
     last: int
     compacted: Count
     donor: str
+    period: Count = 0
 
 
 class Alive(Message, frozen=True):
-    """The response to a heartbeat. An acceptor includes its `top` and `compacted` slots."""
+    """The response to a heartbeat. An acceptor includes its `top` and `compacted` slots.
+
+    `period` is that of the heartbeat, or 0 from an older release.
+    """
 
     top: Count = 0
     compacted: Count = 0
+    period: Count = 0
 
 
 class Progress(Message, frozen=True):

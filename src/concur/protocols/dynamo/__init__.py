@@ -154,6 +154,9 @@ class Dynamo(Protocol):
     replica: ClassVar[type[Node[Any]]] = Replica
     client: ClassVar[type[Node[Any]]] = Client
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

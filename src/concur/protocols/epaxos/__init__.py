@@ -141,6 +141,9 @@ class EPaxos(shared.HeartbeatProtocol):
             Exercise("recovery", "put x a", "recovery", "recover=1"),
         )
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

@@ -546,8 +546,7 @@ class FastReplica(Replica):
         else:
             top = max(self.top_vote, self.commit_index)
             self.send(source, Progress(m.ballot, m.round, top, m.ballot == self.fast_ballot))
-            self.follow_leader(m.ballot)
-            self.reset_election_timer()
+            self.hear_heartbeat(m.ballot)
             if m.committed > self.committed:
                 self.learn_commit_index(m.ballot, m.committed)
 

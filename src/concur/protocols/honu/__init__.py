@@ -209,6 +209,10 @@ class Honu(SwimProtocol):
             self.tags, Exercise("conflict", "put x a; put x b, get x", "conflict", "exchange=1")
         )
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        """A replica that is cut off keeps serving its clients, so their reads never converge."""
+        return ("deaf", "mute")
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

@@ -162,6 +162,9 @@ class Mu(shared.BatchedProtocol):
         change = Exercise("leader change", "put x a", "leader=2", "permission=3", suspected)
         return standard_exercises(self.tags, change, start=led)
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r", links="stream"),

@@ -18,7 +18,7 @@ leader plus the leader's round trip to a quorum.
 * A write: one round trip from the leader to a phase-2 quorum, 2(N-1) messages per batch, and one
   sync on each replica.
 * A read, with `reads="quorum"`: the same round trip without a sync, shared by concurrent reads.
-* A new leader: one round trip to a phase-1 quorum, and phase 2 for the slots that were in flight.
+* A new leader: two round trips to a phase-1 quorum, and phase 2 for the slots that were in flight.
 
 **Files.** `replica.py` has the replica's state, handlers and safety arguments, and `messages.py`
 the messages.
@@ -48,8 +48,8 @@ The papers' terms map to the code as follows:
 **Divergences.** An acceptor that votes also raises its promise, which PMS only implies (read
 literally, it is unsafe). Rejections are explicit (Nack), as PMS 2.2 suggests. The value of a slot
 is a batch. Acceptors do not notify every learner; the leader adds a commit index to its next
-messages instead. There is no pre-vote, so a partitioned replica takes over leadership when it
-reconnects, at the cost of one phase 1. Membership is fixed.
+messages instead. A pre-vote precedes phase 1, so that a sick replica cannot depose a working leader
+(`concur.parts.pre_vote`). Membership is fixed.
 
 **Limits.**
 
@@ -85,7 +85,7 @@ class MultiPaxosClient(Client["MultiPaxos"]):
         return self.params.reads == "quorum"
 
 
-class MultiPaxos(shared.HeartbeatProtocol):
+class MultiPaxos(shared.PreVoteProtocol):
     """Multi-Paxos with batching, pipelining, flexible quorums, quorum reads and recovery.
 
     Each parameter is documented at its declaration, and `concur list multi-paxos` prints them all.

@@ -22,6 +22,7 @@ from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.leader_liveness import LeaderLiveness
 from concur.parts.membership import ClaimLeadership
+from concur.parts.pre_vote import PreCandidate, PreVoter
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.protocols.multi_paxos.messages import (
@@ -65,9 +66,6 @@ the last snapshot, and a short pipeline would take long to choose them again.
 RESEND_MAX = 64
 """Maximum slots that one "resend" timeout sends again."""
 
-BACK_OFF_MAX = 4
-"""Maximum factor by which repeated failed campaigns lengthen the election timeout."""
-
 
 class Promised(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The progress of one acceptor's promise, whose next part starts at slot `next`."""
@@ -89,6 +87,8 @@ class Proposal(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Replica(
     SlicedExecution["MultiPaxos"],
     LeaderLiveness["MultiPaxos"],
+    PreCandidate["MultiPaxos"],
+    PreVoter["MultiPaxos"],
     Rejoining["MultiPaxos"],
     Incarnations["MultiPaxos"],
     Recoverable["MultiPaxos"],
@@ -100,6 +100,7 @@ class Replica(
     * Batching: client commands are queued, and reach `propose` in batches while `has_room` is true.
     * Reads: `read_index`, `executed_index`, `send_round` and `is_read_quorum`.
     * CheckQuorum: `responsive_peers`, `reset_responsive_peers` and `on_quorum_lost`.
+    * Pre-Vote: `begin_pre_vote`, `may_elect`, `would_elect` and `become_candidate`.
     * Execution: `execute_next` and `on_slice_executed`.
     * Snapshots: the methods of that section.
     * Rejoining: `send_rejoin`.
@@ -122,7 +123,6 @@ class Replica(
     top_vote: int = 0  # the highest slot with a vote
 
     known_chosen: int = 0  # slots up to here are chosen, though perhaps not executed yet
-    campaigns: int = 0  # campaigns since a leader was last known
     catching_up: bool = False
 
     # Proposer: phase 1.
@@ -178,14 +178,20 @@ class Replica(
     # --- roles ------------------------------------------------------------------------------------
 
     def reset_election_timer(self) -> None:
-        """Restart the election timer. It grows after failed campaigns, so duels end (PMS 2.4)."""
-        if self.recovering:
-            return
-        low_s, high_s = self.params.election_timeout_s
-        factor = 1 + self.campaigns if self.campaigns < BACK_OFF_MAX else BACK_OFF_MAX
-        self.set_timer("election", self.jitter(low_s * factor, high_s * factor))
+        if not self.recovering:
+            super().reset_election_timer()
 
-    @on(Timer("election"), paper="PMS 2.2 1(a)")
+    def begin_pre_vote(self) -> tuple[str, ...]:
+        """Ask all others, unless this is a new cluster, which has no leader to protect."""
+        self.leader = ""
+        return self.others if self.highest_seen != NO_BALLOT else ()
+
+    def may_elect(self) -> bool:
+        return not self.recovering and self.phase != LEADING
+
+    def would_elect(self, voters: tuple[str, ...]) -> bool:
+        return self.is_phase1_quorum(voters)
+
     def become_candidate(self) -> None:
         """Start phase 1 in a new ballot, for all slots that are not known to be chosen."""
         if self.recovering:
@@ -224,7 +230,7 @@ class Replica(
     def become_leader(self) -> None:
         """Take over after phase 1: start heartbeats, and propose the inherited slots again."""
         self.phase, self.leader, self.following = LEADING, self.id, self.ballot
-        self.campaigns = 0
+        self.campaigns, self.pre_votes = 0, None
         self.cancel_timer("election")
         self.cancel_timer("prepare")
         self.observe("leader", self.ballot)
@@ -249,18 +255,31 @@ class Replica(
             self.campaigns = 0
             self.note_ballot(ballot)
 
+    def hear_heartbeat(self, ballot: Ballot) -> None:
+        """Follow the leader of `ballot`, which is alive, and call off any pre-vote against it."""
+        self.follow_leader(ballot)
+        if ballot == self.following and ballot[1] != self.id:
+            self.leader = ballot[1]
+        self.note_leader_alive()
+        self.reset_election_timer()
+
     @on(Nack)
     def handle_nack(self, source: str, m: Nack) -> None:
         if source in self.config.members:
             self.note_ballot(m.ballot)
 
     def note_ballot(self, ballot: Ballot) -> None:
-        """Record that `ballot` is in use, and step down if it is higher than this replica's."""
-        if ballot > self.highest_seen:
+        """Record that `ballot` is in use, and step down if it is higher than this replica's.
+
+        A ballot puts off this replica's campaign only once. A proposer that cannot hear the
+        promises repeats its Prepare forever.
+        """
+        is_new = ballot > self.highest_seen
+        if is_new:
             self.highest_seen = ballot
         if ballot > self.ballot and self.phase != FOLLOWING:
             self.become_follower()
-        elif self.phase == FOLLOWING:
+        elif self.phase == FOLLOWING and is_new:
             self.reset_election_timer()
 
     def become_follower(self) -> None:
@@ -623,8 +642,7 @@ class Replica(
                 self.send(source, Nack(max(self.promised, self.following)))
                 return
             self.send(source, HeartbeatAck(m.ballot, m.round))
-        self.follow_leader(m.ballot)
-        self.reset_election_timer()
+        self.hear_heartbeat(m.ballot)
         if m.committed > self.committed:
             self.learn_commit_index(m.ballot, m.committed)
 

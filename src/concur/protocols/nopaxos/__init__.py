@@ -141,6 +141,10 @@ class NOPaxos(LogProtocol):
             failover="leader=1",
         )
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        """A deaf leader goes on sending heartbeats, so its followers never replace it."""
+        return ("deaf",)
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

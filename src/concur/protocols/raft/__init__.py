@@ -227,6 +227,9 @@ class Raft(shared.HeartbeatProtocol):
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, failover="election=2")
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return () if self.pre_vote and self.check_quorum else None
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

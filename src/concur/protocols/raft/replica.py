@@ -33,6 +33,7 @@ from concur.parts.membership import (
     TransferLeadership,
     from_operators,
 )
+from concur.parts.pre_vote import BACK_OFF_MAX
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, Rejoining
 from concur.parts.reorder import ReorderBuffer
@@ -339,8 +340,16 @@ class Replica(
     # the rejection, or it would request pre-votes for a past term forever.
 
     def reset_election_timer(self) -> None:
-        """Restart the election timer with a new random duration, so that votes rarely split."""
-        self.set_timer("election", self.jitter(*self.params.election_timeout_s))
+        """Restart the election timer with a new random duration, so that votes rarely split.
+
+        They split again and again if a vote takes longer than the timeouts differ. So the range
+        grows with the terms that had no leader, which are those since the last entry. Without
+        Pre-Vote, when an isolated server counts up terms alone, the range stays the paper's.
+        """
+        low_s, high_s = self.params.election_timeout_s
+        leaderless = 0 if self.leader else self.term - self.term_at(self.log.last_index)
+        factor = min(leaderless - 1, BACK_OFF_MAX) if leaderless > 2 and self.params.pre_vote else 1
+        self.set_timer("election", self.jitter(low_s, high_s * factor))
 
     @on(Timer("election"), paper="5.2; dissertation 9.6")
     def on_election_timeout(self) -> None:

@@ -91,6 +91,9 @@ class TwoPhaseCommit(CommitProtocol):
     def replicated_shards(self) -> int:
         return self.shards
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return self.raft.stalled_by(replicas)
+
     def properties(self) -> tuple[Property, ...]:
         return (*super().properties(), LeaderUniqueness())
 

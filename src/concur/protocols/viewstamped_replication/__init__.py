@@ -192,6 +192,9 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, failover="view=1")
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

@@ -85,6 +85,9 @@ BACK_OFF_MAX = 4
 TIMEOUTS_MAX = 4
 """Unanswered WarmUp messages to one new member after which the change is aborted."""
 
+PRIMARY_LIVES_MAX = 2
+"""A primary with a disk keeps its view after a restart, but not after more than this many."""
+
 UNKNOWN = -1
 
 NOT_SENT = -1
@@ -129,6 +132,7 @@ class BaseReplica(
     # Normal operation.
     acks: Map[str, int] = Map()  # primary: the highest op-number that each backup acknowledged
     buffered: ReorderBuffer[int, Entry] = ReorderBuffer()  # backup: out-of-order entries
+    primary_lives: Set[int] = Set()  # backup: the restarted primary's incarnations in this view
     failures: int = 0  # view changes since the last contact with a primary
 
     # View change.
@@ -365,6 +369,12 @@ class BaseReplica(
     def handle_commit(self, source: str, m: Commit) -> None:
         if not self.check_primary(source, m.epoch, m.view):
             return
+        if incarnation := m.round >> 32:  # a restarted primary numbers its rounds from there
+            self.primary_lives = self.primary_lives.add(incarnation)
+        if len(self.primary_lives) > PRIMARY_LIVES_MAX:
+            # A primary that keeps crashing may send heartbeats in time, yet drop most requests.
+            self.start_view_change(self.view + 1)
+            return
         self.failures = 0
         self.reset_view_timer()
         self.send(source, CommitOk(m.epoch, m.view, self.op_number, m.round))
@@ -548,7 +558,7 @@ class BaseReplica(
         """Clear all view change state, so that the model checker sees equivalent states as
         equal.
         """
-        self.joined, self.votes, self.common_commit = Set(), Map(), 0
+        self.joined, self.votes, self.common_commit, self.primary_lives = Set(), Map(), 0, Set()
         self.view_started, self.log_source, self.goal = False, "", UNKNOWN
 
     @on(Timer("repeat"))

@@ -237,6 +237,9 @@ class VirtualLog(shared.HeartbeatProtocol):
             self.tags, switch, start=start, failover="election=2,view=1,gossip=1"
         )
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return self.make_loglet(self.loglet, replicas).stalled_by(replicas)
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

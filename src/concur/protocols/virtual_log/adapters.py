@@ -89,6 +89,8 @@ class MultiPaxosLoglet(ConsensusLoglet, multi_paxos.replica.Replica):
         if self.quorums != self.quorum_systems[1]:
             self.note_ballot((FORCED_ROUND, ""))  # steps down
             self.ballot = FORCED_ROUND, ""
+        latest_ns = self.uptime + seconds(forced.election_timeout_s[0])
+        self.quiet_until = min(self.quiet_until, latest_ns)
         return forced
 
 

@@ -96,6 +96,9 @@ class NativeLoglet(shared.HeartbeatProtocol):
     lag_max: int = shared.LAG_MAX
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
 
 class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLoglet]):
     """A log server, and on the first member also the sequencer. Each entry is one command."""

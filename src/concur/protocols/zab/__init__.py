@@ -129,6 +129,9 @@ class Zab(shared.HeartbeatProtocol):
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, failover="election=2")
 
+    def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
+        return ()
+
     def roles(self) -> tuple[Role, ...]:
         return (
             Role("replica", self.replica, "r"),

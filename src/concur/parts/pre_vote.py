@@ -1,0 +1,110 @@
+"""Pre-Vote and leader stickiness (Ongaro's dissertation, sections 9.6 and 4.2.3), for ballots.
+
+A new ballot deposes the leader, even if its proposer cannot win. So a server whose election timer
+fires first asks whether a quorum would elect it. A voter agrees only if it has not heard from a
+leader for the minimum election timeout. A server that is deaf, partitioned or cut off from the
+leader alone therefore starts no ballot.
+
+Safety does not depend on any of this. A grant promises nothing and changes no state, and the only
+effect of a pre-vote is that a campaign, which may begin at any time, begins later or never.
+
+Older releases cannot decode these messages. Until all members can, a server campaigns directly and
+answers no pre-vote. While the level rises, the proposers that do not know it yet elect a leader; if
+only voters lag, the election waits until they learn it.
+"""
+
+from abc import abstractmethod
+from typing import ClassVar, TypeVar
+
+from concur.effects import Timer
+from concur.features import ANNOUNCED
+from concur.messages import Message
+from concur.node import Node, on, seconds
+from concur.parts.parameters import PreVoteProtocol
+from concur.values import Set
+
+V = TypeVar("V", bound=PreVoteProtocol)
+
+BACK_OFF_MAX = 4
+"""Maximum factor by which repeated failed campaigns lengthen the election timeout."""
+
+
+class PreVoteRequest(Message, frozen=True):
+    """Ask whether the receiver has lost its leader too."""
+
+    feature_level: ClassVar[int] = ANNOUNCED
+
+
+class PreVoteGrant(Message, frozen=True):
+    """The sender has no leader, and could vote."""
+
+    feature_level: ClassVar[int] = ANNOUNCED
+
+
+class PreVoter(Node[V]):
+    """A voter. The protocol calls `note_leader_alive` on each heartbeat that it accepts."""
+
+    quiet_until: int = 0  # uptime until which the leader counts as alive
+
+    @abstractmethod
+    def may_elect(self) -> bool:
+        """Return whether this server can vote, and does not lead."""
+
+    def note_leader_alive(self) -> None:
+        if self.params.pre_vote:
+            self.quiet_until = self.uptime + seconds(self.params.election_timeout_s[0])
+
+    @on(PreVoteRequest)
+    def handle_pre_vote_request(self, source: str, m: PreVoteRequest) -> None:
+        understood = self.params.pre_vote and self.feature_level >= ANNOUNCED
+        if understood and self.may_elect() and self.uptime >= self.quiet_until:
+            self.send(source, PreVoteGrant())
+
+
+class PreCandidate(Node[V]):
+    """A proposer's timer "election".
+
+    The protocol counts its `campaigns`, and zeroes them once it knows a leader. It calls
+    `reset_election_timer` whenever it hears of a leader or of a new ballot, its own included.
+    """
+
+    campaigns: int = 0
+    pre_votes: Set[str] | None = None  # the grants so far, or None if no pre-vote is under way
+
+    @abstractmethod
+    def begin_pre_vote(self) -> tuple[str, ...]:
+        """Give up on the leader, and return the voters to ask; none, to campaign directly."""
+
+    @abstractmethod
+    def would_elect(self, voters: tuple[str, ...]) -> bool:
+        """Return whether `voters` include a phase-1 quorum."""
+
+    @abstractmethod
+    def become_candidate(self) -> None:
+        """Start phase 1 in a new ballot."""
+
+    def reset_election_timer(self) -> None:
+        """End any pre-vote and restart the timer. It grows after failed campaigns, so duels end."""
+        low_s, high_s = self.params.election_timeout_s
+        factor = 1 + self.campaigns if self.campaigns < BACK_OFF_MAX else BACK_OFF_MAX
+        self.pre_votes = None
+        self.set_timer("election", self.jitter(low_s * factor, high_s * factor))
+
+    @on(Timer("election"), paper="PMS 2.2 1(a), 2.4")
+    def on_election_timeout(self) -> None:
+        asks = self.params.pre_vote and self.feature_level >= ANNOUNCED
+        voters = self.begin_pre_vote() if asks else ()
+        if not voters or self.would_elect((self.id,)):
+            self.become_candidate()
+            return
+        self.reset_election_timer()
+        self.pre_votes = Set((self.id,))
+        self.broadcast(voters, PreVoteRequest())
+
+    @on(PreVoteGrant)
+    def handle_pre_vote_grant(self, source: str, m: PreVoteGrant) -> None:
+        """Count a grant. One that answers an earlier request costs at most a needless election."""
+        if self.pre_votes is not None:
+            self.pre_votes = self.pre_votes.add(source)
+            if self.would_elect(tuple(self.pre_votes)):
+                self.become_candidate()

@@ -1,0 +1,96 @@
+"""One server is sick for good: a protocol keeps serving, or declares that it does not.
+
+The short suite runs the cases that once stopped a protocol. `-m long` runs every severity of every
+fault on every replica.
+"""
+
+import pytest
+
+from concur import Raft, Simulation
+from concur.faults.catalogue import Lasting
+from concur.faults.lasting import LASTING
+from concur.protocols import all_protocols, as_protocol
+from concur.protocols.virtual_log.replica import LOGLETS
+from tests.protocols.lasting import PAUSE_MAX_S, SICK_FROM_S, matrix, pause_s
+
+SURVIVORS = (
+    "raft", "multi-paxos", "pig-paxos", "compartmentalized-paxos", "fast-paxos",
+    "viewstamped-replication", "viewstamped-replication-on-disk", "zab", "epaxos",
+    "chain-replication", "craq", "virtual-log",
+)  # fmt: skip
+OTHER_LOGLETS = tuple(f"virtual-log:loglet={name}" for name in LOGLETS if name != "raft")
+TOLERANT = tuple(kind.name for kind in all_protocols() if kind().crash_tolerance(3))
+
+
+def sick(host: str, kind: str, **fields: object) -> Lasting:
+    return Lasting(at_s=SICK_FROM_S, host=host, kind=kind, **fields)
+
+
+SAMPLE = (
+    *((name, sick("r3", "deaf")) for name in SURVIVORS),
+    ("multi-paxos", sick("r1", "deaf")),
+    ("multi-paxos", sick("r3", "cut-link", peer="r1")),
+    ("compartmentalized-paxos", sick("l2", "deaf")),
+    ("compartmentalized-paxos", sick("p1", "slow-cpu", factor=100_000)),
+    ("chain-replication", sick("r3", "lasting-slow-disk", factor=5000)),
+    ("chain-replication", sick("r1", "crash-looping", for_s=0.3, gap_s=0.05)),
+    ("craq", sick("r3", "lasting-slow-disk", factor=5000)),
+    ("craq", sick("r2", "slow-cpu", factor=100_000)),
+    ("viewstamped-replication-on-disk", sick("r1", "crash-looping", for_s=0.3, gap_s=0.05)),
+)
+
+
+@pytest.mark.parametrize(("name", "fault"), SAMPLE, ids=str)
+def test_one_sick_server_does_not_stop_the_others(name: str, fault: Lasting) -> None:
+    assert pause_s(as_protocol(name), 3, fault) < PAUSE_MAX_S
+
+
+def test_every_protocol_that_tolerates_a_failure_declares_what_stalls_it() -> None:
+    for name in TOLERANT:
+        declared = as_protocol(name).stalled_by(3)
+        assert declared is not None, name
+        assert set(declared) <= set(() if name in SURVIVORS else LASTING), name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "replicas"),
+    [(name, 5) for name in SURVIVORS] + [(name, 3) for name in (*TOLERANT, *OTHER_LOGLETS)],
+)
+def test_exactly_the_declared_faults_stall_a_protocol(name: str, replicas: int) -> None:
+    protocol, stalls = as_protocol(name), {}
+    for kind in LASTING:
+        if kind != "wiped" or protocol.tags.recovers_wiped:
+            faults = matrix(protocol, replicas, kind)
+            stalling = (f for f in faults if pause_s(protocol, replicas, f) >= PAUSE_MAX_S)
+            if fault := next(stalling, None):
+                stalls[kind] = str(fault)
+    assert set(stalls) == set(protocol.stalled_by(replicas)), stalls
+
+
+def test_a_declared_fault_stalls_its_protocol() -> None:
+    assert pause_s(as_protocol("nopaxos"), 3, sick("r1", "deaf")) >= PAUSE_MAX_S
+
+
+def ending_faults(protocol: object) -> set[str]:
+    """Return the lasting faults that end some short random schedules."""
+    runs = (
+        Simulation(protocol, replicas=5, clients=1, seed=seed).run(
+            "uniform:think_s=1", faults="all", seconds=1
+        )
+        for seed in range(12)
+    )
+    return {fault.kind for run in runs for fault in run.schedule_.lasting}
+
+
+def test_campaigns_inject_only_what_a_protocol_declares_that_it_survives() -> None:
+    class Fragile(Raft):
+        def stalled_by(self, replicas: int) -> tuple[str, ...]:
+            return tuple(kind for kind in LASTING if kind != "paused")
+
+    class Undeclared(Raft):
+        def stalled_by(self, replicas: int) -> None:
+            return None
+
+    assert ending_faults(Fragile()) == {"paused"}
+    assert ending_faults(Undeclared()) == set()
