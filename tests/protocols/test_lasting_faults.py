@@ -6,7 +6,7 @@ fault on every replica.
 
 import pytest
 
-from concur import Raft, Simulation
+from concur import Raft, Simulation, compare
 from concur.faults.catalogue import Lasting
 from concur.faults.lasting import LASTING
 from concur.protocols import all_protocols, as_protocol
@@ -94,3 +94,12 @@ def test_campaigns_inject_only_what_a_protocol_declares_that_it_survives() -> No
 
     assert ending_faults(Fragile()) == {"paused"}
     assert ending_faults(Undeclared()) == set()
+
+
+def test_compare_shows_what_a_protocol_cannot_survive() -> None:
+    names = ["raft", "nopaxos", "unreplicated"]
+    found = compare(names, faults="paused", workload="uniform:think_s=0.1", seconds=1, seeds=[0])
+    rows = {row["protocol"]: row["stalled_by"] for row in found.as_json()["rows"]}
+    assert rows == {"raft": [], "nopaxos": ["deaf"], "unreplicated": None}
+    assert "nopaxos cannot survive a lasting fault of one replica: deaf." in found.findings()
+    assert "lasting faults, for unreplicated: any of them can stop it" in found.left_out

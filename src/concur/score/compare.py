@@ -435,10 +435,20 @@ class _Execution:
             rows=tuple(rows),
             skipped=plan.skipped,
             stories={seed: self._faults(seed, runs) for seed, runs in by_seed.items()},
-            left_out=(*plan.left_out, *self._too_late(rows)),
+            left_out=(*plan.left_out, *self._too_late(rows), *self._too_fragile()),
             complete=complete,
             notes=plan.notes,
         )
+
+    def _too_fragile(self) -> Iterator[str]:
+        """Yield a line for each protocol that was spared the lasting faults."""
+        plan = self.plan
+        for label, protocol, where in zip(
+            plan.labels, plan.protocols, plan.placements, strict=True
+        ):
+            size = len(where.replicas)
+            if plan.schedules[size, plan.seeds[0]].lasting and not protocol.crash_tolerance(size):
+                yield f"lasting faults, for {label}: any of them can stop it"
 
     def _too_late(self, rows: list[Row]) -> Iterator[str]:
         """Describe the faults that were scheduled after the end of the load."""

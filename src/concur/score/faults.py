@@ -186,6 +186,9 @@ def restrict_schedule(
     shared: Schedule, protocol: Protocol, *, replicas: int, clients: int, spares: int | None = None
 ) -> Schedule:
     """Return the schedule restricted to the hosts that a protocol has."""
+    if not protocol.crash_tolerance(replicas):  # it cannot afford a server that is sick for good
+        passing = tuple(fault for fault in shared.faults if fault not in shared.lasting)
+        shared = msgspec.structs.replace(shared, faults=passing)
     everyone = spares_in(shared, replicas) if spares is None else spares
     full = _Deployment(protocol, replicas, clients, everyone)
     own = everyone if protocol.tags.membership else 0
