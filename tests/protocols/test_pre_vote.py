@@ -3,9 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from concur import Raft, Simulation
-from concur.faults.catalogue import Crash, SlowDisk
-from concur.faults.schedule import Schedule
+from concur import Raft
 from concur.features import ANNOUNCED, COLLECTIONS
 from concur.parts.pre_vote import PreVoteGrant, PreVoteRequest
 from concur.protocols import as_protocol
@@ -102,12 +100,15 @@ def test_a_pre_vote_is_abandoned_when_the_level_falls(name: str) -> None:
     assert table.pre_voters == {table.rival}
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_raft_widens_a_range_of_timeouts_that_keeps_splitting_the_votes(seed: int) -> None:
-    """A vote takes a sync of 0.2 s, and the timeouts differ by 0.1 s at most."""
-    slow = tuple(SlowDisk(at_s=1, host=f"r{i}", factor=2000) for i in range(1, 6))
-    faults = Schedule((*slow, Crash(at_s=2, host="leader")), heal_at_s=20)
-    run = Simulation(Raft(election_timeout_s=(0.5, 0.6)), replicas=5, clients=1, seed=seed).run(
-        "uniform:think_s=0.5", faults=faults, seconds=20
-    )
-    assert any(o.type == "ok" and 3e9 < o.return_ns < 15e9 for o in run.history_.operations())
+def test_raft_widens_its_timeouts_after_terms_without_a_leader(monkeypatch) -> None:
+    table = Table(Raft(election_timeout_s=(0.5, 1.0)), 3)
+    monkeypatch.setattr(table.inputs, "jitter", lambda low_ns, high_ns: high_ns)
+    longest_s = []
+    for term in range(1, 7):  # r2 wins each pre-vote, and the votes are lost
+        table.fire("r2", "election")
+        table.deliver(source="r2")
+        table.deliver(to="r2")
+        table.take()
+        assert table.nodes["r2"].term == term
+        longest_s.append(table.timers["r2"]["election"] / 1e9)
+    assert longest_s == [1, 1, 2, 3, 4, 4]
