@@ -59,7 +59,7 @@ class Gate:
         """Handle an `Announcement`. Raises BadInput if it is malformed."""
         theirs: Announcement = decode(data, Announcement)
         self.lacking.pop(source, None)
-        if lacking := self.commands - theirs.commands:
+        if lacking := self.commands.difference(theirs.commands):
             self.lacking[source] = lacking
         known = self.known.merged(theirs.known, lambda n: n in self.nodes and not is_linked(n))
         self.update(known, self.nodes)

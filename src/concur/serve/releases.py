@@ -95,7 +95,7 @@ class Announcement(msgspec.Struct, frozen=True, array_like=True):
     """What a server has stored, and the tags of the commands of its state machine."""
 
     known: Known
-    commands: frozenset[str]
+    commands: tuple[str, ...]
 
 
 _FILE = RecordFile(FILE, "known", Known, FORMAT)

@@ -32,6 +32,7 @@ from concur.serve.lifecycle import startup
 from concur.serve.lifecycle.admission import Admission
 from concur.serve.lifecycle.lineage import Lineage
 from concur.serve.lifecycle.peers import Peers
+from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.maintenance import OwnNode
 from concur.serve.members import book
 from concur.serve.members.changes import Changes
@@ -195,7 +196,8 @@ class Server:
             if moved and isinstance(error, CannotListen):
                 raise CannotListen(
                     f"{error}. Note that {node} was moved to {address}, which overrides [nodes] "
-                    f"({NODES}); to move it again, give it a new address in [nodes]"
+                    f"({NODES}); to move it again, give it a new address in [nodes]. To move it "
+                    f"back, {Remedy.MOVE} {node} {self.config.nodes[node]}, and start it again"
                 ) from None
             raise
 

@@ -174,7 +174,7 @@ class Upgrades(Service, Gate):
 
     def _announce(self, to: Iterable[str]) -> None:
         transport, route = self.server.transport, self.server.config.group + self.route
-        data = encode(Announcement(self.known, self.commands))
+        data = encode(Announcement(self.known, tuple(sorted(self.commands))))
         for id in filter(transport.reaches, to):
             if id in self.nodes or self.clients.get(id, 0) >= ANNOUNCED:
                 transport.send(route, self._node, id, "", data)

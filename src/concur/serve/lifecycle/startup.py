@@ -11,7 +11,7 @@ from concur.errors import BadInput, DefiniteError
 from concur.messages import decode, encode
 from concur.serve import cluster_id
 from concur.serve.backup import seed
-from concur.serve.description import Question, ask
+from concur.serve.description import Question, Report, ask
 from concur.serve.lifecycle import lineage
 from concur.serve.lifecycle.newcomer import Newcomer
 from concur.serve.lifecycle.remedies import Outdated
@@ -93,6 +93,7 @@ async def prepare(server: "Server") -> Arrival | None:
             stored = _survey(server, disk, situation, asks)
         if stored:
             situation.namesake = await _find_namesake(server, stored)
+            stored = await _with_later_move(server, stored)
         action, _ = decide(situation)
         if action is Action.WAIT:
             action = await Newcomer(server, situation).run()
@@ -180,6 +181,23 @@ async def _find_namesake(server: "Server", stored: Stored) -> str:
             if same and len({there.book.id, stored.book.id} - {""}) < 2:
                 return address
     return ""
+
+
+async def _with_later_move(server: "Server", stored: Stored) -> Stored:
+    """If a move overrides the configured address, ask the peers whether it has been undone.
+
+    The node would not learn that otherwise, if it cannot listen where it was moved.
+    """
+    config, nodes = server.config, stored.with_config(server.config).nodes
+    if config.listen.peers or nodes.get(config.node) in (None, config.nodes[config.node]):
+        return stored
+    tls = client_context(*files) if (files := config.tls_files()) else None
+    asked = (ask(at, Question(), tls) for name, at in nodes.items() if name != config.node)
+    for report in await asyncio.gather(*asked, return_exceptions=True):
+        if isinstance(report, Report) and report.book.id == stored.book.id != "":
+            own = {name: e for name, e in report.book.entries.items() if name == config.node}
+            stored = replace(stored, book=stored.book.merged(own))
+    return stored
 
 
 def _create_storage(server: "Server") -> None:
