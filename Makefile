@@ -10,7 +10,7 @@ LOWEST := .venv-lowest
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-long test-lowest docs verify lint fix bench campaign clean env-plots env-dev
+.PHONY: help demo test test-long test-lowest docs verify lint fix bench campaign campaign-lifecycle clean env-plots env-dev
 
 help:
 	@echo "make demo         compare six protocols under faults, write concur-report.html"
@@ -23,6 +23,7 @@ help:
 	@echo "make fix          format, and repair what ruff can"
 	@echo "make bench        measure: speed, and the simulator against theory"
 	@echo "make campaign     a swarm of short runs with faults, for each protocol"
+	@echo "make campaign-lifecycle  a random operator's mistakes, on whole servers in virtual time"
 	@echo "make clean        remove virtualenvs, caches, build output and the demo's report"
 
 demo: env-plots
@@ -78,6 +79,15 @@ CAMPAIGN_PROTOCOLS ?= $$($(BIN)/python -c 'import concur; print(*(p.name for p i
 campaign: env-plots
 	for p in $(CAMPAIGN_PROTOCOLS); do \
 	  $(BIN)/concur simulate $$p --faults all --seeds $(CAMPAIGN_SEEDS) --jobs -1 || exit 1; done
+
+# See docs/lifecycle-campaign.md. The minutes are CPU time, of all jobs together.
+LIFECYCLE_MINUTES ?= 20
+LIFECYCLE_SEEDS ?= 0:
+LIFECYCLE_PROTOCOLS ?= raft multi-paxos epaxos virtual-log
+LIFECYCLE_JOBS ?= -1
+campaign-lifecycle: env-dev
+	$(BIN)/python -m tests.lifecycle --minutes $(LIFECYCLE_MINUTES) --seeds $(LIFECYCLE_SEEDS) \
+	  --protocols $(LIFECYCLE_PROTOCOLS) --jobs $(LIFECYCLE_JOBS) $(LIFECYCLE_ARGS)
 
 clean:
 	rm -rf .venv $(LOWEST) build dist site .pytest_cache .mypy_cache .ruff_cache .hypothesis concur-report.html

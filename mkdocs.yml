@@ -34,7 +34,7 @@ nav:
   - Check a database: [check.md, consistency.md, transactions.md, explained.md]
   - Write a protocol: [add-a-protocol.md, contract.md, testing.md, verify.md, diagrams.md]
   - Protocols: [paxos-raft-vr.md, more-protocols.md, virtual-log.md, adaptive-log.md, elections.md, jit-paxos.md, mu.md, network-ordered.md, transaction-protocols.md]
-  - Evidence: [benchmarks.md, campaigns.md, mutants.md, rejected.md]
+  - Evidence: [benchmarks.md, campaigns.md, lifecycle-campaign.md, mutants.md, rejected.md]
   - API reference:
       - api/core.md
       - api/values.md

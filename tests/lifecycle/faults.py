@@ -1,0 +1,94 @@
+"""Faults that the product once had, put back by patching, to show that the campaign finds them."""
+
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from concur.cli.cluster import status
+from concur.errors import BadInput
+from concur.serve.backup import restore
+from concur.serve.cluster_id import seed_of
+from concur.serve.gate import Gate
+from concur.serve.lifecycle import admission, lineage, newcomer, startup, table
+from concur.serve.upgrades import Upgrades
+from tests.lifecycle import advice
+
+FAULTS = {}
+
+
+def fault(function):
+    FAULTS[function.__name__.replace("_", "-")] = contextmanager(function)
+
+
+@fault
+def restore_splits():
+    """`concur restore` advises a node that lists only itself to remove its `join`."""
+    restore_node = restore.restore_node
+
+    def advising(backup, config, alone=False):
+        if config.join:
+            raise BadInput(f"{config.node} has `join`, so it never founds a cluster; remove that")
+        restore_node(backup, config, alone=True)
+
+    handler = {"remove that": lambda site, host, said: site.configure(host, host.nodes)}
+    with patch.object(restore, "restore_node", advising), patch.dict(advice.HANDLERS, handler):
+        yield
+
+
+@fault
+def status_hides_split():
+    """`concur status` looks at each node alone."""
+    with patch.object(status, "splits", lambda nodes: ()):
+        yield
+
+
+@fault
+def copy_displaces():
+    """A copy of a node's storage does not look for its original, and the peers admit it."""
+
+    async def none(*arguments):
+        return ""
+
+    with (
+        patch.object(startup, "_find_namesake", none),
+        patch.object(admission.Admission, "_vet", lambda *arguments: ""),
+    ):
+        yield
+
+
+@fault
+def old_node_skips():
+    """Commands are accepted whatever the feature level of the other nodes."""
+    with (
+        patch.object(Gate, "refusal", lambda *arguments: ""),
+        patch.object(Upgrades, "use", lambda *arguments: None),
+    ):
+        yield
+
+
+@fault
+def restore_does_nothing():
+    """A restored node enters any cluster that came from the same backup."""
+
+    def admits(member, own):
+        return seed_of(member.book.id) == own.seed
+
+    with (
+        patch.object(table, "admits_restored", admits),
+        patch.object(newcomer, "admits_restored", admits),
+        patch.object(startup, "admits_restored", admits),
+    ):
+        yield
+
+
+@fault
+def founder_does_not_listen():
+    """An empty sole founder founds a cluster at once."""
+    with patch.object(newcomer, "LISTEN_S", 0):
+        yield
+
+
+@fault
+def rollback_unnoticed():
+    """Peers accept any state of a node's storage."""
+    with patch.object(lineage.History, "covers", lambda *arguments: True):
+        yield

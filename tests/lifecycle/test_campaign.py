@@ -1,0 +1,87 @@
+"""A short, fixed run of the lifecycle campaign, and tests of the campaign itself."""
+
+from collections import Counter
+
+import pytest
+
+from tests.lifecycle.actions import ACTIONS
+from tests.lifecycle.campaign import main
+from tests.lifecycle.faults import FAULTS
+from tests.lifecycle.processes import RealProcesses
+from tests.lifecycle.story import PROTOCOLS, Story, run, shrink
+from tests.processes import under_hash_seeds
+
+SHORT_RUN = (
+    "raft db 3 grown 1 restore:1 join:1 remove:1 reuse-address:1 edit-nodes:1 wipe:1 status:1",
+    "multi-paxos r 3 init 2 start-copy:1 swap-directories:1 move:1 kill:1 start:1 snapshot:1",
+    "epaxos db 3 bootstrap 3 keep-image:1 stop:1 partition:1 roll-back:1 follow-advice:1 recover:1",
+    "virtual-log r 3 old 4 upgrade:1 transfer-leadership:1 upgrade:2 upgrade:3 switch:1 back-up:1",
+    "virtual-log db 2 bootstrap 5 kill-in-a-write:1 switch-badly:1",
+)
+
+FOUND = {}
+"""For each fault, the kind of violation and the shrunk story with which the campaign found it."""
+
+
+def passes(story, **options):
+    result = run(story, **options)
+    assert result.violation is None, "\n".join((*result.lines, f"--replay '{story}'"))
+    return result
+
+
+def test_a_short_run_with_every_action_breaks_no_property():
+    counts = sum((passes(Story.parse(text)).counts for text in SHORT_RUN), Counter())
+    assert [name for name in ACTIONS if not counts[name]] == []
+    assert counts["acknowledged writes"] > 300
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_story_fails_with_a_fault_and_passes_without(fault):
+    kind, text = FOUND[fault]
+    with FAULTS[fault]():
+        assert run(Story.parse(text)).violation.kind == kind
+    passes(Story.parse(text))
+
+
+def test_a_story_runs_the_same_under_any_hash_seed():
+    script = (
+        "from tests.lifecycle.story import Story, run\n"
+        "story = Story.parse('virtual-log db 3 grown 1 wipe:1 start-copy:1 restore:1')\n"
+        "print(*run(story).lines, sep='\\n')"
+    )
+    first, second = under_hash_seeds(script)
+    assert first == second
+    assert "concur restore" in first
+    assert "traffic 00000000" not in first
+
+
+def test_a_failure_shrinks_to_the_steps_that_cause_it():
+    kind, text = FOUND["copy-displaces"]
+    with FAULTS["copy-displaces"]():
+        result = shrink(run(Story.parse(f"{text} status:1 wipe:1")))
+    assert result.violation.kind == kind
+    assert [name for name, _ in result.story.steps] == ["start-copy"]
+
+
+def test_a_story_is_its_replay_line():
+    for story in (Story.draw(protocol, seed) for protocol in PROTOCOLS for seed in range(5)):
+        assert Story.parse(str(story)) == story
+
+
+def test_the_campaign_fails_if_an_action_never_ran(capsys):
+    assert main(["--minutes", "0", "--protocols", "raft"]) == 1
+    assert "these actions never ran" in capsys.readouterr().out
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_random_stories_break_no_property(protocol):
+    for seed in range(15):
+        passes(Story.draw(protocol, seed))
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_the_operator_breaks_no_property_of_real_processes():
+    story = Story.parse("raft db 3 grown 1 snapshot:1 start-copy:1 stop:1 wipe:1 restore:1")
+    assert passes(story, backend=RealProcesses).counts["acknowledged writes"]
