@@ -17,6 +17,7 @@ from concur.serve.lifecycle.lineage import Diverged, History, Mark, Record
 from concur.serve.lifecycle.remedies import AlreadyRunning, Outdated, Remedy, WrongCluster
 from concur.serve.lifecycle.table import RULES
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
+from tests.cli.helpers import concur
 from tests.serve.backup.clusters import backup_of, local, play, restore, until
 from tests.serve.named import Named, addresses
 
@@ -142,6 +143,9 @@ def test_storage_that_was_rolled_back_stops_for_good_and_the_advice_works(tmp_pa
             await cluster.crash("a", "c")
             with pytest.raises(Outdated):
                 await cluster.launch("c")
+            said = concur("recover", str(tmp_path / "a"), str(tmp_path / "c")).stderr
+            assert "may have forked" in said
+            assert "a majority has survived" not in said
             await cluster.wipe("c")
             await cluster.start()
             assert local(cluster["c"], "x") == 1
@@ -203,10 +207,13 @@ def test_a_wiped_sole_founder_returns_to_the_members_that_dial_it(tmp_path, monk
     async def scenario():
         async with Named(tmp_path, ("a",)) as cluster:
             await grown(cluster)
-            await until(lambda: cluster["b"].status()["warnings"])
-            assert cluster["a"].status()["warnings"] == cluster["b"].status()["warnings"]
+            warnings = {name: cluster[name].lineage.warnings for name in "ab"}
+            await until(
+                lambda: warnings["a"]() == warnings["b"]() == cluster["a"].status()["warnings"]
+            )
             assert Remedy.LIST_MORE in cluster["a"].status()["warnings"][0]
             await cluster.wipe("a")
+            await until(lambda: "b cannot reach a at" in str(cluster["b"].status()["warnings"]))
             monkeypatch.setattr(newcomer, "LISTEN_S", 60.0)
             with pytest.raises(BadInput, match="counts a as a node of its cluster"):
                 await cluster.launch("a", init=True, bootstrap=False)
@@ -216,6 +223,25 @@ def test_a_wiped_sole_founder_returns_to_the_members_that_dial_it(tmp_path, monk
             await cluster.crash("a")
             await cluster.launch("a", nodes=cluster["b"].nodes)
             await until(lambda: not cluster["b"].status()["warnings"])
+
+    play(scenario)
+
+
+def test_an_empty_founder_does_not_forget_a_member_that_has_called(tmp_path, monkeypatch):
+    async def scenario():
+        async with Named(tmp_path, ("a",)) as cluster:
+            await grown(cluster)
+            await cluster.wipe("a")
+            monkeypatch.setattr(newcomer, "LISTEN_S", 60.0)
+            monkeypatch.setattr(newcomer, "REMEMBER_S", 0.0)
+            rounds = []  # as with TLS, the founder does not follow a caller
+            monkeypatch.setattr(newcomer.Newcomer, "_addresses", lambda _: rounds.append(1) or {})
+            cluster.launch("a")
+            await until(lambda: "counts a as a node" in cluster["a"].waiting)
+            await cluster.crash("b", "c")
+            rounds.clear()
+            await until(lambda: len(rounds) > 2)
+            assert "counts a as a node" in cluster["a"].waiting
 
     play(scenario)
 

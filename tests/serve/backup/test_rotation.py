@@ -19,10 +19,11 @@ from tests.serve.backup.clusters import play
 from tests.serve.named import Named
 
 
-def encoded(cluster="orders", cluster_id="1"):
+def encoded(cluster="orders", cluster_id="1", **nodes):
     header = files.Header(
-        cluster=cluster, cluster_id=cluster_id, node="a", protocol="raft", machine="kv", executed=0
-    )
+        cluster=cluster, cluster_id=cluster_id, node="a", protocol="raft", machine="kv", executed=0,
+        nodes=nodes,
+    )  # fmt: skip
     return files.encode(header, KeyValue(), KeyValue().initial())
 
 
@@ -49,6 +50,13 @@ def test_only_this_clusters_own_files_are_deleted(tmp_path):
     before, newest = set(tmp_path.iterdir()), add(tmp_path)
     assert rotation.prune(newest, 1) == ([old], [])
     assert set(tmp_path.iterdir()) == before - {old} | {newest.path}
+
+
+def test_a_copy_of_the_cluster_deletes_no_backup_of_the_original(tmp_path):
+    first = add(tmp_path, a="h:1", b="h:2")
+    deleted, (note,) = rotation.prune(add(tmp_path, a="h:3", b="h:4"), 1)
+    assert (deleted, "other addresses" in note) == ([], True)
+    assert rotation.prune(add(tmp_path, a="h:1", b="h:5"), 1)[0] == [first.path]
 
 
 def test_a_damaged_backup_is_reported_and_displaces_no_good_one(tmp_path):

@@ -84,11 +84,11 @@ def backup(
 
     path, errors = expand(file), []
     numbered = path.is_dir() and not overwrite
-    if keep is not None and (keep < 1 or not numbered):
-        raise BadInput(
-            f"--keep {keep}: expected at least 1, a FILE that is an existing directory, and no "
-            "--overwrite"
-        )
+    if keep is not None and keep < 1:
+        raise BadInput(f"--keep {keep}: expected at least 1")
+    if keep is not None and not numbered:
+        why = "expected no --overwrite" if overwrite else f"{path} is not an existing directory"
+        raise BadInput(f"--keep {keep}: {why}")
     if not numbered:
         files.check_target(path, overwrite, "choose another name, or pass --overwrite")
     for endpoint in find_endpoints(addresses, directory, token_file, authority):

@@ -163,6 +163,12 @@ def _describe(plan: "Recovery") -> Iterator[str]:
             f"{storage.owner.node} has {each.executed:,} commands, and last wrote at "
             f"{storage.facts['last_written']}" + ("; using it" if storage is plan.source else "")
         )
+    retired = [each for each in plan.survivors if "retired" in each.facts]
+    for storage in retired:
+        yield (
+            f"{storage.disk} is a copy or an older state, so its history may have forked from the "
+            "others'. Only one history is used: the writes of the other are LOST."
+        )
     if plan.source.lost:
         yield (
             f"LOST: every write after command {plan.survivors[plan.source].executed:,}, even if it "
@@ -170,7 +176,11 @@ def _describe(plan: "Recovery") -> Iterator[str]:
         )
     members, name = plan.survivors[plan.source].members, plan.source.owner.node
     absent = sorted(set(members) - {storage.owner.node for storage in plan.survivors})
-    if 2 * len(absent) < len(members) and not any(each.lost for each in plan.survivors):
+    if (
+        2 * len(absent) < len(members)
+        and not retired
+        and not any(each.lost for each in plan.survivors)
+    ):
         yield "a majority has survived: starting these nodes would lose nothing, unlike recovery"
     others = f" It may be on {', '.join(absent)}." if absent else ""
     yield (

@@ -68,7 +68,13 @@ def prune(newest: Backup, keep: int) -> tuple[list[Path], list[str]]:
             notes.append(f"{error}; it is neither counted nor deleted")
             continue
         ours = (found.header.cluster, found.header.cluster_id) == origin
-        if ours and path.name == _name(found, numbers[path]):
+        if not ours or path.name != _name(found, numbers[path]):
+            continue
+        # A copy of a whole cluster has the original's ID, but none of its addresses.
+        nodes = found.header.nodes.items()
+        if nodes and nodes.isdisjoint(newest.header.nodes.items()):
+            notes.append(f"{path}: from other addresses; it is neither counted nor deleted")
+        else:
             older.append(path)
     for path in older[keep - 1 :]:
         path.unlink()

@@ -147,7 +147,10 @@ class Peers(Service):
         present = {
             p: why for p, why in self.ignored.items() if p not in self.conflicts or reaches(p)
         }
-        return [f"{peer} is ignored: {why}" for peer, why in present.items()]
+        down = [peer for peer in self._others if not reaches(peer) and peer not in present]
+        return [f"{peer} is ignored: {why}" for peer, why in present.items()] + [
+            f"{self._node} cannot reach {peer} at {self.server.nodes[peer]}" for peer in down
+        ]
 
     # --- handshakes -------------------------------------------------------------------------------
 

@@ -23,8 +23,8 @@ class Remedy(StrEnum):
     NEW_NAME = "to use this machine again, join with a new name and an empty directory"
     OMIT_INIT = "start without --init"
     REJOIN = (
-        "move this node's storage away and start it with --bootstrap, or with --join and the "
-        "address of a member; it then recovers from the others"
+        "move this node's storage away and start it with --bootstrap (as concur.embed does), or "
+        "with `join` and the address of a member; it then recovers from a majority of the others"
     )
     STOP_ONE = (
         "keep one of the two stopped; to test with the data, restore a backup under another "

@@ -239,7 +239,8 @@ def _old_cluster(s: Situation) -> str | None:
     if s.member and s.storage is Storage.RESTORED and not admits_restored(s.member, s.own):
         return (
             f"waiting for {s.member.node}, which runs another cluster. To restore, "
-            f"{Remedy.RESTORE_ALL}. To keep that cluster instead, {Remedy.REJOIN}"
+            f"{Remedy.RESTORE_ALL}. Only if that cluster still serves and you want to keep it, "
+            f"{Remedy.REJOIN}"
         )
     return None
 
