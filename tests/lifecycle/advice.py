@@ -55,7 +55,7 @@ def _correct_addresses(site, host, said):
 # --- flags and configurations ---------------------------------------------------------------------
 
 
-@handles(Remedy.BOOTSTRAP, Remedy.OMIT_INIT, "omit --init", Remedy.STOP_ONE, Remedy.FREE_ADDRESS)
+@handles(Remedy.BOOTSTRAP, Remedy.OMIT_INIT, "omit --init", Remedy.STOP_ONE)
 def restart(site, host, said=""):
     site.kill(host)
     site.start(host, "--bootstrap")
@@ -107,6 +107,14 @@ def _admin(command, site, host, said):
             site.configure(host, host.nodes | {host.name: host.peers}, host.join)
         return restart(site, host)
     return done
+
+
+@handles(Remedy.FREE_ADDRESS)
+def _move_first(site, host, said):
+    for each in site.hosts:
+        if f"is the address of {each.name};" in said:
+            _admin("move", site, each, "")
+    restart(site, host)
 
 
 HANDLERS |= {Remedy.ADD: partial(_admin, "add"), Remedy.MOVE: partial(_admin, "move")}
