@@ -14,12 +14,16 @@ import trustme
 from concur.features import LATEST
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
+from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.releases import own_release
 from tests.cli.helpers import concur, concur_json, refused
 from tests.serve.endpoints import InMemoryServers
 from tests.serve.memory import GENEROUS_S
 
 QUICK: dict[str, Any] = {"election_timeout_s": (0.05, 0.1), "heartbeat_s": 0.02, "retry_s": 0.1}
+
+UNREACHABLE = f"concur: warning: r1 cannot reach r3 at 127.0.0.1:7103; {Remedy.CHECK_ADDRESS}\n"
+"""The in-memory servers report that link as down."""
 
 
 class Running:
@@ -133,7 +137,7 @@ def test_a_node_that_is_down_has_a_row_and_gives_status_1(raft: Running) -> None
     done = concur("status", gone, raft.addresses[0])
     assert done.exit_code == 1
     assert f"{gone}  down" in done.stdout
-    assert done.stderr == f"concur: {gone} is down: {gone}: Connection refused\n"
+    assert done.stderr == f"concur: {gone} is down: {gone}: Connection refused\n{UNREACHABLE}"
     found = concur_json("status", gone, status=1)
     assert found == {
         "ready": False, "alarms": [], "warnings": [],
@@ -154,7 +158,7 @@ def test_a_node_that_is_not_ready_reports_why(
     done = concur("status", raft.addresses[0])
     assert done.exit_code == 1
     assert "not ready" in done.stdout
-    assert done.stderr == "concur: r1 is not ready: it knows no leader\n"
+    assert done.stderr == f"concur: r1 is not ready: it knows no leader\n{UNREACHABLE}"
 
 
 @pytest.mark.parametrize(

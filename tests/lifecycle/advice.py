@@ -241,7 +241,7 @@ def follow(site, host, said, skip=()):
 def _messages(site, report):
     """Return what `concur status` says about each node, and then about the whole cluster."""
     rows = zip(site.hosts, report["nodes"], strict=True)
-    messages = [(host, row["why"]) for host, row in rows if row["why"]]
+    messages = [(h, "; ".join((r["why"], *r.get("warnings", ())))) for h, r in rows if r["why"]]
     rest = {key: value for key, value in report.items() if key != "nodes"}
     return [*messages, (site.hosts[0], json.dumps(rest))]
 

@@ -138,6 +138,7 @@ def test_any_protocol_can_move_its_nodes(tmp_path, protocol):
                 await cluster.launch("a", nodes=cluster.nodes | {"a": moved["a"]})
                 await cluster["c"].changes.move("b", moved["b"])  # moves while it runs
                 await until(lambda: cluster["b"].nodes["b"] == moved["b"])
+                await until(lambda: len(cluster["b"].transport._servers) == 2)  # it listens there
                 await cluster.crash("b")
                 await cluster.launch("b")
                 assert cluster["b"].addresses["peers"] == moved["b"]

@@ -12,7 +12,7 @@ from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
-from concur.serve import cluster_id
+from concur.serve import cluster_id, releases
 from concur.serve.backup import seed
 from concur.serve.config import NodeConfig, read
 from concur.serve.lifecycle import lineage
@@ -136,6 +136,7 @@ class Storage:
             if stored := books.read(disk):
                 book, self.facts["nodes"] = stored.book, stored.nodes
         with suppress(Damaged) if self.salvage else self._noting_damage():
+            releases.read(self.files)
             if (past := lineage.read(self.files)) and past.verdict:
                 self.facts["retired"] = past.why
                 if past.verdict == "diverged":

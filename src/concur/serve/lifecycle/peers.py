@@ -149,7 +149,8 @@ class Peers(Service):
         }
         down = [peer for peer in self._others if not reaches(peer) and peer not in present]
         return [f"{peer} is ignored: {why}" for peer, why in present.items()] + [
-            f"{self._node} cannot reach {peer} at {self.server.nodes[peer]}" for peer in down
+            f"{self._node} cannot reach {peer} at {self.server.nodes[peer]}; {Remedy.CHECK_ADDRESS}"
+            for peer in down
         ]
 
     # --- handshakes -------------------------------------------------------------------------------

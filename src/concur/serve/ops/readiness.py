@@ -53,14 +53,6 @@ class Readiness:
 
     async def why_no_write(self) -> str:
         """Return why the node is not ready or a write cannot commit now, or "" if one can."""
-        why = await self._why_no_write()
-        down = [link.id for link in self.server.transport.links if link.state == "dialling"]
-        if why and (unnamed := [name for name in down if f"{name} is unreachable" not in why]):
-            names = ", ".join(f"{name} is unreachable{self._at(name)}" for name in unnamed)
-            why += f"; {names}; {Remedy.CHECK_ADDRESS}"
-        return why
-
-    async def _why_no_write(self) -> str:
         takes_writes = any(role.name == "client" for _, role in self.server.roles)
         if (why := await self.why_not()) or not (self._has_log and takes_writes):
             return why
