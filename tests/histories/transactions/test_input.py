@@ -219,7 +219,8 @@ def test_an_unsupported_level_of_elle_is_refused_with_its_neighbours():
 )
 def test_any_value_can_be_an_element(name, put, take, value):
     for taken, status in ((value, 0), ("[0 0]", 1)):
-        calls = (put, value, value), (take, "nil", f"[{taken}]" if name == "set" else taken)
+        result = "nil" if (name, value) == ("set", "false") else value  # false: "already present"
+        calls = (put, value, result), (take, "nil", f"[{taken}]" if name == "set" else taken)
         check = edn(*(
             f"{{:process 0 :type :{kind} :f :{f} :value {shown}}}"
             for f, *values in calls for kind, shown in zip(("invoke", "ok"), values, strict=True)

@@ -1,7 +1,7 @@
 """The set model: add, remove, contains, and a read of all elements in any order.
 
 Most tools do not record the results of `add` and `remove`. A boolean result means whether the
-operation changed the set, unless it repeats the argument.
+operation changed the set, even if the element is the same boolean.
 """
 
 from bisect import bisect_left
@@ -65,7 +65,7 @@ class SetModel(Model):
         return event
 
     def unrecorded(self, f: str, value: Any, result: Any) -> bool:
-        return f in self.blind and (type(result) is not bool or result is value)
+        return f in self.blind and type(result) is not bool
 
     def read_only(self, command: Any) -> bool:
         return isinstance(command, Contains | Read)
