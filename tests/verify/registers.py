@@ -15,7 +15,8 @@ from typing import Any
 
 import msgspec
 
-from concur.histories import History, check
+from concur.histories import History
+from concur.histories.check import STEPS_MAX, linearize
 from concur.machines.register import Register
 from concur.verify import Behaviour, Observer, Step, System
 
@@ -120,7 +121,7 @@ class Linearizable(Observer):
         return (*value[:client], own, *value[client + 1 :])
 
     def broken(self, value: Sessions) -> tuple[str, str] | None:
-        verdict = check(history(value), Register())
+        verdict = linearize(history(value), Register(), 60.0, STEPS_MAX)  # of a prefix
         return None if verdict.valid is True else ("linearizability", verdict.reason)
 
 

@@ -16,6 +16,7 @@ from concur.faults.lasting import liveness_phase
 from concur.faults.schedule import RANDOM, Schedule, schedule, spares_for, topology_of
 from concur.histories import History, Verdict
 from concur.histories.declared import check_declared, needs_registers
+from concur.histories.verdict import NOTHING_COMPLETED
 from concur.machines import Machine, MachineError, machine
 from concur.machines.transactions import Transactions
 from concur.node import SECOND, seconds
@@ -274,7 +275,11 @@ class Simulation:
         self.violations_: tuple[Violation, ...] = tuple(world.violations)
         self.violations_ += tuple(monitor.violations.values()) if monitor else ()
         self.verdict_ = self._check(specification, check)
-        if converged is not None and self.verdict_.valid is True:
+        # Writes that all timed out prove nothing, but the replicas must still agree on them.
+        is_vacuous = self.verdict_.reason == NOTHING_COMPLETED
+        if converged is not None and (
+            self.verdict_.valid is True or (is_vacuous and converged.valid is False)
+        ):
             self.verdict_ = structs.replace(
                 converged, operations=self.verdict_.operations, completed=self.verdict_.completed
             )
