@@ -102,6 +102,7 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
     tail: int = 0  # checkTail: where the sealed segment may stop; 0 until that is known
     ended: bool = False  # nothing more is executed here
     long_timers: tuple[TimerName, ...] = ()  # that are set; a forced seal does not wait for them
+    long_ns: int = 0  # a timer is long if it exceeds this
 
     def __init__(
         self, id: str, params: Any, config: Config, machine: Any, *, parent: "Replica"
@@ -112,7 +113,7 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         members = (segment.leader, *(m for m in segment.members if m != segment.leader))
         self.id, self.config = parent.id, Config(members, (("replica", members),))
         self.number = segment.number
-        self._long_ns = 2 * seconds(parent.params.election_timeout_s[1])
+        self.long_ns = 2 * seconds(parent.params.election_timeout_s[1])
 
     @property
     def virtual_log(self) -> "Replica":
@@ -166,7 +167,7 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         segment = next(s for s in self.virtual_log.chain if s.number == self.number)
         own = log.make_loglet(segment.loglet, len(segment.members))
         self.params = self.adapt(own, log.make_forced(own, patience))
-        self._long_ns = max(self._long_ns, 2 * seconds(patience * log.election_timeout_s[1]))
+        self.long_ns = max(self.long_ns, 2 * seconds(patience * log.election_timeout_s[1]))
         for name in self.long_timers:
             self.set_timer(name, self.jitter(0, log.election_timeout_s[0]))
 
@@ -175,9 +176,9 @@ class Loglet(Snapshots[Any], Batching[Any], Recoverable[Any]):
         return forced
 
     def set_timer(self, name: TimerName, after_ns: int) -> None:
-        if name in self.long_timers or after_ns > self._long_ns:
+        if name in self.long_timers or after_ns > self.long_ns:
             self.cancel_timer(name)
-        if after_ns > self._long_ns:
+        if after_ns > self.long_ns:
             self.long_timers, name = (*self.long_timers, name), ("long", name)
         Node.set_timer(self, name, after_ns)
 

@@ -82,11 +82,12 @@ class StepChecker:
             # An attribute that a step has reset to its class's value holds no state.
             stray = {name for name in stray if vars(one)[name] is not getattr(kind, name, _MISSING)}
             if stray:
+                field = min(stray).strip("_")  # a field's name has no underscore at either end
                 self.report(
                     "fields_hold_only_values",
                     f"{where}: self.{min(stray)} is assigned but not declared, so snapshots of "
                     "the node omit it",
-                    f"declare it in the class: `{min(stray)}: int = 0`, or `= durable(0)` if it "
+                    f"declare it in the class: `{field}: int = 0`, or `= durable(0)` if it "
                     "must survive a crash",
                 )
 
