@@ -5,10 +5,10 @@ from unittest.mock import patch
 
 from concur.cli.cluster import status
 from concur.errors import BadInput
-from concur.serve.backup import restore
+from concur.serve.backup import restore, seed
 from concur.serve.cluster_id import seed_of
 from concur.serve.gate import Gate
-from concur.serve.lifecycle import admission, lineage, newcomer, startup, table
+from concur.serve.lifecycle import admission, lineage, newcomer, startup, table, twins
 from concur.serve.upgrades import Upgrades
 from tests.lifecycle import advice
 
@@ -21,7 +21,8 @@ def fault(function):
 
 @fault
 def restore_splits():
-    """`concur restore` advises a node that lists only itself to remove its `join`."""
+    """`concur restore` advises a node that lists only itself to remove its `join`, and
+    restored nodes do not look for each other."""
     restore_node = restore.restore_node
 
     def advising(backup, config, alone=False):
@@ -30,7 +31,12 @@ def restore_splits():
         restore_node(backup, config, alone=True)
 
     handler = {"remove that": lambda site, host, said: site.configure(host, host.nodes)}
-    with patch.object(restore, "restore_node", advising), patch.dict(advice.HANDLERS, handler):
+    with (
+        patch.object(restore, "restore_node", advising),
+        patch.dict(advice.HANDLERS, handler),
+        patch.object(seed, "left_out", lambda *arguments: {}),
+        patch.object(twins, "left_out", lambda *arguments: {}),
+    ):
         yield
 
 
